@@ -1,6 +1,6 @@
 """Reads the JSON and JSON Lines files in a run's folder."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
@@ -24,19 +24,25 @@ def read_record(path: Path, kind: type[T]) -> T:
         raise DamagedError(f"{path}: damaged: {error}") from error
 
 
-def read(path: Path, kind: type[T]) -> Iterator[tuple[int, T]]:
+def read(
+    path: Path, kind: type[T], *, on_damage: Callable[[str], None] | None = None
+) -> Iterator[tuple[int, T]]:
     """Yield the line number, counted from 1, and the record of each line.
 
     A killed harness can leave the last line incomplete, so such a line is skipped. Any other damage raises
-    DamagedError with file and line.
+    DamagedError with file and line. If `on_damage` is given, it receives that message and the reading goes on.
     """
     decode = msgspec.json.Decoder(kind).decode
     try:
         with path.open("rb") as file:
             for number, line in enumerate(file, 1):
-                if line.endswith(b"\n"):
-                    yield number, decode(line)
+                try:
+                    if line.endswith(b"\n"):
+                        yield number, decode(line)
+                except _DAMAGE as error:
+                    message = f"{path}:{number}: damaged line: {error}"
+                    if on_damage is None:
+                        raise DamagedError(message) from error
+                    on_damage(message)
     except OSError as error:
         raise DamagedError(f"{path}: {error.strerror or error}") from error
-    except _DAMAGE as error:
-        raise DamagedError(f"{path}:{number}: damaged line: {error}") from error

@@ -14,6 +14,7 @@ PACKAGES = ("harness", "nodes", "checkers", "faults")
 
 LAYERS = (
     {"cli"},
+    {"nights"},
     {"search"},
     {"verify"},
     {"run", "report"},

@@ -1,0 +1,58 @@
+"""The file of known findings, which lives in the user's repository.
+
+known:
+  - {finding: KEY, cells: "*.redis.*", issue: DB-123, reason: Redis replicates asynchronously.}
+"""
+
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+from msgspec import Struct
+
+from harness.scenario import fields, scenario_file, yaml_document
+from harness.scenario.fields import Validator
+
+_REQUIRED = {
+    "finding": "copy the finding's key from the summary of a night",
+    "issue": "give the address or the name of the issue that tracks the finding",
+    "reason": "say why the finding may stay for now",
+}
+
+
+class KnownFinding(Struct, frozen=True, kw_only=True):
+    """A finding that does not fail a night. `finding` is the key of a cause, and `cells` holds name patterns."""
+
+    finding: str
+    issue: str
+    reason: str
+    cells: tuple[str, ...] = ("*",)
+
+    def covers(self, cell: str) -> bool:
+        """Return whether the entry applies to a cell."""
+        return any(fnmatchcase(cell, pattern) for pattern in self.cells)
+
+
+def entry_for(known: Iterable[KnownFinding], key: str, cell: str) -> KnownFinding | None:
+    """Return the entry that makes a finding known in a cell, if there is one."""
+    return next((entry for entry in known if entry.finding == key and entry.covers(cell)), None)
+
+
+def load(path: Path) -> tuple[KnownFinding, ...]:
+    """Read the file. Raises UsageError with file, line and field of each mistake."""
+    root = yaml_document.read(scenario_file.read_text(path), str(path))
+    if root.value is None:
+        return ()
+    validator = Validator(root, "a file with a list of findings under `known:`", path.parent)
+    validator.reject_unknown(root, ("known",))
+    entries = []
+    for node in root["known"].elements:
+        validator.reject_unknown(node, (*_REQUIRED, "cells"))
+        for key, advice in _REQUIRED.items():
+            validator.require(node, key, advice)
+        values = validator.read_all(node, dict.fromkeys(_REQUIRED, fields.text))
+        if "cells" in node.keys:
+            values["cells"] = tuple(validator.read(each, fields.text) for each in node["cells"].elements)
+        entries.append(values)
+    validator.finish()
+    return tuple(KnownFinding(**values) for values in entries)

@@ -1,0 +1,122 @@
+"""What a night records. These small records stay after the folders of the runs have been pruned."""
+
+from datetime import datetime
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from harness.nights.known import KnownFinding
+from harness.record.summary import RunSummary
+
+Moment = Annotated[datetime, Meta(tz=True)]
+
+FileName = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]*$", max_length=220)]
+"""A name that can't lead out of its folder, even if the record comes from elsewhere."""
+
+
+class NightCell(Struct, frozen=True, kw_only=True):
+    """One scenario on one system and one kind of machines.
+
+    `name` identifies the cell from night to night, so it includes neither a version nor a setting. `system` is the
+    plan's name for the system.
+    """
+
+    name: FileName
+    scenario: str
+    system: str
+    mode: str
+    machines: str
+
+
+class NightRun(Struct, frozen=True, kw_only=True):
+    """A finished run. The folders in `summary` are relative to the night's folder, and may have been pruned.
+
+    `fixed` says that every night uses this seed. `version` is what the server reported, and `commit` describes the
+    system's source; both may be empty. `seconds` is real time, including a second try.
+    """
+
+    cell: FileName
+    fixed: bool
+    started: Moment
+    seconds: float
+    version: str = ""
+    commit: str = ""
+    size_bytes: int = 0
+    hung: bool = False
+    summary: RunSummary
+
+
+class Shard(Struct, frozen=True, kw_only=True):
+    """The part of a night that one process runs. A night that is not split has the single shard 1 of 1.
+
+    `cells` lists the cells of all shards, so that a missing shard shows. `harness` is the version of Acked, with
+    the commit if Acked runs from a checkout. `digest` covers everything that must stay the same for the shard to
+    resume. `starts` is above 1 after a resume.
+    """
+
+    number: int = 1
+    of: int = 1
+    plan: str
+    digest: str = ""
+    harness: str
+    cells: tuple[NightCell, ...]
+    known: tuple[KnownFinding, ...] = ()
+    started: Moment
+    updated: Moment
+    finished: bool = False
+    starts: int = 1
+    budget_s: float
+    spent_s: float = 0.0
+    shrinking_s: float = 0.0
+
+
+class Shortest(Struct, frozen=True, kw_only=True):
+    """The shortest scenario that showed the finding `key` on one system. `scenario` is the text of its file.
+
+    `operations` is None unless the scenario lists its operations. `complete` is false if shrinking stopped early.
+    """
+
+    key: str
+    system: str
+    cell: FileName
+    machines: str
+    faults: int
+    operations: int | None
+    time_limit_s: float
+    complete: bool
+    scenario: str
+
+
+class Night(Struct, frozen=True, kw_only=True):
+    """The records in a night's folder. `damaged` describes the files and lines that could not be read."""
+
+    name: str
+    shards: tuple[Shard, ...]
+    runs: tuple[NightRun, ...] = ()
+    shortest: tuple[Shortest, ...] = ()
+    damaged: tuple[str, ...] = ()
+
+    @property
+    def started(self) -> datetime:
+        """When the first shard started."""
+        return min(shard.started for shard in self.shards)
+
+    @property
+    def finished(self) -> bool:
+        """Whether all shards are present and ran to their end."""
+        return all(shard.finished and shard.of == len(self.shards) for shard in self.shards)
+
+    @property
+    def cells(self) -> tuple[NightCell, ...]:
+        """The planned cells, including those that the night did not reach."""
+        return tuple({cell.name: cell for shard in self.shards for cell in shard.cells}.values())
+
+    @property
+    def harness(self) -> str:
+        """The version of Acked, or several if the shards differ."""
+        return ", ".join(dict.fromkeys(shard.harness for shard in self.shards))
+
+    @property
+    def known(self) -> tuple[KnownFinding, ...]:
+        """The findings that were known during the night."""
+        return max(self.shards, key=lambda shard: shard.updated).known

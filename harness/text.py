@@ -21,6 +21,16 @@ def plural(count: int, noun: str) -> str:
     return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
 
 
+def share_of(count: int, total: int, noun: str) -> str:
+    """Return a part of a total: "3 of 1,200 reads"."""
+    return f"{count:,} of {total:,} {noun}{'' if total == 1 else 's'}"
+
+
+def lost_of(lost: int, acknowledged: int) -> str:
+    """Return "237 of 632 acknowledged writes were lost"."""
+    return f"{share_of(lost, acknowledged, 'acknowledged write')} {'was' if lost == 1 else 'were'} lost"
+
+
 def tallied(counts: Mapping[str, int]) -> str:
     """Return names with their counts: "read (2), write (1,000)"."""
     return ", ".join(f"{name} ({count:,})" for name, count in counts.items())

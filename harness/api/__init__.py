@@ -42,6 +42,7 @@ from harness.api.controls import (
     Point,
     PowerControl,
 )
+from harness.api.diagnosis import Diagnosis, StoryStep, decisive
 from harness.api.disks import (
     CacheContents,
     CountsUse,

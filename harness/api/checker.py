@@ -8,9 +8,10 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Literal, Protocol, TypeVar, runtime_checkable
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from harness.api.contract import Contract, Promise
+from harness.api.diagnosis import Diagnosis
 from harness.api.episode import Episode
 from harness.api.events import NodeEvent
 from harness.api.machine import Death
@@ -131,6 +132,8 @@ class Finding(Struct, frozen=True, kw_only=True):
     verdict: Verdict
     title: str
     lines: tuple[str, ...] = ()
+    diagnosis: Diagnosis | UnsetType = UNSET
+    """What the checker knows about the cause. The judge turns diagnoses into causes, and does not save them."""
 
 
 class CheckResult(Struct, frozen=True, kw_only=True):
@@ -151,9 +154,9 @@ class CheckResult(Struct, frozen=True, kw_only=True):
     applies: bool = True
 
 
-def violation(title: str, *lines: str) -> Finding:
+def violation(title: str, *lines: str, diagnosis: Diagnosis | UnsetType = UNSET) -> Finding:
     """Return a finding that proves a broken promise."""
-    return Finding(verdict=Verdict.VIOLATED, title=title, lines=lines)
+    return Finding(verdict=Verdict.VIOLATED, title=title, lines=lines, diagnosis=diagnosis)
 
 
 def doubt(title: str, *lines: str) -> Finding:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 
 from msgspec.structs import replace
 
-from harness.api.checker import CheckResult, Finding, RecordedRun
+from harness.api.checker import CheckResult, Finding, RecordedRun, doubt
 from harness.api.episode import Effect, Episode
 from harness.verdict import Verdict, merge
 
@@ -50,7 +50,7 @@ def judged(check: Callable[[RecordedRun], CheckResult], run: RecordedRun) -> Che
 def _doubted(finding: Finding, blamed: Collection[str], reason: str) -> Finding:
     if finding.verdict is not Verdict.VIOLATED or finding.title in blamed:
         return finding
-    return replace(finding, verdict=Verdict.INCONCLUSIVE, lines=(*finding.lines, reason))
+    return doubt(finding.title, *finding.lines, reason)
 
 
 def _undeclared(run: RecordedRun) -> tuple[Episode, ...]:

@@ -35,7 +35,9 @@ from harness.api.checker import (
 )
 from harness.api.workload import ChoosesCheckers
 from harness.errors import SettingError, UsageError
+from harness.judge import folding
 from harness.judge.guard import blaming_damage, guarded
+from harness.record.causes import RootCause, gravest_title
 from harness.scenario import assembly
 from harness.scenario.scenario import Asked
 from harness.verdict import Verdict, merge
@@ -54,7 +56,26 @@ class Judgement(Struct, frozen=True, kw_only=True):
     verdict: Verdict
     operations: int
     checks: tuple[CheckResult, ...]
+    causes: tuple[RootCause, ...] = ()
     chosen: tuple[str, ...] = ()
+
+    @classmethod
+    def of(
+        cls, results: Sequence[CheckResult], *, operations: int = 0, chosen: tuple[str, ...] = ()
+    ) -> "Judgement":
+        """Return the judgement that follows from these results."""
+        checks, causes = folding.fold(results)
+        verdict = merge(check.verdict for check in checks)
+        return cls(verdict=verdict, operations=operations, checks=checks, causes=causes, chosen=chosen)
+
+    @property
+    def headline(self) -> str:
+        """The finding in one line, without the verdict."""
+        if self.verdict is Verdict.HOLDS:
+            return (
+                f"no check found a violation in {self.operations:,} operation{'s' * (self.operations != 1)}"
+            )
+        return gravest_title(self.verdict, self.causes)
 
     @property
     def anomalies(self) -> tuple[str, ...]:
@@ -63,7 +84,8 @@ class Judgement(Struct, frozen=True, kw_only=True):
 
     def with_check(self, check: CheckResult) -> "Judgement":
         """Return the judgement with one more result."""
-        return replace(self, checks=(*self.checks, check), verdict=merge((self.verdict, check.verdict)))
+        checks, causes = folding.fold([check], self.checks, self.causes)
+        return replace(self, checks=checks, causes=causes, verdict=merge((self.verdict, check.verdict)))
 
 
 def third_party() -> tuple[str, ...]:
@@ -120,10 +142,9 @@ def judge_history(
             results[name] = guarded(name, partial(_check, checker, limited))
         except SettingError as error:
             raise _refusal(f"--{error.field}", error) from error
-    return Judgement(
-        verdict=merge(result.verdict for result in results.values()),
+    return Judgement.of(
+        tuple(results.values()),
         operations=len(evidence.history),
-        checks=tuple(results.values()),
         chosen=tuple(each.name for each in chosen),
     )
 

@@ -15,7 +15,7 @@ from harness.api import undeclared
 from harness.api.checker import CheckResult, Limits, RecordedRun
 from harness.api.system import Reports
 from harness.errors import IncompleteError
-from harness.judge import checking, expectations, figures, soundness
+from harness.judge import checking, expectations, figures, folding, soundness
 from harness.judge.guard import blaming_damage, guarded, out_of_memory
 from harness.record.recording import Recording
 from harness.record.result import Rpo, RunResult
@@ -45,7 +45,7 @@ def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = 
         except MemoryError:
             check = out_of_memory("reading", MemoryError("the recorded run does not fit"))
             verdict = Verdict.ERROR if state.error else check.verdict
-            return replace(unjudged(scenario, state, verdict), checks=(check,))
+            return with_checks(unjudged(scenario, state, verdict), [check])
         with blaming_damage(run):
             return replace(
                 _judge(run, scenario, recording.state, killed=killed), system=name, version=state.version
@@ -59,6 +59,7 @@ def unjudged(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult
         verdict=verdict,
         mode=scenario.mode,
         seed=scenario.seed,
+        promise=scenario.promise,
         skipped=state.skipped,
         interrupted=state.interrupted,
         error=state.error,
@@ -66,6 +67,13 @@ def unjudged(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult
         deaths=state.deaths,
         seconds=state.seconds,
     )
+
+
+def with_checks(result: RunResult, new: Sequence[CheckResult]) -> RunResult:
+    """Return the result with more checks, their causes, and the verdict of all."""
+    checks, causes = folding.fold(new, result.checks, result.causes)
+    verdict = merge((result.verdict, *(check.verdict for check in new)))
+    return replace(result, verdict=verdict, checks=checks, causes=causes)
 
 
 def _for_checkers(recording: Recording, state: RunState, limits: Limits) -> RecordedRun:
@@ -129,18 +137,15 @@ def _conclude(
     checks: Sequence[CheckResult],
     run: RecordedRun,
 ) -> RunResult:
-    verdicts = [check.verdict for check in checks]
-    if state.error is not None:
-        verdicts.append(Verdict.ERROR)
+    verdict = Verdict.HOLDS if state.error is None else Verdict.ERROR
     cut = ("the last line of the history was cut off and is left out",) if run.history.truncated else ()
     result = replace(
-        unjudged(scenario, state, merge(verdicts)),
+        with_checks(unjudged(scenario, state, verdict), checks),
         acknowledged=measured.acknowledged,
         failed=measured.failed,
         unknown=measured.unknown,
         rto=measured.rto,
         latency=measured.latency,
-        checks=tuple(checks),
         episodes=tuple(run.episodes),
         warnings=(*state.warnings, *cut),
     )

@@ -5,8 +5,11 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from harness.api.checker import CheckResult
+from harness.api.contract import Promise
 from harness.api.episode import Episode
 from harness.api.machine import Death
+from harness.record.causes import RootCause, gravest_title
+from harness.text import lost_of
 from harness.verdict import Verdict
 
 
@@ -45,6 +48,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """The name that the system reports. Empty if the run was not judged."""
     version: str = ""
     """The version that the server reported; empty if it reported none."""
+    promise: Promise | None = None
+    """What the scenario demands beyond the contract of the mode."""
     acknowledged: int = 0
     failed: int = 0
     unknown: int = 0
@@ -57,6 +62,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     failovers: int = 0
     latency: Latency = Latency()
     checks: tuple[CheckResult, ...] = ()
+    causes: tuple[RootCause, ...] = ()
+    """The findings of all checks, folded by cause. The gravest comes first."""
     episodes: tuple[Episode, ...] = ()
     skipped: str | None = None
     interrupted: bool = False
@@ -67,3 +74,33 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """Processes that died without a fault."""
     seconds: Mapping[str, float] = {}
     """How long each phase of the run took."""
+
+    @property
+    def headline(self) -> str:
+        """The finding in one line, without the verdict."""
+        if self.verdict is Verdict.VIOLATED:
+            return _forbidden(self) if self.forbidden else gravest_title(self.verdict, self.causes)
+        if self.error:
+            return self.error.strip().partition("\n")[0]
+        if self.skipped:
+            return f"the run was skipped: {self.skipped}"
+        if self.verdict is Verdict.HOLDS:
+            return _kept(self)
+        if self.interrupted and self.verdict is Verdict.INCONCLUSIVE:
+            return "the run was interrupted" + ("" if self.checks else " before it could be judged")
+        if not self.checks:
+            return "the run ended before it could be judged"
+        return gravest_title(self.verdict, self.causes)
+
+
+def _forbidden(result: RunResult) -> str:
+    lost = lost_of(result.lost or 0, result.acknowledged)
+    what = "it" if result.forbidden == result.lost else f"{result.forbidden:,} of these losses"
+    return f"{lost}, and {'the scenario' if result.promise else result.mode} forbids {what}"
+
+
+def _kept(result: RunResult) -> str:
+    if result.lost is None:
+        return "no check found a violation, but lost writes were not looked for"
+    lost = lost_of(result.lost, result.looked_for)
+    return f"{lost}, and {result.mode} permits it" if result.lost else lost

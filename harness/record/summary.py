@@ -4,9 +4,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from harness.api.machine import Death
+from harness.record.causes import RootCause
 from harness.record.result import Latency, Rpo, RunResult
 from harness.verdict import Verdict
 
@@ -43,6 +44,9 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     fault: str | None = None
     variant: str = ""
     verdict: Verdict
+    headline: str = ""
+    causes: tuple[RootCause, ...] = ()
+    """The causes, without their lists of findings and operations."""
     seed: int
     acknowledged: int
     failed: int
@@ -90,6 +94,8 @@ def summarise(
     )
     fields = {name: value for name, value in asdict(result).items() if name in RunSummary.__struct_fields__}
     fields.update(checks=tuple(checks), seconds=round(sum(result.seconds.values()), 3))
+    causes = tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes)
+    fields.update(headline=result.headline, causes=causes)
     place = None if folder is None else str(folder)
     return RunSummary(title=title, machines=machines, fault=fault, variant=variant, folder=place, **fields)
 

@@ -16,7 +16,6 @@ from typing import Any
 import click
 import msgspec
 from msgspec import Struct
-from msgspec.structs import replace
 
 from harness import files, memory, plugins
 from harness.api.checker import MODEL_MEMBERS, BareHistory, CheckResult, Finding, Limits, Request
@@ -33,7 +32,7 @@ from harness.record.summary import VERIFY_FILE
 from harness.report.summary_text import stories
 from harness.scenario import overrides
 from harness.text import plural
-from harness.verdict import Verdict, exit_code, merge
+from harness.verdict import Verdict, exit_code
 
 _READING = "reading"
 """The name of the check that reports why the history could not be read within the limits."""
@@ -108,9 +107,7 @@ def _check_run(path: Path, args: _Arguments) -> int:
     result = runs.analyse(run, limits=limits)
     if patterns:
         check = log_patterns.search(log_patterns.logs_of_run(run.folder), patterns)
-        result = replace(
-            result, checks=(*result.checks, check), verdict=merge((result.verdict, check.verdict))
-        )
+        result = runs.with_checks(result, [check])
     return steps.print_run(result, run, as_json=args.as_json)
 
 
@@ -127,7 +124,7 @@ def _check_history(file: Path, args: _Arguments) -> int:
         was_read = time.monotonic()
         if isinstance(reading, CheckResult):
             format_name, notes = args.format_name or "unknown", tuple[str, ...]()
-            judgement = Judgement(verdict=reading.verdict, operations=0, checks=(reading,))
+            judgement = Judgement.of([reading])
         else:
             format_name, notes = reading.format, reading.notes
             judgement = checking.judge_history(
@@ -142,6 +139,8 @@ def _check_history(file: Path, args: _Arguments) -> int:
     saved = _save(args.out, judgement, file, format_name, notes) if args.out else {}
     result = {
         "verdict": judgement.verdict,
+        "headline": judgement.headline,
+        "causes": judgement.causes,
         "anomalies": judgement.anomalies,
         "operations": judgement.operations,
         "seconds": round(checked - was_read, 3),

@@ -1,12 +1,17 @@
 """What all pages share: the template engine, the symbols of the verdicts, and pictures of certificates.
 
-A page makes no request and runs no script. The template engine escapes all text that comes from a system, a
-scenario or a history, and the page's content security policy forbids everything else.
+A page makes no request. The template engine escapes all text that comes from a system, a scenario or a history.
+A template lists its script files in `scripts`, and the content security policy admits only those, by their hashes.
 """
 
+import base64
+import functools
+import hashlib
 from collections.abc import Mapping, Sequence
+from importlib import resources
 from itertools import islice
 
+import jinja2
 from markupsafe import Markup
 
 from harness import plugins, templates
@@ -34,7 +39,13 @@ _PICTURES = "acked.pictures"
 
 def render(template: str, **values: object) -> str:
     """Fill in a template of this package."""
+    return _engine().get_template(template).render(values)
+
+
+@functools.cache
+def _engine() -> jinja2.Environment:
     engine = templates.environment("harness.report")
+    engine.globals.update(scripts=(), script=_script)
     engine.globals.update(symbols=SYMBOLS, charts=charts, Verdict=Verdict, pictures=pictures)
     engine.filters.update(
         seconds=summary_text.seconds,
@@ -46,9 +57,19 @@ def render(template: str, **values: object) -> str:
         deaths=machine.describe_deaths,
         plural=plural,
         brief=brief,
+        script_hash=_script_hash,
         flakiness=summary_text.flakiness,
     )
-    return engine.get_template(template).render(values)
+    return engine
+
+
+@functools.cache
+def _script(name: str) -> Markup:
+    return Markup((resources.files("harness.report") / "templates" / name).read_text("utf-8"))  # noqa: S704
+
+
+def _script_hash(script: str) -> str:
+    return f"sha256-{base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()}"
 
 
 def pictures(checks: Sequence[CheckResult], episodes: Sequence[Episode] = ()) -> Mapping[str, list[Markup]]:

@@ -1,7 +1,26 @@
 """Hooks for watching a run in progress."""
 
+from msgspec import Struct
+
 from harness.api.episode import Episode
-from harness.history.operation import Invocation, Outcome
+from harness.api.system import Role
+from harness.history.operation import Invocation, Outcome, Whole
+
+
+class StatusSample(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a node said about itself, `at_ns` after the history's origin. `role` is None if it did not answer.
+
+    `offset` is the end of the node's log, in the system's own unit. `lag_s` says for how long, at least, the
+    primary has had data that this replica lacks. It is None if either of the two reported no offset.
+    """
+
+    at_ns: Whole
+    node: str
+    role: Role | None
+    epoch: int = 0
+    offset: int | None = None
+    lag_s: float | None = None
+    degraded: bool = False
 
 
 class Observer:
@@ -17,6 +36,9 @@ class Observer:
 
     def on_episode(self, episode: Episode) -> None:
         """An episode's state has changed; it has been recorded."""
+
+    def on_status(self, sample: StatusSample) -> None:
+        """A node was asked for its status."""
 
     def on_warning(self, text: str) -> None:
         """A problem occurred that does not affect the verdict, such as a nearly full log."""

@@ -102,7 +102,10 @@ class System(Protocol):
         """Join the freshly started nodes into one cluster; called once, after `start` on every machine."""
 
     async def status(self, node: str) -> NodeStatus:
-        """Ask a node for its role and offsets; raises NodeError when it does not answer in about a second."""
+        """Ask a node for its role and offsets; raises NodeError when it does not answer in about a second.
+
+        A run calls this four times a second. Calls may overlap, and may be cancelled.
+        """
 
     def client(self, *, process: int, node: str | None = None) -> Client:
         """Return a client that is bound to `node`. Without a node, the client must find the primary."""

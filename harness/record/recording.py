@@ -7,13 +7,14 @@ from functools import cached_property
 from pathlib import Path
 
 from harness.api.episode import Episode
+from harness.api.observer import StatusSample
 from harness.api.system import System
 from harness.api.workload import Workload
 from harness.errors import SettingError, UsageError
 from harness.history import json_lines
 from harness.history.history import History
 from harness.history.reading.read import read_recorded
-from harness.record import episode_log, node_reports, run_state
+from harness.record import episode_log, node_reports, run_state, status_samples
 from harness.record.run_folder import EPISODES_FILE, HISTORY_FILE, SCENARIO_FILE
 from harness.record.run_state import RunState
 from harness.scenario import assembly
@@ -88,6 +89,11 @@ class Recording:
         origin = self.history.origin
         assert origin is not None, "a history file has its origin in its header"
         return node_reports.read(self.folder, assembly.node_names(self.scenario.nodes), self.system, origin)
+
+    @cached_property
+    def statuses(self) -> tuple[StatusSample, ...]:
+        """The samples of the nodes' status, in the order of time. A simulated run has none."""
+        return status_samples.read(self.folder)
 
     def refuse_code(self) -> None:
         """Raise UsageError if judging the run would execute files that the folder names."""

@@ -55,6 +55,8 @@ class RunContext:
         """The nodes that hold data: all machines except a witness."""
         self.state = RunState()
         self.evidence = EvidenceRecorder(limit_mb=self.scenario.log_limit_mb, warn=self.warn)
+        self.started = asyncio.Event()
+        """Set when the clients start."""
         self.died = asyncio.Event()
         """Set when the first process dies that no fault has killed."""
         self.cluster = machines(

@@ -106,6 +106,7 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
         runner = Runner(source, run=run, workers=scenario.clients)
         watchers = [asyncio.create_task(_when(run.interrupts.stop, runner.stop))]
         state.started_ns = run.clock.now_ns()
+        run.started.set()
         schedule.start(state.started_ns)
         if overtime_s:
             watchers.append(asyncio.create_task(_stop_after_faults(run, runner, schedule)))

@@ -18,11 +18,11 @@ from harness.errors import AckedError, FolderError, NodeError
 from harness.history.spool import Spool
 from harness.judge import checking
 from harness.judge.runs import analyse, unjudged
-from harness.record import certificates, run_state, starvation
+from harness.record import certificates, run_state, starvation, status_samples
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.record.run_folder import HISTORY_FILE, RESULTS_FILE, SCENARIO_FILE
-from harness.run import abilities, final_reads, phases, recovery
+from harness.run import abilities, final_reads, phases, recovery, sampling
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, Interrupts, unless
 from harness.scenario import assembly
@@ -88,7 +88,7 @@ async def _record(run: RunContext) -> None:
     try:
         with Spool(threaded=not run.simulated) as spool, contextlib.closing(run.evidence):
             run.open_files(spool)
-            async with _watching_starvation(run, spool):
+            async with _watching(run, spool):
                 await _recorded_phases(run)
             for failure in filter(None, (run.evidence.error, run.episodes.error)):
                 run.fail(failure)
@@ -141,16 +141,24 @@ def _recording_errors(run: RunContext) -> Iterator[None]:
 
 
 @contextlib.asynccontextmanager
-async def _watching_starvation(run: RunContext, spool: Spool) -> AsyncIterator[None]:
+async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
+    """Record starvation and the nodes' status. Not in a simulation, where a request would change the history."""
     if run.simulated:
         yield
         return
-    watching = asyncio.create_task(starvation.watch(run.clock, spool.open(run.folder / starvation.FILE)))
+    starved, samples = (spool.open(run.folder / name) for name in (starvation.FILE, status_samples.FILE))
+    tasks = {
+        "the watch for starvation": asyncio.create_task(starvation.watch(run.clock, starved)),
+        "the samples of the nodes' status": asyncio.create_task(sampling.sample(run, samples)),
+    }
     try:
         yield
     finally:
-        if error := await cancel_and_wait(watching):
-            run.warn("the watch for starvation", error)
+        for task in tasks.values():
+            task.cancel()
+        for what, task in tasks.items():
+            if error := await cancel_and_wait(task):
+                run.warn(what, error)
 
 
 def _judge(run: RunContext) -> RunResult:

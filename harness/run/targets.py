@@ -128,7 +128,7 @@ class Targets:
             self._primary = primary_of(statuses) or self._primary
             late = loop.time() >= end
             if self._primary is not None and (late or not await self._election_pending(role, statuses)):
-                able = await _suitable(_candidates(role, self._nodes, statuses, self._primary), suits)
+                able = await _suitable(await self._candidates(role, statuses, self._primary), suits)
                 if able:
                     nodes = _choice(role, able, statuses, self._primary, draws)
                     status = statuses.get(self._primary)
@@ -137,6 +137,22 @@ class Targets:
             if late:
                 raise NodeError(f"for {PRIMARY_WAIT_S:g} s there was no {role} to hit: {describe(statuses)}")
             await asyncio.sleep(ASK_EVERY_S)
+
+    async def _candidates(self, role: str, statuses: Mapping[str, NodeStatus], primary: str) -> Sequence[str]:
+        """Return the nodes that may have a role. If no node claims to be a replica, any other node may be one.
+
+        `replicas` includes the running nodes that have not answered yet, so that a slow node does not escape.
+        """
+        if role == "primary":
+            return (primary,)
+        others = [node for node in self._nodes if node != primary and not _is_witness(statuses.get(node))]
+        found = [node for node in others if node in statuses and statuses[node].role is Role.REPLICA]
+        if role == "replicas" and found:
+            silent = [
+                node for node in self._system.contract().nodes if node in others and node not in statuses
+            ]
+            found += [node for node in silent if await self._runs(node)]
+        return found or others
 
     async def _election_pending(self, role: str, statuses: Mapping[str, NodeStatus]) -> bool:
         """Return whether the last primary is gone and will be replaced. A dead primary is still a target."""
@@ -191,18 +207,6 @@ def _complaint(others: list[str], statuses: Mapping[str, NodeStatus]) -> str:
 async def _suitable(nodes: Sequence[str], suits: Suits) -> tuple[str, ...]:
     able = await together(suits(node) for node in nodes)
     return tuple(node for node, is_able in zip(nodes, able, strict=True) if is_able)
-
-
-def _candidates(
-    role: str, nodes: Sequence[str], statuses: Mapping[str, NodeStatus], primary: str
-) -> tuple[str, ...]:
-    """Return the nodes that may have a role. If no node claims to be a replica, any other node may be one."""
-    if role == "primary":
-        return (primary,)
-    others = tuple(node for node in nodes if node != primary and not _is_witness(statuses.get(node)))
-    return (
-        tuple(node for node in others if node in statuses and statuses[node].role is Role.REPLICA) or others
-    )
 
 
 def _choice(

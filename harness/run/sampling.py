@@ -1,0 +1,99 @@
+"""Samples the role and the lag of each node, for the live view and the timeline."""
+
+import asyncio
+import bisect
+import contextlib
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from harness.api.observer import StatusSample
+from harness.api.system import NodeStatus, Role
+from harness.errors import FolderError
+from harness.history.spool import LineFile
+from harness.run.context import RunContext
+from harness.run.status import ask, primary_of
+from harness.tasks import cancel_and_wait, together
+
+EVERY_S = 0.25
+
+
+class LagMeter:
+    """Turns statuses into samples. It gives lag as a time, because each system has its own unit of offsets."""
+
+    def __init__(self) -> None:
+        self._term: tuple[str, int] | None = None
+        self._reached: list[tuple[int, int]] = []
+        """Each offset of the current primary, and the time at which the primary first reported it."""
+
+    def samples(self, at_ns: int, answers: Mapping[str, NodeStatus | None]) -> Iterator[StatusSample]:
+        """Yield a sample for each answer of one round. None stands for a node that gave no answer."""
+        statuses = {node: status for node, status in answers.items() if status is not None}
+        primary = primary_of(statuses)
+        head = None if primary is None else self._note(at_ns, primary, statuses[primary])
+        for node, status in answers.items():
+            if status is None:
+                yield StatusSample(at_ns=at_ns, node=node, role=None)
+                continue
+            offset = _offset(status)
+            known = head is not None and status.role is Role.REPLICA
+            lag_s = self._lag_s(at_ns, offset) if known and offset is not None else None
+            yield StatusSample(
+                at_ns=at_ns,
+                node=node,
+                role=status.role,
+                epoch=status.epoch,
+                offset=offset,
+                lag_s=lag_s,
+                degraded=status.degraded,
+            )
+
+    def _note(self, at_ns: int, primary: str, status: NodeStatus) -> int | None:
+        """Remember and return the primary's offset."""
+        head, term = _offset(status), (primary, status.epoch)
+        if head is not None:
+            if term != self._term or head < self._reached[-1][0]:
+                self._term, self._reached = term, [(head, at_ns)]
+            elif head > self._reached[-1][0]:
+                self._reached.append((head, at_ns))
+        return head
+
+    def _lag_s(self, at_ns: int, offset: int) -> float:
+        lacking = bisect.bisect_right(self._reached, offset, key=lambda reached: reached[0])
+        return round((at_ns - self._reached[lacking][1]) / 1e9, 3) if lacking < len(self._reached) else 0.0
+
+
+def _offset(status: NodeStatus) -> int | None:
+    return max((offset for offset in (status.flushed, status.applied) if offset is not None), default=None)
+
+
+async def sample(run: RunContext, file: LineFile) -> None:
+    """Record samples from the start of the clients until cancelled.
+
+    A node has at most one open request, and a silent node does not delay the samples of the others.
+    """
+    meter, asked = LagMeter(), dict[str, asyncio.Task[NodeStatus | None]]()
+    await run.started.wait()
+    try:
+        while True:
+            began_ns = run.clock.now_ns()
+            for node in run.cluster.machines:
+                if node not in asked:
+                    asked[node] = asyncio.create_task(_answer(run, node))
+            await asyncio.wait(asked.values(), timeout=EVERY_S)
+            answers = {node: asked.pop(node).result() for node in run.cluster.machines if asked[node].done()}
+            for each in meter.samples(began_ns, answers):
+                run.observer.on_status(each)
+                with contextlib.suppress(FolderError):  # the history's recorder reports a full disk
+                    file.append(msgspec.json.encode(each))
+            await asyncio.sleep(max(0.0, EVERY_S - (run.clock.now_ns() - began_ns) / 1e9))
+    finally:
+        await together(cancel_and_wait(task) for task in asked.values())
+
+
+async def _answer(run: RunContext, node: str) -> NodeStatus | None:
+    """Return a node's status. A defect of the adapter gives None, because a sample must not end a run."""
+    with contextlib.suppress(Exception):
+        status = (await ask(run.system, (node,))).get(node)
+        return msgspec.convert(msgspec.to_builtins(status), NodeStatus)
+    return None

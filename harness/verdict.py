@@ -13,6 +13,27 @@ class Verdict(enum.StrEnum):
     VIOLATED = "violated"
 
 
+NOT_JUDGED = "not judged"
+"""Takes the place of the verdict of a check that did not apply."""
+
+
+class FailOn(enum.StrEnum):
+    """The mildest outcome of many runs that fails a command. Every graver outcome fails it too."""
+
+    VIOLATED = "violated"
+    ERROR = "error"
+    INCONCLUSIVE = "inconclusive"
+    FLAKY = "flaky"
+
+    def exit_code(self, verdict: Verdict, *, interrupted: bool = False, flaky: bool = False) -> "ExitCode":
+        """Return the exit code of a merged verdict. `flaky` says that a run held only at its second try."""
+        if self is FailOn.FLAKY:
+            verdict = merge((verdict, Verdict.INCONCLUSIVE)) if flaky else verdict
+        elif _RANK[verdict] < _RANK[Verdict(self.value)]:
+            verdict = Verdict.HOLDS
+        return exit_code(verdict, interrupted=interrupted)
+
+
 class ExitCode(enum.IntEnum):
     """The exit codes of `acked`. Scripts rely on these numbers."""
 

@@ -48,7 +48,7 @@ class Convergence:
 
     def check(self, run: RecordedRun) -> CheckResult:
         if run.left_down:
-            return result_of(self.name, f"not compared: {NO_RECOVERY}", figures=_NOTHING)
+            return result_of(self.name, f"not compared: {NO_RECOVERY}", figures=_NOTHING, applies=False)
         prints = _Fingerprints(run)
         if not prints.keys:
             return replace(undecided(self.name, "no node was read in the end"), figures=_NOTHING)

@@ -25,7 +25,17 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.holders import Copies, Holders, count_copies
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.text import at, names, rest
-from harness.api import CheckResult, Finding, Medium, RecordedRun, Verdict, doubt, result_of, undecided
+from harness.api import (
+    CheckResult,
+    Finding,
+    Medium,
+    RecordedRun,
+    Verdict,
+    doubt,
+    not_judged,
+    result_of,
+    undecided,
+)
 from harness.text import plural
 
 STORIES = 10
@@ -42,7 +52,7 @@ class CopiesAtAck:
     def check(self, run: RecordedRun) -> CheckResult:
         """Judge every acknowledged write. About 4 µs a write."""
         if not run.reports:
-            return result_of(self.name, "not judged: the system does not report its copies")
+            return not_judged(self.name, "the system does not report its copies")
         facts = RunFacts(run)
         copies = count_copies(facts)
         ledger = facts.ledger

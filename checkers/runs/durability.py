@@ -55,7 +55,14 @@ class Durability:
         if figures["looked_for"]:
             figures |= {**totals.counts(), **totals.rpo()}
         summary = _summary(run, figures) + _gone(facts, rows) + _besides((*rivals, *others))
-        return result_of(self.name, summary, findings, figures=figures, certificate=_certificate(facts, rows))
+        return result_of(
+            self.name,
+            summary,
+            findings,
+            figures=figures,
+            applies=bool(findings or figures["looked_for"]),
+            certificate=_certificate(facts, rows),
+        )
 
 
 def _rivals(facts: RunFacts) -> Iterator[Finding]:

@@ -34,7 +34,9 @@ class PhantomReads:
     def check(self, run: RecordedRun) -> CheckResult:
         facts = RunFacts(run)
         if run.left_down:
-            return result_of(self.name, f"reads not compared: {NO_RECOVERY}", figures=_figures(()))
+            return result_of(
+                self.name, f"reads not compared: {NO_RECOVERY}", figures=_figures(()), applies=False
+            )
         if not facts.ledger.final:
             return replace(undecided(self.name, NO_FINAL_STATE), figures=_figures(()))
         phantoms = sorted(_phantoms(facts), key=lambda phantom: _sighting(facts, phantom).return_ns)

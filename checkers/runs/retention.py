@@ -28,6 +28,7 @@ from harness.api import (
     Stored,
     Truncated,
     Verdict,
+    not_judged,
     result_of,
     violation,
 )
@@ -44,7 +45,7 @@ class Retention:
 
     def check(self, run: RecordedRun) -> CheckResult:
         if not run.reports:
-            return result_of(self.name, "not judged: the system does not report what it stores")
+            return not_judged(self.name, "the system does not report what it stores")
         logs = {node: _DurableLog(node, run) for node in {event.node for event in run.events}}
         findings: list[Finding] = []
         for event in run.events:

@@ -17,7 +17,7 @@ from harness.api.events import NodeEvent
 from harness.api.machine import Death
 from harness.api.workload import Workload
 from harness.history.history import History
-from harness.verdict import Verdict, merge
+from harness.verdict import NOT_JUDGED, Verdict, merge
 
 LINEARIZABLE = ("linearizable", "strict-serializable", "strong-serializable")
 """The consistency models in which a read must show every write that completed before the read began."""
@@ -152,6 +152,11 @@ class CheckResult(Struct, frozen=True, kw_only=True):
     anomalies: tuple[str, ...] = ()
     certificate: Mapping[str, Any] | None = None
     applies: bool = True
+
+    @property
+    def outcome(self) -> str:
+        """The word to show: the verdict, or "not judged" for a pass that judged nothing."""
+        return NOT_JUDGED if self.verdict is Verdict.HOLDS and not self.applies else self.verdict
 
 
 def violation(title: str, *lines: str, diagnosis: Diagnosis | UnsetType = UNSET) -> Finding:

@@ -7,6 +7,8 @@ from typing import Any
 
 import click
 
+from harness.verdict import FailOn
+
 
 class Finite(click.FloatRange):
     """A range of numbers that excludes NaN and infinity."""
@@ -45,6 +47,13 @@ assignments = click.option(
     "--set", "assignments", multiple=True, metavar="KEY=VALUE", help="Change a field: settings.k=2"
 )
 repeat = click.option("--repeat", type=COUNT, default=1, help="Run this often, each time with a new seed.")
+fail_on = click.option(
+    "--fail-on",
+    type=click.Choice([level.value for level in FailOn]),
+    default=FailOn.INCONCLUSIVE.value,
+    callback=lambda _context, _option, value: FailOn(value),
+    help="The mildest outcome that gives an exit code other than 0.",
+)
 exit_codes = click.option(
     "--exit-codes",
     type=click.Choice(("acked", "bisect")),

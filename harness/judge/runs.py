@@ -60,6 +60,8 @@ def unjudged(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult
         mode=scenario.mode,
         seed=scenario.seed,
         promise=scenario.promise,
+        machines=scenario.machines,
+        faults=soundness.tally(scenario.faults if state.skipped else (), ()),
         skipped=state.skipped,
         interrupted=state.interrupted,
         error=state.error,
@@ -142,6 +144,8 @@ def _conclude(
     result = replace(
         with_checks(unjudged(scenario, state, verdict), checks),
         acknowledged=measured.acknowledged,
+        clients_s=0.0 if state.started_ns is None else max(0, run.stopped_ns - state.started_ns) / 1e9,
+        faults=soundness.tally(scenario.faults, run.episodes),
         failed=measured.failed,
         unknown=measured.unknown,
         rto=measured.rto,

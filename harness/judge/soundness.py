@@ -7,12 +7,15 @@ Every fault that the user asked for must have had an effect. A fault that a sear
 another fault had an effect.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from harness.api.checker import CheckResult, Finding, doubt
 from harness.api.episode import Episode, Proof
 from harness.api.machine import describe_deaths
+from harness.record.result import FaultTally
 from harness.record.run_state import RunState
+from harness.scenario.scenario import FaultStep
 from harness.text import plural
 from harness.verdict import Verdict, merge
 
@@ -57,6 +60,18 @@ def judge(
             "proved": healed,
             "idle": idle,
         },
+    )
+
+
+def tally(planned: Sequence[FaultStep], episodes: Sequence[Episode]) -> FaultTally:
+    """Return what became of the planned faults."""
+    faults = [episode for episode in episodes if not episode.compared]
+    missing = Counter(step.fault for step in planned) - Counter(episode.fault for episode in faults)
+    return FaultTally(
+        proved=sum(episode.bit and episode.mended for episode in faults),
+        skipped=tuple(missing.elements()),
+        idle=tuple(episode.fault for episode in faults if episode.idle),
+        unproved=tuple(each.fault for each in faults if not each.idle and not (each.bit and each.mended)),
     )
 
 

@@ -28,6 +28,19 @@ class Latency(Struct, frozen=True, kw_only=True):
     p99: float | None = None
 
 
+class FaultTally(Struct, frozen=True, kw_only=True):
+    """What became of the planned faults. A list names a fault once for each step of the plan.
+
+    A `skipped` fault was never injected, or its fallback was. An `idle` fault had nothing to act on. An `unproved`
+    fault lacks evidence of its injection or its heal.
+    """
+
+    proved: int = 0
+    skipped: tuple[str, ...] = ()
+    idle: tuple[str, ...] = ()
+    unproved: tuple[str, ...] = ()
+
+
 class RunResult(Struct, frozen=True, kw_only=True):
     """The verdict and the figures of a run.
 
@@ -50,6 +63,10 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """The version that the server reported; empty if it reported none."""
     promise: Promise | None = None
     """What the scenario demands beyond the contract of the mode."""
+    machines: str = ""
+    clients_s: float = 0.0
+    """How long the clients worked; virtual time in a simulation."""
+    faults: FaultTally = FaultTally()
     acknowledged: int = 0
     failed: int = 0
     unknown: int = 0

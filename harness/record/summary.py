@@ -2,38 +2,56 @@
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Any, Self
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from harness.api.checker import CheckResult
 from harness.api.machine import Death
 from harness.record.causes import RootCause
-from harness.record.result import Latency, Rpo, RunResult
-from harness.verdict import Verdict
+from harness.record.result import FaultTally, Latency, Rpo, RunResult
+from harness.verdict import NOT_JUDGED, Verdict
 
 
 class CheckLine(Struct, frozen=True, kw_only=True):
-    """The summary of one check."""
+    """The summary of one check. A check that did not apply has no verdict, and its summary says why."""
 
     checker: str
-    verdict: Verdict
+    verdict: Verdict | None
+    applies: bool = True
     summary: str
+
+    @classmethod
+    def of(cls, check: CheckResult, **more: Any) -> Self:
+        """Summarize a check. `more` are the fields of a subclass."""
+        verdict = None if check.outcome == NOT_JUDGED else check.verdict
+        return cls(
+            checker=check.checker, verdict=verdict, applies=check.applies, summary=check.summary, **more
+        )
+
+    @property
+    def outcome(self) -> str:
+        """The word to show."""
+        return self.verdict or NOT_JUDGED
 
 
 class FirstTry(Struct, frozen=True, kw_only=True):
-    """The first run of a cell that was repeated because the host was starved."""
+    """The first run of a cell that ran twice. `starved` describes a shortage of CPU time, if there was one."""
 
     verdict: Verdict
     why: str
-    starved: str
+    lost: int | None = None
+    starved: str | None = None
     folder: str
 
 
 class RunSummary(Struct, frozen=True, kw_only=True):
     """The output of `acked run --json`, and one cell of `acked verify --json`.
 
-    Most fields come from `RunResult`, and `seconds` is the total duration. Only cells have `machines` and a
-    `title`, which is the same on all kinds of machines. Only cells of the matrix have a `fault` and a `variant`.
+    Most fields come from `RunResult`, and `seconds` is the total duration. Only cells have a `title`, which
+    is the same on all kinds of machines. Only cells of the matrix have a `fault` and a `variant`.
+    A cell is `flaky` if it held only after a `first_try` without a verdict.
     """
 
     name: str
@@ -41,6 +59,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     machines: str = ""
     mode: str
     system: str = ""
+    version: str = ""
     fault: str | None = None
     variant: str = ""
     verdict: Verdict
@@ -48,6 +67,8 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     causes: tuple[RootCause, ...] = ()
     """The causes, without their lists of findings and operations."""
     seed: int
+    clients_s: float = 0.0
+    faults: FaultTally = FaultTally()
     acknowledged: int
     failed: int
     unknown: int
@@ -67,37 +88,26 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     deaths: tuple[Death, ...] = ()
     seconds: float
     folder: str | None
-    flaky: FirstTry | None = None
+    first_try: FirstTry | None = None
+    flaky: bool = False
 
     @property
     def outcome(self) -> str:
-        """The text for tables. A violation is never marked as flaky."""
+        """The text for tables."""
         if self.skipped:
             return "skipped"
-        return (
-            f"{self.verdict}, flaky" if self.flaky and self.verdict is not Verdict.VIOLATED else self.verdict
-        )
+        return f"{self.verdict}, flaky" if self.flaky else self.verdict
 
 
-def summarise(
-    result: RunResult,
-    *,
-    folder: Path | None,
-    title: str = "",
-    machines: str = "",
-    fault: str | None = None,
-    variant: str = "",
-) -> RunSummary:
+def summarise(result: RunResult, *, folder: Path | None) -> RunSummary:
     """Return the summary of a result."""
-    checks = (
-        CheckLine(checker=each.checker, verdict=each.verdict, summary=each.summary) for each in result.checks
-    )
+    checks = map(CheckLine.of, result.checks)
     fields = {name: value for name, value in asdict(result).items() if name in RunSummary.__struct_fields__}
     fields.update(checks=tuple(checks), seconds=round(sum(result.seconds.values()), 3))
     causes = tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes)
     fields.update(headline=result.headline, causes=causes)
     place = None if folder is None else str(folder)
-    return RunSummary(title=title, machines=machines, fault=fault, variant=variant, folder=place, **fields)
+    return RunSummary(folder=place, **fields)
 
 
 def kinds(cells: Sequence[RunSummary]) -> tuple[str, ...]:

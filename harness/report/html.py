@@ -96,7 +96,7 @@ def write_verification(folder: Path) -> Path:
     info = _read_if_there(folder / "run.json", RunInfo)
     open_modes = outcome.without_failover if outcome.expect_no_loss else {}
     files.write(folder / JUNIT_FILE, junit.of_verification(outcome.cells, open_modes))
-    homes = {cell.name: cell.name + summary.AGAIN if cell.flaky else cell.name for cell in outcome.cells}
+    homes = {cell.name: cell.name + summary.AGAIN if cell.first_try else cell.name for cell in outcome.cells}
     links = {name: link for name, home in homes.items() if (link := _link(folder, home))}
     files.write(folder / REPORT_FILE, render_verification(outcome, info, links).encode())
     return folder / REPORT_FILE

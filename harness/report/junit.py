@@ -50,7 +50,7 @@ def of_verification(cells: Sequence[RunSummary], without_failover: Mapping[str, 
 
 
 def _text(cell: RunSummary) -> str:
-    lines = [f"{check.checker}: {check.verdict}: {check.summary}" for check in cell.checks]
+    lines = [f"{check.checker}: {check.outcome}: {check.summary}" for check in cell.checks]
     return "\n".join([*lines, f"kept in {cell.folder}"])
 
 

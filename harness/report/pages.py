@@ -58,7 +58,7 @@ def _engine() -> jinja2.Environment:
         plural=plural,
         brief=brief,
         script_hash=_script_hash,
-        flakiness=summary_text.flakiness,
+        first_try=summary_text.first_try,
     )
     return engine
 

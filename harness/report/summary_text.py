@@ -38,7 +38,7 @@ def lines(result: RunResult) -> Iterator[str]:
         )
     width = max((len(check.checker) for check in checks), default=0)
     for check in checks:
-        yield f"  {check.checker:<{width}}  {check.verdict:<12}  {check.summary}"
+        yield f"  {check.checker:<{width}}  {check.outcome:<12}  {check.summary}"
     yield from (f"  warning: {warning}" for warning in result.warnings)
     yield from (f"  died: {line}" for line in describe_deaths(result.deaths))
     yield from stories(checks)
@@ -55,12 +55,10 @@ def stories(checks: Iterable[CheckResult]) -> Iterator[str]:
                 yield from (f"    {shorten(line)}" for line in finding.lines)
 
 
-def flakiness(first: FirstTry) -> str:
+def first_try(first: FirstTry) -> str:
     """Explain in one line why a cell ran twice."""
-    return (
-        f"flaky: ran twice, because the host was busy ({first.starved}) when the first run ended {first.verdict}: "
-        f"{brief(first.why)}; kept in {first.folder}"
-    )
+    host = f"The host was busy: {first.starved}" if first.starved else "Nothing shows that the host was busy"
+    return f"The first try ended as {first.verdict}: {brief(first.why).rstrip('.')}. {host}."
 
 
 def losses(result: RunResult | RunSummary) -> str:

@@ -1,10 +1,10 @@
-"""Runs a cell a second time if a busy host made its first run inconclusive or fail, and marks the cell as flaky.
+"""Runs a cell a second time if its first run was inconclusive or failed. The cell is flaky if it then holds.
 
-A second run can't hide a failure of the system. A cell with a violation or a forbidden loss never runs again. Any
-other cell runs again only if the run recorded CPU starvation at the time of the problem. Both runs are kept.
+A second run can't hide a failure of the system. A cell never runs again after a violation, or after a loss that is
+not proved to be permitted. Both runs are kept.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -13,7 +13,7 @@ from harness.errors import DamagedError
 from harness.record import run_state, starvation
 from harness.record.result import RunResult
 from harness.record.starvation import Starved
-from harness.record.summary import AGAIN, FirstTry, VerifyResult
+from harness.record.summary import AGAIN, FirstTry
 from harness.run.interrupts import Interrupts
 from harness.verdict import Verdict
 from harness.verify import verification
@@ -32,11 +32,8 @@ async def run_cells(
     watcher: CellWatcher,
     interrupts: Interrupts,
     command: Command = verification.worker,
-) -> tuple[list[CellResult], bool, dict[str, FirstTry]]:
-    """Run cells like `verification.run_cells`, then run the starved cells again, one at a time.
-
-    The third result holds the first runs of the repeated cells, by name.
-    """
+) -> tuple[list[CellResult], bool]:
+    """Run cells like `verification.run_cells`, then run the cells without a verdict again, one at a time."""
 
     def as_before(scenario: Path, home: Path) -> Sequence[str]:
         return command(scenario.with_stem(scenario.stem.removesuffix(AGAIN)), home)
@@ -44,24 +41,19 @@ async def run_cells(
     done, cut_short = await verification.run_cells(
         cells, folder, jobs=jobs, watcher=watcher, interrupts=interrupts, command=command
     )
-    starved = {each.cell.name: first for each in done if (first := first_try(each))}
-    if cut_short or not starved:
-        return done, cut_short, {}
-    again = [_again(each.cell) for each in done if each.cell.name in starved]
+    doubtful = {each.cell.name: first for each in done if (first := first_try(each))}
+    if interrupts.stop.is_set() or not doubtful:
+        return done, cut_short
+    again = [_again(each.cell) for each in done if each.cell.name in doubtful]
     second, cut_short = await verification.run_cells(
         again, folder, jobs=1, watcher=watcher, interrupts=interrupts, command=as_before
     )
-    ended = {each.cell.name.removesuffix(AGAIN): each for each in second}
-    last = [replace(ended.get(each.cell.name, each), cell=each.cell) for each in done]
-    return last, cut_short, {name: first for name, first in starved.items() if name in ended}
-
-
-def marked(outcome: VerifyResult, done: Sequence[CellResult], first: Mapping[str, FirstTry]) -> VerifyResult:
-    """Return the result of a verification with the repeated cells marked as flaky."""
-    cells = zip(outcome.cells, done, strict=True)
-    return replace(
-        outcome, cells=tuple(replace(cell, flaky=first.get(each.cell.name)) for cell, each in cells)
-    )
+    last = {each.cell.name: each for each in done}
+    for each in second:
+        if not (each.result.interrupted or each.result.skipped) or each.result.verdict is Verdict.VIOLATED:
+            name = each.cell.name.removesuffix(AGAIN)
+            last[name] = replace(each, cell=last[name].cell, first_try=doubtful[name])
+    return list(last.values()), cut_short
 
 
 def first_try(done: CellResult) -> FirstTry | None:
@@ -69,16 +61,19 @@ def first_try(done: CellResult) -> FirstTry | None:
     result = done.result
     if result.verdict not in (Verdict.INCONCLUSIVE, Verdict.ERROR) or result.skipped or result.interrupted:
         return None
-    if result.forbidden or any(check.verdict is Verdict.VIOLATED for check in result.checks):
+    if (result.lost or 0) > (result.permitted or 0) or any(
+        check.verdict is Verdict.VIOLATED for check in result.checks
+    ):
         return None
     shortage = _shortage(result, done.folder)
-    if shortage is None:
-        return None
     doubts = [check.summary for check in result.checks if check.verdict is not Verdict.HOLDS]
     return FirstTry(
         verdict=result.verdict,
         why=result.error or "; ".join(doubts),
-        starved=f"the harness ran up to {shortage.late_s:.2f} s late, and processes waited for a CPU "
+        lost=result.lost,
+        starved=None
+        if shortage is None
+        else f"the harness ran up to {shortage.late_s:.2f} s late, and processes waited for a CPU "
         f"up to {shortage.waiting:.0%} of the time",
         folder=str(done.folder),
     )

@@ -20,7 +20,7 @@ from harness.api.system import Promotes
 from harness.errors import AckedError, SettingError, UsageError
 from harness.record import run_folder, summary
 from harness.record.result import RunResult
-from harness.record.summary import VerifyResult
+from harness.record.summary import FirstTry, RunSummary, VerifyResult
 from harness.run.interrupts import Interrupts
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import Scenario
@@ -39,6 +39,19 @@ class CellResult(Struct, frozen=True, kw_only=True):
     result: RunResult
     folder: Path
     seconds: float
+    first_try: FirstTry | None = None
+
+    def summary(self) -> RunSummary:
+        """Return the summary of the run, with the cell's place in the matrix."""
+        return msgspec.structs.replace(
+            summary.summarise(self.result, folder=self.folder),
+            title=self.cell.title,
+            machines=self.cell.scenario.machines,
+            fault=self.cell.fault,
+            variant=self.cell.variant,
+            first_try=self.first_try,
+            flaky=self.first_try is not None and self.result.verdict is Verdict.HOLDS,
+        )
 
 
 class CellWatcher:
@@ -179,17 +192,7 @@ def conclude(
         expect_no_loss=plan.expect_no_loss,
         failovers=sum(each.result.failovers for each in done),
         without_failover=without,
-        cells=tuple(
-            summary.summarise(
-                each.result,
-                folder=each.folder,
-                title=each.cell.title,
-                machines=each.cell.scenario.machines,
-                fault=each.cell.fault,
-                variant=each.cell.variant,
-            )
-            for each in done
-        ),
+        cells=tuple(each.summary() for each in done),
         not_run=not_run,
         seconds=round(seconds, 1),
         folder=str(folder),
@@ -248,7 +251,14 @@ def _refused(cell: Cell, folder: Path) -> CellResult | None:
 def _unjudged(cell: Cell, *, skipped: str | None = None, error: str | None = None) -> RunResult:
     verdict = Verdict.INCONCLUSIVE if skipped else Verdict.ERROR
     mode, seed = cell.scenario.mode, cell.scenario.seed
-    return RunResult(name=cell.name, verdict=verdict, mode=mode, seed=seed, skipped=skipped, error=error)
+    return RunResult(
+        name=cell.name,
+        verdict=verdict,
+        mode=mode,
+        seed=seed,
+        skipped=skipped,
+        error=error,
+    )
 
 
 def _job(cell: Cell, folder: Path, command: Command) -> processes.Job:

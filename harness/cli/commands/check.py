@@ -301,7 +301,7 @@ def _lines(
     if result["chosen"]:
         yield f"  chosen by the operations: {', '.join(result['chosen'])}"
     width = max((len(check.checker) for check in checks), default=0)
-    yield from (f"  {check.checker:<{width}}  {check.verdict:<12}  {check.summary}" for check in checks)
+    yield from (f"  {check.checker:<{width}}  {check.outcome:<12}  {check.summary}" for check in checks)
     yield from stories(checks)
     yield from (f"  certificate: {certificate}" for certificate in saved.values())
     if result["page"]:

@@ -25,7 +25,7 @@ from harness.record.summary import RunSummary, VerifyResult
 from harness.report import html, summary_text
 from harness.scenario import assembly, scenario_file
 from harness.text import plural
-from harness.verdict import Verdict, exit_code, merge
+from harness.verdict import FailOn, Verdict, exit_code, merge
 from harness.verify import flaky, matrix, verification
 from harness.verify.matrix import Cell, Plan
 from harness.verify.verification import CellResult
@@ -52,6 +52,7 @@ _DURATION = options.Finite(min=1)
 @click.option("--expect-no-loss", is_flag=True, help="Treat a permitted loss as a violation, too.")
 @click.option("--full", is_flag=True, help="Run every variant of each fault instead of a random one.")
 @click.option("--allow-skipped", is_flag=True, help="Leave skipped cells out of the verdict.")
+@options.fail_on
 @host_options.options
 @options.results
 @options.as_json
@@ -60,6 +61,7 @@ def command(
     hosts: HostOptions | None,
     jobs: int | None,
     allow_skipped: bool,
+    fail_on: FailOn,
     results: Path,
     as_json: bool,
     **what: Any,
@@ -81,7 +83,7 @@ def command(
     interrupts, watcher = steps.catch_signals(), CellProgress(display)
     worker = verification.with_hosts(cells, hosts.arguments) if hosts else verification.worker
     with display:
-        done, interrupted, first = asyncio.run(
+        done, interrupted = asyncio.run(
             flaky.run_cells(cells, folder, jobs=jobs, watcher=watcher, interrupts=interrupts, command=worker)
         )
     seconds = time.monotonic() - began
@@ -94,7 +96,6 @@ def command(
         allow_skipped=allow_skipped,
         seconds=seconds,
     )
-    result = flaky.marked(result, done, first)
 
     def save() -> None:
         steps.record_end(folder)
@@ -108,7 +109,11 @@ def command(
         display.say(f"report: {folder / html.REPORT_FILE}")
     if as_json:
         print_json(result)
-    return exit_code(result.verdict, interrupted=interrupted)
+    if failure:
+        return exit_code(result.verdict, interrupted=interrupted)
+    return fail_on.exit_code(
+        result.verdict, interrupted=interrupted, flaky=any(cell.flaky for cell in result.cells)
+    )
 
 
 def _plan(*, scenarios: Sequence[Path], modes: Sequence[str], system: str, **others: Any) -> Plan:
@@ -194,7 +199,9 @@ def _row(cell: RunSummary) -> dict[str, object]:
 
 def _notes(result: VerifyResult, done: Sequence[CellResult]) -> Iterator[str]:
     """Yield the lines below the tables, which explain each cell that did not simply hold."""
-    yield from (f"{cell.name}: {summary_text.flakiness(cell.flaky)}" for cell in result.cells if cell.flaky)
+    yield from (
+        f"{cell.name}: {summary_text.first_try(cell.first_try)}" for cell in result.cells if cell.first_try
+    )
     for each in done:
         if each.result.verdict is Verdict.INCONCLUSIVE and not each.result.skipped:
             reasons = [check.summary for check in each.result.checks if check.verdict is not Verdict.HOLDS]

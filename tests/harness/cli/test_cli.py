@@ -469,6 +469,13 @@ def test_a_verification_tells_every_cell(
     [
         ("violated", [], (1, "VIOLATED")),
         ("crash", [], (3, "the worker fell over")),
+        ("violated", ["--fail-on", "violated"], (1, "VIOLATED")),
+        ("crash", ["--fail-on", "violated"], (0, "ERROR")),
+        ("crash", ["--fail-on", "error"], (3, "ERROR")),
+        ("doubtful", [], (2, "INCONCLUSIVE")),
+        ("doubtful", ["--fail-on", "error"], (0, "INCONCLUSIVE")),
+        ("starved once", [], (0, "flaky")),
+        ("starved once", ["--fail-on", "flaky"], (2, "flaky")),
         ("skipped", [], (2, "1 cell skipped (so this is not a pass): async-kill")),
         ("skipped", ["--allow-skipped"], (0, "1 cell skipped (left out of the verdict): async-kill")),
     ],

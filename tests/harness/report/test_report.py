@@ -153,9 +153,10 @@ def info(text: str) -> RunInfo:
 def verification(text: str = "plain") -> VerifyResult:
     run = page(text).result
     cells = tuple(
-        summary.summarise(
-            msgspec.structs.replace(run, verdict=verdict, skipped=None),
-            folder=Path("/x"),
+        msgspec.structs.replace(
+            summary.summarise(run, folder=Path("/x")),
+            verdict=verdict,
+            skipped=None,
             fault=fault,
             variant=text,
         )

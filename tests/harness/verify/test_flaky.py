@@ -1,4 +1,4 @@
-"""Cells that are run again: only those that a busy host spoilt, once, and both runs are kept."""
+"""Cells that are run again: only those without a verdict, once, and both runs are kept."""
 
 import asyncio
 import sys
@@ -40,7 +40,7 @@ def cell(name: str) -> Cell:
     return Cell(name=name, fault="kill", variant="primary", scenario=scenario)
 
 
-def test_only_what_a_busy_host_spoilt_is_run_again(tmp_path: Path) -> None:
+def test_only_a_cell_without_a_verdict_is_run_again(tmp_path: Path) -> None:
     wanted = {
         "holds": (Verdict.HOLDS, None),
         "starved once": (Verdict.HOLDS, Verdict.INCONCLUSIVE),
@@ -48,10 +48,10 @@ def test_only_what_a_busy_host_spoilt_is_run_again(tmp_path: Path) -> None:
         "starved always": (Verdict.INCONCLUSIVE, Verdict.INCONCLUSIVE),
         "starved loss": (Verdict.INCONCLUSIVE, None),
         "starved violated": (Verdict.VIOLATED, None),
-        "doubtful": (Verdict.INCONCLUSIVE, None),
+        "doubtful": (Verdict.INCONCLUSIVE, Verdict.INCONCLUSIVE),
     }
     cells = [cell(name) for name in wanted]
-    done, cut_short, first = asyncio.run(
+    done, cut_short = asyncio.run(
         flaky.run_cells(
             cells,
             tmp_path,
@@ -62,11 +62,13 @@ def test_only_what_a_busy_host_spoilt_is_run_again(tmp_path: Path) -> None:
         )
     )
     assert not cut_short
+    first = {each.cell.name: each.first_try for each in done}
+    assert [each.cell.name for each in done if each.summary().flaky] == ["starved once", "starved crash"]
     found = {each.cell.name: (each.result.verdict, first.get(each.cell.name)) for each in done}
     assert {name: (verdict, try_ and try_.verdict) for name, (verdict, try_) in found.items()} == wanted
     assert [each.cell for each in done] == cells
     again = sorted(path.parent.name for path in tmp_path.glob("cells/*-again/results.json"))
-    assert again == ["starved always-again", "starved crash-again", "starved once-again"]
+    assert again == ["doubtful-again", "starved always-again", "starved crash-again", "starved once-again"]
     assert Path(first["starved once"].folder, "results.json").is_file()
     assert "RuntimeError: no answer in time" in first["starved crash"].why
 
@@ -78,6 +80,7 @@ def test_a_flaky_cell_is_marked_and_its_runs_are_told(tmp_path: Path) -> None:
         for name in "ab"
     ]
     first = FirstTry(verdict=Verdict.ERROR, why="<refused>", starved="2 s late", folder="/first")
+    done[1] = msgspec.structs.replace(done[1], first_try=first)
     outcome = verification.conclude(
         Plan(),
         [each.cell for each in done],
@@ -87,16 +90,17 @@ def test_a_flaky_cell_is_marked_and_its_runs_are_told(tmp_path: Path) -> None:
         allow_skipped=False,
         seconds=1,
     )
-    outcome = flaky.marked(outcome, done, {"b": first})
-    assert [each.flaky for each in outcome.cells] == [None, first]
-    assert msgspec.json.decode(msgspec.json.encode(outcome))["cells"][1]["flaky"]["why"] == "<refused>"
+    assert [each.flaky for each in outcome.cells] == [False, True]
+    assert msgspec.json.decode(msgspec.json.encode(outcome))["cells"][1]["first_try"]["why"] == "<refused>"
     page = html.render_verification(outcome, None, {})
     assert "holds, flaky" in page
     assert "2 s late" in page
     assert "&lt;refused&gt;" in page
-    violated = msgspec.structs.replace(outcome.cells[1], verdict=Verdict.VIOLATED)
+    violated = msgspec.structs.replace(
+        done[1], result=msgspec.structs.replace(result, verdict=Verdict.VIOLATED)
+    ).summary()
     assert (outcome.cells[0].outcome, violated.outcome) == ("holds", "violated")
-    assert "ended error: <refused>; kept in /first" in summary_text.flakiness(first)
+    assert "ended as error: <refused>. The host was busy" in summary_text.first_try(first)
 
 
 def proof(shown: bool) -> tuple[Proof, ...]:
@@ -139,7 +143,7 @@ UNSETTLED = RunState(started_ns=1, stopped_ns=50 * S, unsettled="n3 did not answ
         ((SOUND,), RunState(), 3, True),
     ],
 )
-def test_a_shortage_excuses_only_what_went_wrong_meanwhile(
+def test_a_shortage_explains_only_what_went_wrong_meanwhile(
     tmp_path: Path, episodes: tuple[Episode, ...], course: RunState, starved_s: int, excused: bool
 ) -> None:
     starved = Starved(from_ns=starved_s * S, until_ns=starved_s * S + S // 2, late_s=0.5, waiting=1.0)
@@ -150,7 +154,14 @@ def test_a_shortage_excuses_only_what_went_wrong_meanwhile(
         name="x", verdict=Verdict.INCONCLUSIVE, mode="async", seed=1, episodes=episodes, checks=(check,)
     )
     first = flaky.first_try(CellResult(cell=cell("x"), result=result, folder=tmp_path, seconds=1))
-    assert (first is not None) is excused
-    if first is not None:
-        assert first.why == "promote went wrong"
-        assert "0.50 s late" in first.starved
+    assert first.why == "promote went wrong"
+    assert ("0.50 s late" in (first.starved or "")) is excused
+
+
+@pytest.mark.parametrize("permitted,again", [(3, True), (2, False)])
+def test_an_unexplained_loss_is_not_tried_away(tmp_path: Path, permitted: int, again: bool) -> None:
+    result = RunResult(
+        name="x", verdict=Verdict.INCONCLUSIVE, mode="async", seed=1, lost=3, permitted=permitted
+    )
+    first = flaky.first_try(CellResult(cell=cell("x"), result=result, folder=tmp_path, seconds=1))
+    assert (first and first.lost) == (3 if again else None)

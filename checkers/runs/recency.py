@@ -31,7 +31,10 @@ class Recency:
         surviving = SurvivingWrites(run)
         reads = (op for op in run.history if op.f == "get" and op.outcome is Outcome.OK)
         stale = [(read, write) for read in reads for write in surviving.missed(read, before_ns=read.call_ns)]
-        judged = plural(int((run.history.outcome[run.history.rows("get")] == OK).sum()), "read")
+        answered = int((run.history.outcome[run.history.rows("get")] == OK).sum())
+        if not answered:
+            return not_judged(self.name, "the primary answered no read")
+        judged = plural(answered, "read")
         if not stale:
             return result_of(self.name, f"{judged} showed every earlier acknowledged write")
         findings = (

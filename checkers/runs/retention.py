@@ -54,6 +54,8 @@ class Retention:
             elif not isinstance(event, Applied):
                 findings.extend(logs[event.node].apply(event))
         restarts = plural(sum(log.restarts for log in logs.values()), "restart")
+        if not findings and not any(log.restarts for log in logs.values()):
+            return not_judged(self.name, "no node restarted")
         if not findings:
             return result_of(self.name, f"all durable entries survived {restarts}")
         return result_of(self.name, f"of {restarts}, {len(findings)} lost durable entries", findings)

@@ -180,7 +180,7 @@ def test_what_others_installed_judges_every_run_that_it_applies_to(folder):
     assert "called" not in before
     assert checks(acked("check", "before", cwd=folder, packages=packages)) == before
     found = checks(acked("run", "s.yaml", "--folder", "run", cwd=folder, packages=packages))
-    assert (found["few-writes"], found["plain"], found["called"]) == ("violated", "holds", "violated")
+    assert (found["few-writes"], found["plain"], found["called"]) == ("violated", None, "violated")
     assert checks(acked("check", "run", cwd=folder, packages=packages)) == found
     without = dict.fromkeys(("few-writes", "plain", "called"), "error")
     assert checks(acked("check", "run", cwd=folder)) == {**found, **without}

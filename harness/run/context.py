@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import socket
 import traceback
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator, Sequence
@@ -76,7 +77,10 @@ class RunContext:
         time = self.cluster.time if isinstance(self.cluster, OwnTime) else HOST_TIME
         self.clock = Clock(Origin.now(time), time)
         self.world = RunWorld(cluster=self.cluster, system=self.system)
-        self.schedule: FaultSchedule | None = None
+        self.schedules: list[FaultSchedule] = []
+        """The schedules that still need healing."""
+        self.steering: socket.socket | None = None
+        """The socket of the process that injects the faults and ends the run, in place of the scenario."""
         self.own_processes = itertools.count(-1, -1)
         """The harness makes its own calls under negative process ids."""
         self.first_writes: deque[Invocation] = deque()

@@ -37,7 +37,7 @@ T = TypeVar("T")
 
 @dataclass
 class FaultSchedule:
-    """Runs step i of the plan as episode i. `patience_s` extends all time-outs for slow machines."""
+    """Runs step i of the plan as episode `first_id` + i. `patience_s` extends time-outs for slow machines."""
 
     plan: Sequence[tuple[FaultStep, Fault]]
     world: World
@@ -46,12 +46,14 @@ class FaultSchedule:
     log: EpisodeLog
     seed: int
     patience_s: float = 0.0
+    first_id: int = 0
 
     def __post_init__(self) -> None:
         self._inject_s = INJECT_S + self.patience_s
         self._heal_s = HEAL_S + self.patience_s
-        self._struck = [asyncio.Event() for _ in self.plan]
-        self._lasted = [asyncio.Event() for _ in self.plan]
+        self._steps = dict(enumerate(self.plan, self.first_id))
+        self._struck = {id_: asyncio.Event() for id_ in self._steps}
+        self._lasted = {id_: asyncio.Event() for id_ in self._steps}
         self._ending = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
         self._injections: set[asyncio.Task[tuple[Proof, ...]]] = set()
@@ -60,14 +62,14 @@ class FaultSchedule:
         """Start all episodes. The `at_s` of each step counts from `start_ns`."""
         self._tasks = [
             asyncio.create_task(self._whole_episode(id_, step, fault, start_ns))
-            for id_, (step, fault) in enumerate(self.plan)
+            for id_, (step, fault) in self._steps.items()
         ]
 
     async def wait_for_faults(self, *, due_by_s: float, full_duration: bool) -> None:
         """Wait until each fault that is due has struck or failed. With `full_duration`, wait out its `for_s`."""
-        for (step, _), event in zip(self.plan, self._lasted if full_duration else self._struck, strict=True):
+        for id_, (step, _) in self._steps.items():
             if step.at_s < due_by_s:
-                await event.wait()
+                await (self._lasted if full_duration else self._struck)[id_].wait()
 
     async def heal_all(self) -> None:
         """Start no more faults, and heal all active faults concurrently.

@@ -21,6 +21,7 @@ from harness.run.interrupts import Interrupted, unless
 from harness.run.readiness import write_until_acknowledged
 from harness.run.session import Session, own_session
 from harness.run.status import ANSWER_S, ask, primary_of
+from harness.run.steering import Steering
 from harness.run.targets import SILENT_S, Targets
 from harness.tasks import together
 
@@ -99,19 +100,21 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
     """Run the clients and inject the faults, until the time limit."""
     scenario, state = run.scenario, run.state
     with run.phase("run"):
-        schedule = run.schedule = _schedule(run)
+        schedule = _schedule(run)
+        run.schedules.append(schedule)
         overtime_s = run.patience_s or (LATE_S if scenario.faults and not run.simulated else 0.0)
         paced = by_turns(rate(generator, scenario.rate), int(scenario.quiet_s * 1e9))
         source = time_limit(paced, int((scenario.time_limit_s + overtime_s) * 1e9))
-        runner = Runner(source, run=run, workers=scenario.clients)
+        runner = Runner(paced if run.steering else source, run=run, workers=scenario.clients)
         watchers = [asyncio.create_task(_when(run.interrupts.stop, runner.stop))]
         state.started_ns = run.clock.now_ns()
         run.started.set()
         schedule.start(state.started_ns)
-        if overtime_s:
+        if overtime_s and not run.steering:
             watchers.append(asyncio.create_task(_stop_after_faults(run, runner, schedule)))
         try:
-            await unless(run.interrupts.abort.wait(), runner.run())
+            work = Steering(run, schedule).steer(runner, run.steering) if run.steering else runner.run()
+            await unless(run.interrupts.abort.wait(), work)
         finally:
             for watcher in watchers:
                 watcher.cancel()
@@ -152,15 +155,14 @@ async def _find_last_primary(run: RunContext) -> None:
 
 async def heal(run: RunContext) -> None:
     """Heal every fault that is still active. A second interrupt cancels the injections in progress."""
-    if run.schedule is None:
-        return
-    watcher = asyncio.create_task(_when(run.interrupts.abort, run.schedule.interrupt))
-    try:
-        with run.phase("heal"):
-            await run.schedule.heal_all()
-        run.schedule = None
-    finally:
-        watcher.cancel()
+    while run.schedules:
+        watcher = asyncio.create_task(_when(run.interrupts.abort, run.schedules[-1].interrupt))
+        try:
+            with run.phase("heal"):
+                await run.schedules[-1].heal_all()
+            run.schedules.pop()
+        finally:
+            watcher.cancel()
 
 
 async def fetch_logs(run: RunContext) -> None:

@@ -7,6 +7,7 @@ second interrupt it only heals and tears down.
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import AsyncIterator, Callable, Iterator
 
 from msgspec.structs import replace
@@ -36,6 +37,7 @@ def perform(
     hosts: Hosts | None = None,
     interrupts: Interrupts | None = None,
     observer: Observer | None = None,
+    steering: socket.socket | None = None,
 ) -> RunResult:
     """Run the scenario of a new recording, on the event loop that its machines need.
 
@@ -51,6 +53,7 @@ def perform(
 
     async def main() -> RunResult:
         run = RunContext(recording, kind, faults, interrupts or Interrupts(), observer or Observer())
+        run.steering = steering
         return await execute(run)
 
     with asyncio.Runner(loop_factory=_loop_factory(kind)) as runner:

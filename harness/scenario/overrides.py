@@ -35,6 +35,10 @@ def of_set(text: str) -> Override:
     if not equals or not all(path.split(".")):
         problem = Problem(label, "", "expected key=value, as in --set workload.rate=500")
         raise ScenarioError([problem])
+    if path == "faults":
+        raise ScenarioError(
+            [Problem(label, path, "faults are changed one by one, as in --set faults.0.at_s=1.5")]
+        )
     node = yaml_document.read(value, label, lines=False)
     return Override(label=label, path=tuple(path.split(".")), node=node)
 
@@ -44,8 +48,6 @@ def applied(root: YamlNode, overrides: Sequence[Override]) -> YamlNode:
     problems = []
     for override in overrides:
         try:
-            if override.path == ("faults",):
-                raise InvalidValue("faults are changed one by one, as in --set faults.0.at_s=1.5")
             root = _replaced(root, override.path, override)
         except InvalidValue as wrong:
             field = ".".join(override.path)

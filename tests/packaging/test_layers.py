@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[2]
 PACKAGES = ("harness", "nodes", "checkers", "faults")
 
 LAYERS = (
-    {"cli"},
+    {"cli", "testing"},
     {"nights"},
     {"search"},
     {"verify"},

@@ -1,6 +1,7 @@
 """Run one scenario and judge it."""
 
 import asyncio
+import socket
 import sys
 from collections.abc import Sequence
 from functools import partial
@@ -42,6 +43,7 @@ _REFRESH_NS = 100_000_000
 @options.exit_codes
 @options.results
 @click.option("--folder", type=options.FOLDER, help="Save the run in this empty folder, not below --results.")
+@click.option("--steered", type=int, hidden=True, help="The descriptor of the pytest plug-in's socket.")
 @options.as_json
 def command(
     *,
@@ -51,6 +53,7 @@ def command(
     repeat: int,
     results: Path,
     folder: Path | None,
+    steered: int | None,
     as_json: bool,
     **fields: Any,
 ) -> int:
@@ -81,8 +84,11 @@ def command(
     except KilledError as error:
         raise KilledError(f"{error}; {steps.check_hint(run)}") from error
     interrupts = steps.catch_signals()
+    steering = None if steered is None else socket.socket(fileno=steered)
     with Display(stderr=True, quiet=as_json) as display:
-        result = running.perform(run, hosts=on_hosts, interrupts=interrupts, observer=_Progress(display))
+        result = running.perform(
+            run, hosts=on_hosts, interrupts=interrupts, steering=steering, observer=_Progress(display)
+        )
 
     def save() -> None:
         steps.record_end(folder)

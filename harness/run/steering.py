@@ -1,0 +1,138 @@
+"""Lets another process inject and heal faults while the clients work. The pytest plug-in does that.
+
+The other process sends one request at a time over a packet socket, and closes the socket to end the run. A
+simulation stands still between requests, so the same requests always give the same run.
+"""
+
+import asyncio
+import contextlib
+import dataclasses
+import socket
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness import files
+from harness.api import Episode, NodeStatus
+from harness.record.run_folder import SCENARIO_FILE
+from harness.run import abilities, status
+from harness.run.clients import Runner
+from harness.run.context import RunContext
+from harness.run.faults import FaultSchedule
+from harness.scenario import assembly, scenario_file
+from harness.scenario.scenario import FaultStep
+from harness.tasks import cancel_and_wait
+
+PACKET_BYTES: Final = 1 << 17
+
+SHORTEST_S: Final = 0.001
+"""The resolution of the times in the saved scenario."""
+
+
+class InjectRequest(Struct, frozen=True, tag=True):
+    """Inject a fault now."""
+
+    step: FaultStep
+
+
+class HealRequest(Struct, frozen=True, tag=True):
+    """Heal the episode with this id."""
+
+    episode: int
+
+
+class WaitRequest(Struct, frozen=True, tag=True):
+    """Let the clients work for a time."""
+
+    seconds: float
+
+
+class StatusRequest(Struct, frozen=True, tag=True):
+    """Ask all nodes for their status."""
+
+
+SteeringRequest = InjectRequest | HealRequest | WaitRequest | StatusRequest
+
+
+class SteeringReply(Struct, frozen=True, kw_only=True):
+    """The result of a request. `lacking` says why the machines or the system do not support a fault."""
+
+    episode: Episode | None = None
+    statuses: Mapping[str, NodeStatus] = {}
+    lacking: str | None = None
+
+
+class Steering:
+    """Serves the requests of one run. Each fault gets its own copy of the empty `schedule`."""
+
+    def __init__(self, run: RunContext, schedule: FaultSchedule) -> None:
+        self._run, self._schedule = run, schedule
+        self._started_ns = run.clock.now_ns()
+        self._steps: list[FaultStep] = []
+        self._schedules: list[FaultSchedule] = []
+
+    async def steer(self, runner: Runner, channel: socket.socket) -> None:
+        """Run the clients until the socket closes. Then save the faults as a scenario that anybody can run."""
+        serving = asyncio.create_task(self._serve(channel))
+        serving.add_done_callback(lambda _: runner.stop())
+        try:
+            await runner.run()
+        finally:
+            if error := await cancel_and_wait(serving):
+                raise error
+
+    async def _serve(self, channel: socket.socket) -> None:
+        loop, simulated = asyncio.get_running_loop(), self._run.simulated
+        channel.setblocking(simulated)
+        try:
+            with contextlib.suppress(ConnectionError):  # the other process left without reading its reply
+                while packet := (
+                    channel.recv(PACKET_BYTES) if simulated else await loop.sock_recv(channel, PACKET_BYTES)
+                ):
+                    reply = await self._perform(msgspec.json.decode(packet, type=SteeringRequest))
+                    channel.send(msgspec.json.encode(reply))
+        finally:
+            self._save()
+
+    async def _perform(self, request: SteeringRequest) -> SteeringReply:
+        match request:
+            case InjectRequest(step):
+                return await self._inject(replace(step, at_s=self._since_s(self._started_ns)))
+            case HealRequest(id_):
+                episode = self._run.episodes.episodes[id_]
+                lasted_s = self._since_s(episode.injected_ns or episode.from_ns)
+                self._steps[id_] = replace(self._steps[id_], for_s=lasted_s)
+                await self._schedules[id_].heal_all()
+                return SteeringReply(episode=self._run.episodes.episodes[id_])
+            case WaitRequest(seconds):
+                await asyncio.sleep(seconds)
+                return SteeringReply()
+            case StatusRequest():
+                return SteeringReply(statuses=await status.ask(self._run.system, self._run.nodes))
+
+    async def _inject(self, step: FaultStep) -> SteeringReply:
+        run, id_ = self._run, len(self._steps)
+        plan = [(step, assembly.fault(step, run.system))]
+        if lacking := abilities.lacking(plan, cluster=run.cluster, system=run.system):
+            return SteeringReply(lacking=lacking)
+        schedule = dataclasses.replace(self._schedule, plan=plan, first_id=id_)
+        run.schedules.append(schedule)
+        self._steps.append(step)
+        self._schedules.append(schedule)
+        schedule.start(self._started_ns)
+        await schedule.wait_for_faults(due_by_s=float("inf"), full_duration=False)
+        return SteeringReply(episode=run.episodes.episodes[id_])
+
+    def _save(self) -> None:
+        run = self._run
+        limit_s = round(self._since_s(self._started_ns) + 2 * SHORTEST_S, 3)  # later than any rounded heal
+        scenario = replace(run.scenario, faults=tuple(self._steps), time_limit_s=limit_s)
+        run.scenario = run.recording.scenario = scenario
+        files.write_json(run.folder / SCENARIO_FILE, scenario)
+        files.write(run.folder / "scenario.yaml", scenario_file.dump(scenario).encode())
+
+    def _since_s(self, at_ns: int) -> float:
+        return max(SHORTEST_S, round((self._run.clock.now_ns() - at_ns) / 1e9, 3))

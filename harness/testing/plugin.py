@@ -1,0 +1,98 @@
+"""The options, the marker, the fixtures and the hooks of the pytest plug-in.
+
+pytest loads this module in every project that has Acked installed, so only the fixtures import the harness.
+"""
+
+import os
+from collections.abc import Generator, Iterator
+from importlib import import_module
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+if TYPE_CHECKING:
+    from harness.testing.runs import Acked, LiveCluster
+
+_ACKED = pytest.StashKey["Acked"]()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the options that choose where the tests run."""
+    add = parser.getgroup("acked", "fault injection with Acked").addoption
+    add("--acked-machines", metavar="KIND", help="Run on these machines instead: sim, local, ssh, vagrant.")
+    add("--acked-nodes-file", metavar="FILE", type=Path, help="The hosts for --acked-machines=ssh.")
+    add("--acked-seed", metavar="N", type=int, help="Use this seed instead.")
+    add(
+        "--acked-results",
+        metavar="FOLDER",
+        type=Path,
+        default="runs",
+        help="Keep the runs here. Default: runs",
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Register the marker."""
+    config.addinivalue_line("markers", "acked(scenario=None, **fields): the scenario of Acked's fixtures")
+
+
+@pytest.fixture
+def acked(request: pytest.FixtureRequest) -> Iterator["Acked"]:
+    """Run scenarios with `acked.run()`, or start a cluster with `acked.start()`."""
+    from harness.testing.runs import Acked
+
+    option, home = request.config.option, request.config.invocation_params.dir
+    marked: dict[str, Any] = {}
+    for marker in reversed(list(request.node.iter_markers("acked"))):
+        if len(marker.args) > 1:
+            pytest.fail("the marker `acked` takes one scenario file, and fields by name", pytrace=False)
+        marked |= dict(zip(("scenario",), marker.args, strict=False)) | dict(marker.kwargs)
+    forced = {"machines": option.acked_machines, "seed": option.acked_seed}
+    fixture = request.node.stash[_ACKED] = Acked(
+        test=request.node.name,
+        base=request.path.parent,
+        results=home / option.acked_results,
+        marked=marked,
+        forced={name: value for name, value in forced.items() if value is not None},
+        options=("--nodes-file", str(home / option.acked_nodes_file)) if option.acked_nodes_file else (),
+    )
+    yield fixture
+    fixture.close()
+
+
+@pytest.fixture
+def acked_cluster(acked: "Acked") -> "LiveCluster":
+    """A running cluster with working clients, as the marker `acked` describes it."""
+    return acked.start()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    """Fail a test that leaves a cluster running, unless the cluster's run holds."""
+    __tracebackhide__ = True
+    yield
+    if _ACKED in item.stash:
+        for run in item.stash[_ACKED].finish_clusters():
+            run.assert_holds()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Attach the pages of a failed test's runs to its output, to JUnit XML, and to pytest-html's report."""
+    report = yield
+    if report.failed and _ACKED in item.stash:
+        item.stash[_ACKED].close()
+        for page in item.stash[_ACKED].pages():
+            item.user_properties.append(("attachment", str(page)))
+            # GitLab and Jenkins look for this form in the output that JUnit XML holds.
+            item.add_report_section(
+                report.when,
+                "stdout",
+                f"[[ATTACHMENT|{os.path.relpath(page, item.config.invocation_params.dir)}]]\n",
+            )
+            report.sections.append(("Acked's report", page.as_uri()))
+            if item.config.pluginmanager.has_plugin("html"):
+                link = import_module("pytest_html.extras").url(page.as_uri(), name="Acked's report")
+                vars(report).setdefault("extras", []).append(link)
+    return report

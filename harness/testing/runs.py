@@ -1,0 +1,249 @@
+"""The objects that a user's test works with.
+
+Each run is an `acked run` in a child process, because local machines need a process that has no threads and may
+enter new namespaces.
+"""
+
+import contextlib
+import json
+import re
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from harness.api import Episode, NodeStatus
+from harness.errors import AckedError
+from harness.history import json_lines
+from harness.record import run_folder
+from harness.record.result import RunResult
+from harness.report import summary_text
+from harness.report.html import REPORT_FILE
+from harness.run import status, steering
+from harness.run.steering import SteeringReply, SteeringRequest
+from harness.scenario import scenario_file, yaml_document
+from harness.scenario.overrides import Override
+from harness.scenario.scenario import Scenario
+from harness.scratch import Scratch
+from harness.text import escaped
+from harness.verdict import Verdict
+
+__tracebackhide__ = True
+
+
+class FinishedRun(RunResult, frozen=True, kw_only=True):
+    """The result of a run, and the run's folder."""
+
+    folder: Path
+
+    @property
+    def page(self) -> Path:
+        """The HTML report."""
+        return self.folder / REPORT_FILE
+
+    def assert_holds(self) -> None:
+        """Raise AssertionError with the run's findings, unless the verdict is `holds`."""
+        if self.verdict is not Verdict.HOLDS:
+            raise AssertionError("\n".join(map(escaped, summary_text.lines(self))))
+
+    def __repr__(self) -> str:
+        return f"<{self.verdict}: {escaped(self.headline)}>"
+
+
+class _Child:
+    """The process of one run. `folder` is known once the process has ended with a result."""
+
+    def __init__(self, scenario: Scenario, options: Sequence[str], *, steered: bool) -> None:
+        self.scenario = scenario
+        self.folder: Path | None = None
+        self.channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        self._scratch, self._message = Scratch(), ""
+        path, self._stdout, self._stderr = (
+            self._scratch.path / name for name in ("scenario.yaml", "out", "err")
+        )
+        path.write_text(scenario_file.dump(scenario), encoding="utf-8")
+        argv = [sys.executable, "-P", "-m", "harness", "run", str(path), "--json", *options]
+        with theirs, self._stdout.open("wb") as stdout, self._stderr.open("wb") as stderr:
+            self._process = subprocess.Popen(
+                [*argv, "--steered", str(theirs.fileno())] if steered else argv,
+                stdin=subprocess.DEVNULL,
+                stdout=stdout,
+                stderr=stderr,
+                pass_fds=[theirs.fileno()],
+                start_new_session=True,  # so that one Ctrl-C arrives once, through `stopping_on_errors`
+            )
+
+    def wait(self) -> None:
+        """End the steering, and wait until the run has healed its faults, judged, and stopped its machines."""
+        self.channel.close()
+        with self.stopping_on_errors():
+            self._process.wait()
+        if self._scratch.path.exists():
+            with self._scratch:
+                self._message = self._stderr.read_text(errors="replace")
+                if folder := json.loads(self._stdout.read_bytes() or "{}").get("folder"):
+                    self.folder = Path(folder)
+
+    @contextlib.contextmanager
+    def stopping_on_errors(self) -> Iterator[None]:
+        """Ask the run to stop if Ctrl-C or a test's time-out interrupts the block."""
+        try:
+            yield
+        except BaseException:
+            self._process.terminate()
+            raise
+
+    def result(self) -> FinishedRun:
+        """Wait for the run. Skip the test if the run was skipped, and fail it if the run has no result."""
+        self.wait()
+        if self.folder is None:
+            pytest.fail(self._message or f"acked run ended with {self._process.returncode}", pytrace=False)
+        result = json_lines.read_record(self.folder / run_folder.RESULTS_FILE, RunResult)
+        if result.skipped:
+            pytest.skip(result.skipped)
+        return FinishedRun(**msgspec.structs.asdict(result), folder=self.folder)
+
+
+class LiveCluster:
+    """A running system. Its clients work until `finish`."""
+
+    def __init__(self, child: _Child, base: Path) -> None:
+        self._child, self._base = child, base
+        self.finished = False
+
+    def wait(self, seconds: float) -> None:
+        """Let the clients work. On simulated machines, time passes only during this class's methods."""
+        self._ask(steering.WaitRequest(seconds))
+
+    def status(self) -> Mapping[str, NodeStatus]:
+        """Return the status of each node that answers."""
+        return self._ask(steering.StatusRequest()).statuses
+
+    def primary(self) -> str | None:
+        """Return the primary with the highest epoch, or None if no node claims that role."""
+        return status.primary_of(self.status())
+
+    def inject(self, fault: str, target: str | None = None, **options: Any) -> Episode:
+        """Inject a fault as a scenario would, and return when it has struck. It lasts until `heal` or `finish`.
+
+        Skips the test if the machines do not support the fault, and fails it if the injection fails.
+        """
+        entry = {fault: options, "at_s": 0, **({"target": target} if target else {})}
+        text = scenario_file.dump(self._child.scenario)
+        (step,) = _parse(text, "the cluster", {"faults": [entry]}, self._base).faults
+        return self._episode(steering.InjectRequest(step))
+
+    def heal(self, episode: Episode) -> Episode:
+        """Heal a fault, and return its episode with all evidence. Fails the test if the heal fails."""
+        return self._episode(steering.HealRequest(episode.id))
+
+    def finish(self) -> FinishedRun:
+        """Stop the clients, heal all faults, read what survived, and return the verdict."""
+        self.finished = True
+        return self._child.result()
+
+    def _episode(self, request: SteeringRequest) -> Episode:
+        reply = self._ask(request)
+        if reply.episode is None:
+            if (run := self.finish()).verdict is Verdict.VIOLATED:  # a skip must not hide it
+                run.assert_holds()
+            pytest.skip(str(reply.lacking))
+        if reply.episode.error:
+            pytest.fail(escaped(f"{reply.episode.fault}: {reply.episode.error}"))
+        return reply.episode
+
+    def _ask(self, request: SteeringRequest) -> SteeringReply:
+        if self.finished:
+            pytest.fail("the cluster has finished; start another one with acked.start()")
+        with self._child.stopping_on_errors(), contextlib.suppress(ConnectionError):
+            self._child.channel.send(msgspec.json.encode(request))
+            if packet := self._child.channel.recv(steering.PACKET_BYTES):
+                return msgspec.json.decode(packet, type=SteeringReply)
+        pytest.fail(f"the run ended before the test did: {self.finish()!r}")
+
+
+@dataclass(kw_only=True)
+class Acked:
+    """The fixture `acked`. A call's fields replace the `marked` ones, and the `forced` ones replace both."""
+
+    test: str
+    base: Path
+    """The folder of the test's file. Relative paths start here."""
+    results: Path
+    marked: Mapping[str, Any]
+    forced: Mapping[str, Any]
+    options: Sequence[str]
+    """Further options of `acked run`."""
+    _children: list[_Child] = field(default_factory=list)
+    _clusters: list[LiveCluster] = field(default_factory=list)
+
+    def run(self, scenario: str | Path | None = None, **fields: Any) -> FinishedRun:
+        """Run a scenario to its end. Fails the test if the scenario has a mistake, but not for any verdict."""
+        return self._spawn(self._scenario(scenario, fields), steered=False).result()
+
+    def start(self, scenario: str | Path | None = None, **fields: Any) -> LiveCluster:
+        """Start a cluster and its clients, and return when the system has acknowledged a write."""
+        checked = self._scenario(scenario, fields)
+        if checked.faults:
+            pytest.fail("the test injects a live cluster's faults itself: pass faults=[], or use acked.run()")
+        cluster = LiveCluster(self._spawn(checked, steered=True), self.base)
+        self._clusters.append(cluster)
+        cluster.wait(0)
+        return cluster
+
+    def finish_clusters(self) -> list[FinishedRun]:
+        """Finish the clusters that are still running."""
+        return [cluster.finish() for cluster in self._clusters if not cluster.finished]
+
+    def close(self) -> None:
+        """Wait until all processes have ended."""
+        for child in self._children:
+            child.wait()
+
+    def pages(self) -> list[Path]:
+        """Return the pages of the runs that have ended."""
+        return [child.folder / REPORT_FILE for child in self._children if child.folder]
+
+    def __repr__(self) -> str:
+        return f"<Acked, with runs in {self.results}>"
+
+    def _spawn(self, scenario: Scenario, *, steered: bool) -> _Child:
+        self._children.append(
+            _Child(scenario, ("--results", str(self.results), *self.options), steered=steered)
+        )
+        return self._children[-1]
+
+    def _scenario(self, file: str | Path | None, fields: Mapping[str, Any]) -> Scenario:
+        fields = {**self.marked, **fields, **self.forced}
+        marked_file = fields.pop("scenario", None)
+        if file := file or marked_file:
+            with _failing():
+                text = scenario_file.read_text(path := self.base / file)
+            return _parse(text, str(path), fields, path.parent)
+        name = re.sub(r"[^A-Za-z0-9_.]+", "-", self.test)[:60].strip("-_.")
+        return _parse("{}", self.test, {"name": name, **fields}, self.base)
+
+
+def _parse(text: str, source: str, fields: Mapping[str, Any], base: Path) -> Scenario:
+    with _failing():
+        changes = []
+        for name, value in fields.items():
+            label = f"{name}={value!r}"
+            node = yaml_document.read(json.dumps(value, default=str, ensure_ascii=False), label, lines=False)
+            changes.append(Override(label=label, path=(name,), node=node))
+        return scenario_file.parse(text, source, changes, base=base)
+
+
+@contextlib.contextmanager
+def _failing() -> Iterator[None]:
+    """Fail the test with the message of an error of Acked, without the harness's traceback."""
+    try:
+        yield
+    except AckedError as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None

@@ -1,0 +1,165 @@
+"""The pytest plug-in, as a user's suite sees it."""
+
+import re
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from xml.etree import ElementTree as ET
+
+import pytest
+
+from harness.history import json_lines
+from harness.record.result import RunResult
+from harness.scenario import scenario_file
+
+DOCS = Path(__file__).parents[3] / "docs/pytest.md"
+PYTEST = (sys.executable, "-m", "pytest", "-W", "error", "--strict-markers", "-p", "no:hypothesispytest")
+
+SUITE = """
+import time
+import pytest
+
+pytestmark = pytest.mark.acked(mode="async", machines="sim", workload={"rate": 40}, seed=1)
+STRICT = "no acknowledged write is lost"
+
+def isolate(cluster):
+    cluster.wait(0.5)
+    cut = cluster.inject("partition", shape="primary-isolated")
+    cluster.wait(2.5)
+    assert cluster.heal(cut).mended
+
+@pytest.mark.acked(promise=STRICT)
+def test_unfinished(acked_cluster):
+    isolate(acked_cluster)
+
+@pytest.mark.acked(promise=STRICT)
+def test_expected(acked_cluster):
+    time.sleep(0.05)
+    isolate(acked_cluster)
+    assert acked_cluster.finish().verdict == "violated"
+
+def test_raises(acked_cluster):
+    acked_cluster.wait(0.2)
+    acked_cluster.inject("kill", "n2")
+    acked_cluster.inject("pause", "n3")
+    acked_cluster.inject("kil")
+
+@pytest.mark.acked("short.yaml", mode="sync", seed=2)
+def test_fields(acked):
+    run = acked.run(seed=3)
+    assert (run.name, run.mode, run.seed, run.page.is_file()) == ("short", "sync", 3, True)
+
+def test_mistake(acked):
+    acked.run(mode="qorum")
+
+def test_unsupported(acked_cluster):
+    acked_cluster.inject("kernel-panic", "n1")
+
+def test_no_hosts(acked):
+    acked.start(machines="ssh")
+"""
+
+
+def run_suite(folder: Path, code: str, *options: str) -> subprocess.CompletedProcess[str]:
+    (folder / "test_mine.py").write_text(code)
+    return subprocess.run([*PYTEST, *options], cwd=folder, capture_output=True, text=True, check=False)
+
+
+@pytest.fixture(scope="module")
+def suite(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("suite")
+    (folder / "short.yaml").write_text("{name: short, mode: quorum, time_limit_s: 0.5}")
+    done = run_suite(
+        folder, SUITE, "--junitxml=junit.xml", "-o", "junit_logging=system-out", "--html=all.html"
+    )
+    assert "4 failed, 2 passed, 1 skipped in" in done.stdout, done.stdout + done.stderr
+    (folder / "output").write_text(done.stdout)
+    return folder
+
+
+def case(suite: Path, name: str) -> str:
+    return ET.tostring(ET.parse(suite / "junit.xml").find(f".//testcase[@name='test_{name}']"), "unicode")
+
+
+def run_of(suite: Path, name: str) -> Path:
+    (folder,) = suite.glob(f"runs/*-test_{name}-s*")
+    return folder
+
+
+def test_a_violation_fails_a_test_that_did_not_look_and_its_page_is_attached(suite: Path) -> None:
+    page, text = run_of(suite, "unfinished") / "report.html", case(suite, "unfinished")
+    assert re.search(r"<failure.*VIOLATED.*lost", text, re.DOTALL)
+    assert page.is_file()
+    assert f'<property name="attachment" value="{page}"' in text
+    assert f"[[ATTACHMENT|runs/{page.parent.name}/report.html]]" in text
+    assert page.as_uri() in (suite / "output").read_text()
+    assert re.search(rf"href=\S*{re.escape(page.as_uri())}", (suite / "all.html").read_text())
+
+
+@pytest.mark.parametrize("name", ["expected", "fields"])
+def test_a_passing_test_has_no_attachment(suite: Path, name: str) -> None:
+    assert not re.search("<failure|<skipped|attachment", case(suite, name))
+
+
+def test_a_steered_simulation_ignores_the_real_time(suite: Path) -> None:
+    one, other = ((run_of(suite, name) / "history.jsonl").read_bytes() for name in ("unfinished", "expected"))
+    assert one == other
+
+
+def test_the_injected_faults_are_saved_as_a_scenario(suite: Path) -> None:
+    (step,) = scenario_file.load(run_of(suite, "expected") / "scenario.yaml").faults
+    assert (step.fault, step.options) == ("partition", {"shape": "primary-isolated"})
+    assert (step.at_s, step.for_s) == (0.5, 2.5)
+
+
+def test_the_faults_of_a_failed_test_are_healed(suite: Path) -> None:
+    result = json_lines.read_record(run_of(suite, "raises") / "results.json", RunResult)
+    assert [(each.fault, each.mended) for each in result.episodes] == [("kill", True), ("pause", True)]
+    assert "attachment" in case(suite, "raises")
+
+
+@pytest.mark.parametrize(
+    ("name", "message"),
+    [
+        ("mistake", "<failure.*qorum.*quorum"),
+        ("raises", "<failure.*'kil'.*kill"),
+        ("no_hosts", "<failure.*--node"),
+        ("unsupported", "<skipped.*a kernel of their own"),
+    ],
+)
+def test_a_test_that_cannot_run_says_why(suite: Path, name: str, message: str) -> None:
+    assert re.search(message, case(suite, name))
+
+
+@pytest.mark.cluster
+def test_the_examples_of_the_documentation_pass_on_real_processes(tmp_path: Path) -> None:
+    code = "\n".join(re.findall(r"```python\n(.*?)```", DOCS.read_text(), re.DOTALL))
+    done = run_suite(tmp_path, code, "-k", "not semi_sync", "--acked-seed=5", "--acked-results=kept")
+    assert "2 passed, 1 deselected in" in done.stdout, done.stdout
+    assert len(list(tmp_path.glob("kept/*-s5"))) == 2
+
+
+@pytest.mark.cluster
+def test_ctrl_c_heals_and_keeps_the_run(tmp_path: Path) -> None:
+    (tmp_path / "test_mine.py").write_text(
+        "def test_long(acked):\n"
+        "    cluster = acked.start(mode='quorum', workload={'rate': 20})\n"
+        "    cluster.inject('kill', 'replica')\n"
+        "    print('struck', flush=True)\n"
+        "    cluster.wait(600)\n"
+    )
+    argv = ["env", "--default-signal=INT", *PYTEST, "-s"]
+    with subprocess.Popen(argv, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as process:
+        assert any("struck" in line for line in process.stdout)
+        process.send_signal(signal.SIGINT)
+        process.communicate(timeout=120)
+    assert process.returncode == pytest.ExitCode.INTERRUPTED
+    (kill,) = json_lines.read_record(run_of(tmp_path, "long") / "results.json", RunResult).episodes
+    assert kill.mended
+
+
+def test_loading_the_plugin_imports_nothing_of_the_harness() -> None:
+    code = "import sys, harness.testing.plugin; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
+    assert {"harness.api", "msgspec", "yaml"}.isdisjoint(loaded)

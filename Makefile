@@ -13,7 +13,7 @@ VENV := .venv
 READY := $(VENV)/ready
 RUN := $(VENV)/bin/python -m
 
-.PHONY: verify test databases test-long kills mutation vm clean
+.PHONY: verify test databases test-long kills mutation vm schemas clean
 .DELETE_ON_ERROR:
 
 verify: $(READY)
@@ -51,6 +51,10 @@ kills: $(READY)
 # Mutation testing of the checkers: ARGS="--minutes 60 --only transactions".
 mutation: $(READY)
 	$(VENV)/bin/python tests/mutation/mutation.py $(ARGS)
+
+# Writes the published JSON schemas again, after a change of the records.
+schemas: $(READY)
+	for file in docs/schemas/*.json; do $(RUN) harness schema $$(basename $$file .json) > $$file || exit; done
 
 vm: $(READY)
 	@.ci/host vm

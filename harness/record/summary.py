@@ -1,4 +1,4 @@
-"""The JSON summaries of runs and verifications."""
+"""The JSON summaries of runs, verifications and checked histories. `acked schema` publishes them."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -35,6 +35,11 @@ class CheckLine(Struct, frozen=True, kw_only=True):
         """The word to show."""
         return self.verdict or NOT_JUDGED
 
+    @property
+    def reason(self) -> str:
+        """The summary, to be shown beside the outcome."""
+        return self.summary.removeprefix(f"{NOT_JUDGED}: ")
+
 
 class FirstTry(Struct, frozen=True, kw_only=True):
     """The first run of a cell that ran twice. `starved` describes a shortage of CPU time, if there was one."""
@@ -44,6 +49,21 @@ class FirstTry(Struct, frozen=True, kw_only=True):
     lost: int | None = None
     starved: str | None = None
     folder: str
+
+
+class Certainty(Struct, frozen=True, kw_only=True):
+    """The strength of the evidence that failovers lose no write.
+
+    `tally` gives the counts in words. `sentence` adds the bound, and is None unless the runs justify one.
+    `weaknesses` are whole sentences.
+    """
+
+    writes: int
+    lost: int
+    failovers: int
+    tally: str
+    sentence: str | None
+    weaknesses: tuple[str, ...]
 
 
 class RunSummary(Struct, frozen=True, kw_only=True):
@@ -110,17 +130,87 @@ def summarise(result: RunResult, *, folder: Path | None) -> RunSummary:
     return RunSummary(folder=place, **fields)
 
 
-def kinds(cells: Sequence[RunSummary]) -> tuple[str, ...]:
-    """Return the kinds of machines that cells were run on, in order."""
-    return tuple(dict.fromkeys(cell.machines for cell in cells))
+class RepeatedRuns(Struct, frozen=True, kw_only=True):
+    """The output of `acked run --repeat N --json`."""
+
+    verdict: Verdict
+    runs: tuple[RunSummary, ...]
+    certainty: Certainty
+    folder: str
+
+
+class FindingLines(Struct, frozen=True):
+    """One thing that a checker found: a title, and the lines of its story."""
+
+    verdict: Verdict
+    title: str
+    lines: tuple[str, ...]
+
+
+class CheckDetails(CheckLine, frozen=True, kw_only=True):
+    """One check of a history. `certificate` is the path of its certificate, if one was saved."""
+
+    anomalies: tuple[str, ...]
+    figures: Mapping[str, Any]
+    findings: tuple[FindingLines, ...]
+    certificate: str | None
+
+
+class HistorySummary(Struct, frozen=True, kw_only=True):
+    """The output of `acked check --json` for a history. `chosen` names the checkers that Acked chose itself."""
+
+    verdict: Verdict
+    headline: str
+    causes: tuple[RootCause, ...]
+    anomalies: tuple[str, ...]
+    operations: int
+    seconds: float
+    reading_seconds: float
+    file: str
+    format: str
+    chosen: tuple[str, ...]
+    notes: tuple[str, ...]
+    checks: tuple[CheckDetails, ...]
+    page: str | None
+
+
+class CommandFailure(Struct, frozen=True, kw_only=True):
+    """The output of any command with `--json` that ends before it has a result."""
+
+    verdict: Verdict
+    error: str
+    exit_code: int
 
 
 def side_by_side(cells: Sequence[RunSummary]) -> Mapping[str, Mapping[str, RunSummary]]:
-    """Return the cells by their title, and by the kind of machines that they were run on."""
+    """Return the cells that ran on several kinds of machines, by their title and by the kind."""
     found: dict[str, dict[str, RunSummary]] = {}
     for cell in cells:
         found.setdefault(cell.title, {})[cell.machines] = cell
-    return found
+    return {title: by_kind for title, by_kind in found.items() if len(by_kind) > 1}
+
+
+def compared_kinds(cells: Sequence[RunSummary]) -> tuple[str, ...]:
+    """Return the kinds of machines that stand side by side, in order."""
+    return tuple(dict.fromkeys(kind for by_kind in side_by_side(cells).values() for kind in by_kind))
+
+
+class MeasuredValue(Struct, frozen=True):
+    """One value in the comparison of modes. `cell` names the run that shows it."""
+
+    text: str
+    detail: str = ""
+    cell: str | None = None
+
+    def __str__(self) -> str:
+        return f"{self.text} ({self.detail})" if self.detail else self.text
+
+
+class Comparison(Struct, frozen=True, kw_only=True):
+    """The textbook comparison of sync modes. Each row has one value for each mode."""
+
+    modes: tuple[str, ...]
+    rows: Mapping[str, tuple[MeasuredValue, ...]]
 
 
 VERIFY_FILE = "verify.json"
@@ -134,12 +224,15 @@ class VerifyResult(Struct, frozen=True, kw_only=True):
     """
 
     verdict: Verdict
+    headline: str
     seed: int
     interrupted: bool
     allow_skipped: bool
     expect_no_loss: bool
     failovers: int = 0
     without_failover: Mapping[str, str] = {}
+    certainty: Mapping[str, Certainty] = {}
+    comparison: Comparison | None = None
     cells: tuple[RunSummary, ...]
     not_run: tuple[str, ...]
     seconds: float

@@ -5,11 +5,11 @@ risk. If n independent trials show no failure, the probability of a failure is b
 is the rule of three (Hanley and Lippman-Hand, 1983). It is always a little weaker than the exact bound.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from msgspec import Struct
+from msgspec.structs import replace
 
-from harness.record.summary import RunSummary
+from harness.record.summary import Certainty, RunSummary
 from harness.scenario.scenario import SIMULATED
 from harness.text import plural
 from harness.verdict import Verdict
@@ -19,21 +19,6 @@ FEWEST_FAILOVERS = 10
 
 SHORT_S = 60.0
 """Runs are short if the clients worked for less than this in each of them."""
-
-
-class Certainty(Struct, frozen=True, kw_only=True):
-    """The strength of the evidence that failovers lose no write.
-
-    `tally` gives the counts in words. `sentence` adds the bound, and is None unless the runs justify one.
-    `weaknesses` are whole sentences.
-    """
-
-    writes: int
-    lost: int
-    failovers: int
-    tally: str
-    sentence: str | None
-    weaknesses: tuple[str, ...]
 
 
 def of(runs: Iterable[RunSummary]) -> Certainty:
@@ -75,6 +60,30 @@ def of(runs: Iterable[RunSummary]) -> Certainty:
     )
 
 
+def by_mode(cells: Sequence[RunSummary]) -> Mapping[str, Certainty]:
+    """Return the certainty of each mode of a verification. Different systems are never added up.
+
+    If a mode has cells in the matrix, its cases that hold don't count. Cases have settings of their own, and many
+    are built to lose writes.
+    """
+    several = len({cell.system for cell in cells} - {""}) > 1
+    groups: dict[str, list[RunSummary]] = {}
+    for cell in cells:
+        groups.setdefault(f"{cell.system} {cell.mode}".strip() if several else cell.mode, []).append(cell)
+    return {mode: _of_mode(group) for mode, group in groups.items()}
+
+
+def _of_mode(cells: Sequence[RunSummary]) -> Certainty:
+    if not any(cell.fault for cell in cells):
+        return of(cells)
+    cases = [cell for cell in cells if cell.fault is None and cell.verdict is Verdict.HOLDS]
+    found = of(cell for cell in cells if cell not in cases)
+    if losing := [cell.name for cell in cases if cell.lost]:
+        note = f"The count leaves out the cases, which had permitted losses in {', '.join(losing)}."
+        return replace(found, weaknesses=(*found.weaknesses, note))
+    return found
+
+
 def _decided(run: RunSummary) -> bool:
     return run.verdict in (Verdict.HOLDS, Verdict.VIOLATED)
 
@@ -98,7 +107,7 @@ def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
     if unread := sum(run.acknowledged - run.looked_for for run in runs):
         yield f"The final reads did not look for {plural(unread, 'acknowledged write')}."
     if 0 < (longest_s := max((run.clients_s for run in runs), default=0)) < SHORT_S:
-        span = f"only {longest_s:.1f} s" if len(runs) == 1 else f"at most {longest_s:.1f} s in a run"
+        span = f"only {longest_s:.1f} s" if len(runs) == 1 else f"less than {SHORT_S:g} s in each run"
         yield f"The clients worked for {span}. Defects that need more time or data stay hidden."
 
 

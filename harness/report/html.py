@@ -1,10 +1,9 @@
-"""Writes the reports of a run or a verification: a self-contained HTML page, and JUnit XML."""
+"""Writes the reports of a run: a self-contained HTML page, JUnit XML and a Markdown summary."""
 
 import shlex
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import TypeVar
-from urllib.parse import quote
 
 from msgspec import Struct
 
@@ -22,8 +21,8 @@ from harness.record.recording import Recording, check_command
 from harness.record.result import RunResult
 from harness.record.run_folder import RESULTS_FILE, RunInfo
 from harness.record.run_state import RunState
-from harness.record.summary import VERIFY_FILE, RunSummary, VerifyResult
-from harness.report import charts, junit, node_events, pages, sequence, summary_text
+from harness.record.summary import VERIFY_FILE, RunSummary
+from harness.report import charts, junit, markdown, node_events, pages, sequence
 from harness.report.charts import Timeline
 from harness.report.sequence import Chart
 from harness.scenario.scenario import Scenario
@@ -33,7 +32,6 @@ T = TypeVar("T")
 Record = TypeVar("Record", bound=Struct)
 
 REPORT_FILE = "report.html"
-JUNIT_FILE = "junit.xml"
 
 EXPECTATIONS = "expectations"
 """The name of the check of the scenario's own expectations."""
@@ -71,34 +69,22 @@ class RunPage(Struct, frozen=True, kw_only=True):
 
 
 def write(folder: Path) -> Path:
-    """Write the reports of a run or a verification again, and return the path of the page.
+    """Write the reports of a run again, and return the path of the page.
 
-    Raises UsageError if the folder holds neither, and DamagedError if a file is damaged.
+    Raises UsageError if the folder holds no finished run, and DamagedError if a file is damaged.
     """
-    if (folder / VERIFY_FILE).is_file():
-        return write_verification(folder)
     if (folder / RESULTS_FILE).is_file():
         return write_run(Recording(folder))
     raise UsageError(f"{folder}: not a finished run: it has neither {RESULTS_FILE} nor {VERIFY_FILE}")
 
 
 def write_run(recording: Recording) -> Path:
-    """Write the page and the JUnit file of a finished run."""
+    """Write the reports of a finished run."""
     page, folder = load(recording), recording.folder
-    files.write(folder / JUNIT_FILE, junit.of_run(page.result))
+    run = summary.summarise(page.result, folder=folder)
+    files.write(folder / junit.FILE, junit.of_run(run))
+    files.write(folder / markdown.FILE, markdown.of_run(run))
     files.write(folder / REPORT_FILE, render_run(page).encode())
-    return folder / REPORT_FILE
-
-
-def write_verification(folder: Path) -> Path:
-    """Write the page and the JUnit file of a verification."""
-    outcome = json_lines.read_record(folder / VERIFY_FILE, VerifyResult)
-    info = _read_if_there(folder / "run.json", RunInfo)
-    open_modes = outcome.without_failover if outcome.expect_no_loss else {}
-    files.write(folder / JUNIT_FILE, junit.of_verification(outcome.cells, open_modes))
-    homes = {cell.name: cell.name + summary.AGAIN if cell.first_try else cell.name for cell in outcome.cells}
-    links = {name: link for name, home in homes.items() if (link := _link(folder, home))}
-    files.write(folder / REPORT_FILE, render_verification(outcome, info, links).encode())
     return folder / REPORT_FILE
 
 
@@ -107,25 +93,6 @@ def render_run(page: RunPage) -> str:
     explanation = sentence(page.result.verdict, [page.result])
     return pages.render(
         "run.html", page=page, result=page.result, sentence=explanation, texts=TEXTS, runbook=runbook.STEPS
-    )
-
-
-def render_verification(outcome: VerifyResult, info: RunInfo | None, links: Mapping[str, str]) -> str:
-    """Return the page of a verification; `links` are the relative addresses of the cells' own pages."""
-    kinds = summary.kinds(outcome.cells)
-    again = shlex.join(info.command) if info else f"acked verify --seed {outcome.seed}"
-    doubts = summary_text.without_failover(outcome.without_failover, expected=outcome.expect_no_loss)
-    return pages.render(
-        "verify.html",
-        outcome=outcome,
-        kinds=kinds if len(kinds) > 1 else (),
-        side_by_side=summary.side_by_side(outcome.cells),
-        sentence=sentence(outcome.verdict, outcome.cells),
-        without_failover=doubts,
-        info=info,
-        links=links,
-        numbers={verdict: sum(cell.verdict is verdict for cell in outcome.cells) for verdict in Verdict},
-        commands=(("Verify again", again),),
     )
 
 
@@ -170,12 +137,6 @@ def load(recording: Recording) -> RunPage:
         sequence=chart,
         sequence_error=sequence_error,
     )
-
-
-def _link(folder: Path, home: str) -> str | None:
-    """Return the relative address of a cell's page, or None if the cell has no page."""
-    page = Path("cells") / home / REPORT_FILE
-    return quote(str(page)) if (folder / page).is_file() else None
 
 
 def lost_times_ns(

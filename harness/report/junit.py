@@ -1,85 +1,129 @@
-"""JUnit XML, for continuous integration.
+"""JUnit XML, for continuous integration. A run is a test case, and the message of a failure is the finding.
 
-holds         a passed test case
-violated      a failure of type `violated`, with the findings
+holds         a passed test case, with the checks as its output
+flaky         a passed test case with a `flakyFailure` or `flakyError`, as Maven Surefire writes them
+violated      a failure of type `violated`
 inconclusive  a failure of type `inconclusive`, because it must not look like a pass
 skipped       a skipped test case, with the reason
 error         an error: the harness or a node failed
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from xml.etree import ElementTree as ET
 
-from harness.record.result import RunResult
-from harness.record.summary import RunSummary
-from harness.report import summary_text
+from harness.record.summary import HistorySummary, RunSummary, VerifyResult
+from harness.report import overview, summary_text
+from harness.text import brief, escaped
 from harness.verdict import Verdict
 
-_ILLEGAL = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+FILE = "junit.xml"
+
+_NOT_XML = re.compile("[\ufffe\uffff]")
 
 
-def of_run(result: RunResult) -> bytes:
-    """Return the report of one run: a suite with a single test case."""
-    suite = ET.Element("testsuite", name="acked run")
-    text = "\n".join(summary_text.lines(result))
-    _case(suite, result, seconds=sum(result.seconds.values()), text=text)
-    return _document([suite])
+def of_run(run: RunSummary) -> bytes:
+    """Return the report of one run."""
+    return document({"acked run": [case(run)]})
 
 
-def of_verification(cells: Sequence[RunSummary], without_failover: Mapping[str, str] | None = None) -> bytes:
-    """Return the report of a verification: one suite for the matrix, one for the textbook cases.
-
-    A third suite lists the modes that are inconclusive because they saw no failover.
-    """
-    suites = []
-    for name, wanted in (("matrix", True), ("textbook", False)):
-        chosen = [cell for cell in cells if (cell.fault is not None) is wanted]
-        if chosen:
-            suite = ET.Element("testsuite", name=f"acked verify: {name}")
-            for cell in chosen:
-                _case(suite, cell, seconds=cell.seconds, text=_text(cell))
-            suites.append(suite)
-    if without_failover:
-        suite = ET.Element("testsuite", name="acked verify: failovers")
-        for mode, why in without_failover.items():
-            case = ET.SubElement(suite, "testcase", classname=mode, name="failover", time="0.000")
-            ET.SubElement(case, "failure", type="inconclusive", message=f"no failover counted; {_legal(why)}")
-        suites.append(suite)
-    return _document(suites)
+def of_history(checked: HistorySummary) -> bytes:
+    """Return the report of `acked check` on a history."""
+    return document({"acked check": [_judged(checked, "history", checked.file, None)]})
 
 
-def _text(cell: RunSummary) -> str:
-    lines = [f"{check.checker}: {check.outcome}: {check.summary}" for check in cell.checks]
-    return "\n".join([*lines, f"kept in {cell.folder}"])
+def of_verification(result: VerifyResult) -> bytes:
+    """Return the report of a verification, with a test case for everything that its verdict depends on."""
+    open_modes = result.without_failover if result.expect_no_loss else {}
+    return document(
+        {
+            "acked verify: matrix": [case(cell) for cell in result.cells if cell.fault is not None],
+            "acked verify: cases": [case(cell) for cell in result.cells if cell.fault is None],
+            "acked verify: failovers": [
+                without_run(mode, "failover", f"no failover counted; {why}", fails=True)
+                for mode, why in open_modes.items()
+            ],
+            "acked verify: not run": [
+                without_run("not run", name, "the verification was interrupted") for name in result.not_run
+            ],
+        }
+    )
 
 
-def _case(suite: ET.Element, result: RunResult | RunSummary, *, seconds: float, text: str) -> None:
-    names = {"classname": _legal(result.mode), "name": _legal(result.name)}
-    case = ET.SubElement(suite, "testcase", {**names, "time": f"{seconds:.3f}"})
-    if result.skipped:
-        ET.SubElement(case, "skipped", message=_legal(result.skipped))
-    elif result.verdict is Verdict.ERROR:
-        error = ET.SubElement(case, "error", type="error", message=_legal(result.error or "error"))
-        error.text = _legal(text)
-    elif result.verdict is not Verdict.HOLDS:
-        message = f"{result.acknowledged} acknowledged, {summary_text.losses(result)}"
-        failure = ET.SubElement(case, "failure", type=str(result.verdict), message=message)
-        failure.text = _legal(text)
+def case(run: RunSummary, *, classname: str = "", name: str = "", skipped: str | None = None) -> ET.Element:
+    """Return the test case of a run. `skipped` is a reason to skip it whatever its verdict."""
+    element = _judged(run, classname or run.mode, name or run.name, skipped or run.skipped)
+    if run.flaky and (first := run.first_try):
+        tag = "flakyError" if first.verdict is Verdict.ERROR else "flakyFailure"
+        element.insert(0, _element(tag, type=first.verdict, message=summary_text.first_try(first)))
+    return element
 
 
-def _document(suites: Sequence[ET.Element]) -> bytes:
-    root = ET.Element("testsuites")
-    for suite in suites:
-        cases = suite.findall("testcase")
-        suite.set("tests", str(len(cases)))
-        for tag, name in (("failure", "failures"), ("error", "errors"), ("skipped", "skipped")):
-            suite.set(name, str(sum(case.find(tag) is not None for case in cases)))
-        root.append(suite)
+def without_run(classname: str, name: str, why: str, *, fails: bool = False) -> ET.Element:
+    """Return a test case that has no run. It is skipped, or else `fails` as inconclusive."""
+    element = _element("testcase", classname=classname, name=name, time="0.000")
+    element.append(
+        _element("failure", type=Verdict.INCONCLUSIVE, message=why)
+        if fails
+        else _element("skipped", message=why)
+    )
+    return element
+
+
+def document(suites: Mapping[str, Sequence[ET.Element]]) -> bytes:
+    """Return a file with these suites of test cases. Empty suites are left out."""
+    root = _element("testsuites", **_totals([each for cases in suites.values() for each in cases]))
+    for name, cases in suites.items():
+        if cases:
+            root.append(suite := _element("testsuite", name=name, **_totals(cases)))
+            suite.extend(cases)
     ET.indent(root)
     return bytes(ET.tostring(root, encoding="utf-8", xml_declaration=True)) + b"\n"
 
 
+def _judged(
+    result: RunSummary | HistorySummary, classname: str, name: str, skipped: str | None
+) -> ET.Element:
+    element = _element("testcase", classname=classname, name=name, time=f"{result.seconds:.3f}")
+    if skipped:
+        child = _element("skipped", message=skipped)
+    elif result.verdict is Verdict.HOLDS:
+        child = _element("system-out")
+    else:
+        tag = "error" if result.verdict is Verdict.ERROR else "failure"
+        child = _element(tag, type=result.verdict, message=overview.finding(result))
+    child.text = "\n".join(map(_legal, _details(result)))
+    element.append(child)
+    return element
+
+
+def _details(result: RunSummary | HistorySummary) -> Iterator[str]:
+    """Yield the body of a test case. It repeats the finding, because GitLab does not show the message."""
+    yield overview.finding(result)
+    for cause in result.causes:
+        yield ""
+        yield f"{brief(cause.title)} [{cause.key}]"
+        yield from (f"  {line}" for line in overview.story(cause))
+    yield ""
+    yield from (f"{check.checker}: {check.outcome}: {check.reason}" for check in result.checks)
+    if isinstance(result, RunSummary):
+        yield from (result.error or "").splitlines()
+        if result.folder:
+            yield f"kept in {result.folder}"
+
+
+def _totals(cases: Sequence[ET.Element]) -> dict[str, str]:
+    tags = {"failures": "failure", "errors": "error", "skipped": "skipped"}
+    return {
+        "tests": str(len(cases)),
+        **{name: str(sum(each.find(tag) is not None for each in cases)) for name, tag in tags.items()},
+        "time": f"{sum(float(each.attrib['time']) for each in cases):.3f}",
+    }
+
+
+def _element(tag: str, /, **attributes: str) -> ET.Element:
+    return ET.Element(tag, {name: _legal(value) for name, value in attributes.items()})
+
+
 def _legal(text: str) -> str:
-    """Replace the characters that XML 1.0 forbids."""
-    return _ILLEGAL.sub("\ufffd", text)
+    return _NOT_XML.sub("\ufffd", escaped(text))

@@ -21,6 +21,7 @@ from harness.errors import AckedError, SettingError, UsageError
 from harness.record import run_folder, summary
 from harness.record.result import RunResult
 from harness.record.summary import FirstTry, RunSummary, VerifyResult
+from harness.report import certainty, overview
 from harness.run.interrupts import Interrupts
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import Scenario
@@ -45,6 +46,7 @@ class CellResult(Struct, frozen=True, kw_only=True):
         """Return the summary of the run, with the cell's place in the matrix."""
         return msgspec.structs.replace(
             summary.summarise(self.result, folder=self.folder),
+            name=self.cell.name,
             title=self.cell.title,
             machines=self.cell.scenario.machines,
             fault=self.cell.fault,
@@ -184,15 +186,18 @@ def conclude(
     without = without_failover(done)
     if without and plan.expect_no_loss:
         verdict = merge((verdict, Verdict.INCONCLUSIVE))
+    summaries = tuple(each.summary() for each in done)
     return VerifyResult(
         verdict=verdict,
+        headline="; ".join(map(str, overview.counts(summaries, not_run))),
         seed=plan.seed,
         interrupted=interrupted,
         allow_skipped=allow_skipped,
         expect_no_loss=plan.expect_no_loss,
         failovers=sum(each.result.failovers for each in done),
         without_failover=without,
-        cells=tuple(each.summary() for each in done),
+        certainty=certainty.by_mode(summaries),
+        cells=summaries,
         not_run=not_run,
         seconds=round(seconds, 1),
         folder=str(folder),

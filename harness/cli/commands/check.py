@@ -28,7 +28,7 @@ from harness.judge.checking import Judgement
 from harness.judge.guard import out_of_memory, ran_out
 from harness.record import certificates
 from harness.record.run_folder import LOGS
-from harness.record.summary import VERIFY_FILE
+from harness.record.summary import VERIFY_FILE, CheckDetails, FindingLines, HistorySummary
 from harness.report.summary_text import stories
 from harness.scenario import overrides
 from harness.text import plural
@@ -137,21 +137,23 @@ def _check_history(file: Path, args: _Arguments) -> int:
         judgement = judgement.with_check(log_patterns.search(_logs(file, args.logs), patterns))
     checked = time.monotonic()
     saved = _save(args.out, judgement, file, format_name, notes) if args.out else {}
-    result = {
-        "verdict": judgement.verdict,
-        "headline": judgement.headline,
-        "causes": judgement.causes,
-        "anomalies": judgement.anomalies,
-        "operations": judgement.operations,
-        "seconds": round(checked - was_read, 3),
-        "reading_seconds": round(was_read - began, 3),
-        "file": str(file),
-        "format": format_name,
-        "chosen": judgement.chosen,
-        "notes": notes,
-        "checks": msgspec.Raw(_checks_json(judgement.checks, saved)),
-        "page": str(args.out / _PAGE_FILE) if args.out else None,
-    }
+    result = HistorySummary(
+        verdict=judgement.verdict,
+        headline=judgement.headline,
+        causes=judgement.causes,
+        anomalies=judgement.anomalies,
+        operations=judgement.operations,
+        seconds=round(checked - was_read, 3),
+        reading_seconds=round(was_read - began, 3),
+        file=str(file),
+        format=format_name,
+        chosen=judgement.chosen,
+        notes=notes,
+        checks=tuple(_details(check, saved.get(check.checker)) for check in judgement.checks),
+        page=str(args.out / _PAGE_FILE) if args.out else None,
+    )
+    if args.out:
+        _save_summaries(args.out, result)
     print_result(result, _lines(result, judgement.checks, saved), as_json=args.as_json)
     return exit_code(judgement.verdict)
 
@@ -251,13 +253,12 @@ def _checker_options(assignments: Sequence[str]) -> Mapping[str, Mapping[str, An
 def _save(
     out: Path, judgement: Judgement, file: Path, format_name: str, notes: tuple[str, ...]
 ) -> Mapping[str, Path]:
-    """Write the certificates, `checks.json` and the page. Return the certificate files by checker."""
+    """Write the certificates and the page. Return the certificate files by checker."""
     from harness.report import pages
 
     with files.storing(out):
         out.mkdir(parents=True, exist_ok=True)
     saved = certificates.write(out, judgement.checks, str(file))
-    files.write(out / "checks.json", msgspec.json.format(_checks_json(judgement.checks, saved)) + b"\n")
     commands = [("Judge the history again", shlex.join(("acked", *sys.argv[1:])))]
     for checker, certificate in saved.items():
         verify = shlex.join(("acked", "verify-certificate", str(certificate), str(file)))
@@ -275,34 +276,34 @@ def _save(
     return saved
 
 
-def _checks_json(checks: Sequence[CheckResult], saved: Mapping[str, Path]) -> bytes:
-    objects = [
-        {
-            "checker": check.checker,
-            "verdict": check.verdict,
-            "summary": check.summary,
-            "anomalies": check.anomalies,
-            "figures": check.figures,
-            "findings": [{"verdict": f.verdict, "title": f.title, "lines": f.lines} for f in check.findings],
-            "certificate": str(saved[check.checker]) if check.checker in saved else None,
-        }
-        for check in checks
-    ]
-    return msgspec.json.encode(objects, enc_hook=certificates.plain)
+def _save_summaries(out: Path, result: HistorySummary) -> None:
+    from harness.report import junit, markdown
+
+    files.write_json(out / "checks.json", result.checks)
+    files.write(out / junit.FILE, junit.of_history(result))
+    files.write(out / markdown.FILE, markdown.of_history(result))
 
 
-def _lines(
-    result: Mapping[str, Any], checks: Sequence[CheckResult], saved: Mapping[str, Path]
-) -> Iterator[str]:
-    size = f"{plural(result['operations'], 'operation')}, format {result['format']}"
-    times = f"read in {result['reading_seconds']:.1f} s, checked in {result['seconds']:.1f} s"
-    yield f"{result['file']}: {result['verdict'].upper()} ({size}, {times})"
-    yield from (f"  note: {note}" for note in result["notes"])
-    if result["chosen"]:
-        yield f"  chosen by the operations: {', '.join(result['chosen'])}"
+def _details(check: CheckResult, certificate: Path | None) -> CheckDetails:
+    return CheckDetails.of(
+        check,
+        anomalies=check.anomalies,
+        figures=msgspec.to_builtins(check.figures, enc_hook=certificates.plain),
+        findings=tuple(FindingLines(each.verdict, each.title, each.lines) for each in check.findings),
+        certificate=None if certificate is None else str(certificate),
+    )
+
+
+def _lines(result: HistorySummary, checks: Sequence[CheckResult], saved: Mapping[str, Path]) -> Iterator[str]:
+    size = f"{plural(result.operations, 'operation')}, format {result.format}"
+    times = f"read in {result.reading_seconds:.1f} s, checked in {result.seconds:.1f} s"
+    yield f"{result.file}: {result.verdict.upper()} ({size}, {times})"
+    yield from (f"  note: {note}" for note in result.notes)
+    if result.chosen:
+        yield f"  chosen by the operations: {', '.join(result.chosen)}"
     width = max((len(check.checker) for check in checks), default=0)
     yield from (f"  {check.checker:<{width}}  {check.outcome:<12}  {check.summary}" for check in checks)
     yield from stories(checks)
     yield from (f"  certificate: {certificate}" for certificate in saved.values())
-    if result["page"]:
-        yield f"  page: {result['page']}"
+    if result.page:
+        yield f"  page: {result.page}"

@@ -6,7 +6,8 @@ import click
 
 from harness.cli import options, steps
 from harness.cli.display import print_result
-from harness.report import html
+from harness.record.summary import VERIFY_FILE
+from harness.report import html, verification
 from harness.verdict import ExitCode
 
 
@@ -15,6 +16,7 @@ from harness.verdict import ExitCode
 @options.trust
 @options.as_json
 def command(*, run: Path, trust: bool, as_json: bool) -> int:
-    page = str(html.write(steps.open_run(run, trust=trust).folder))
+    folder = steps.open_run(run, trust=trust).folder
+    page = str(verification.write(folder) if (folder / VERIFY_FILE).is_file() else html.write(folder))
     print_result({"report": page}, [page], as_json=as_json)
     return ExitCode.HOLDS

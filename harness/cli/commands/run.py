@@ -21,7 +21,7 @@ from harness.errors import KilledError, PluginError
 from harness.history.operation import Invocation, Outcome
 from harness.record import summary
 from harness.record.recording import Recording
-from harness.report import html
+from harness.report import certainty, html
 from harness.run import running
 from harness.scenario import assembly, overrides, scenario_file
 from harness.scenario.scenario import Scenario, files_named
@@ -126,9 +126,11 @@ def _repeated(scenario: Scenario, repeat: int, folder: Path, hosts: Sequence[str
     verdict = verification.overall(
         [each.result for each in done], allow_skipped=False, complete=len(done) == repeat
     )
-    runs = [summary.summarise(each.result, folder=each.folder) for each in done]
+    runs = tuple(summary.summarise(each.result, folder=each.folder) for each in done)
+    sure = certainty.of(runs)
     line = f"{verdict.upper()} after {len(done)} of {repeat} runs, kept in {folder / 'cells'}"
-    print_result({"verdict": verdict, "runs": runs, "folder": str(folder)}, [line], as_json=as_json)
+    result = summary.RepeatedRuns(verdict=verdict, runs=runs, certainty=sure, folder=str(folder))
+    print_result(result, [f"{sure.sentence or sure.tally}.", *sure.weaknesses, line], as_json=as_json)
     return exit_code(verdict, interrupted=interrupts.stop.is_set())
 
 

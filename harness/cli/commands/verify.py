@@ -5,6 +5,7 @@ several kinds of machines side by side. The default kind is local, or ssh if you
 """
 
 import asyncio
+import shlex
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -22,13 +23,13 @@ from harness.cli.host_options import HostOptions
 from harness.errors import PluginError, UsageError
 from harness.record import summary
 from harness.record.summary import RunSummary, VerifyResult
-from harness.report import html, summary_text
+from harness.report import html, overview, summary_text
+from harness.report.verification import write as write_reports
 from harness.scenario import assembly, scenario_file
 from harness.text import plural
 from harness.verdict import FailOn, Verdict, exit_code, merge
 from harness.verify import flaky, matrix, verification
 from harness.verify.matrix import Cell, Plan
-from harness.verify.verification import CellResult
 
 _WIDE = 120
 """The terminal width from which a table has room for all figures."""
@@ -100,11 +101,11 @@ def command(
     def save() -> None:
         steps.record_end(folder)
         files.write_json(folder / summary.VERIFY_FILE, result)
-        html.write_verification(folder)
+        write_reports(folder)
 
     if failure := steps.try_saving("report", save):
         result = replace(result, verdict=merge((result.verdict, Verdict.ERROR)))
-    _show(display, result, done)
+    _show(display, result)
     if not failure:
         display.say(f"report: {folder / html.REPORT_FILE}")
     if as_json:
@@ -143,9 +144,8 @@ def _check_machines(plan: Plan, cells: Sequence[Cell], hosts: HostOptions | None
         assembly.refuse_folder(plugins.load("acked.machines", kind), results)
 
 
-def _show(display: Display, result: VerifyResult, done: Sequence[CellResult]) -> None:
-    kinds = summary.kinds(result.cells)
-    if len(kinds) > 1:
+def _show(display: Display, result: VerifyResult) -> None:
+    if kinds := summary.compared_kinds(result.cells):
         rows = [
             (title, *(_in_short(by_kind[kind]) if kind in by_kind else "not run" for kind in kinds))
             for title, by_kind in summary.side_by_side(result.cells).items()
@@ -153,10 +153,14 @@ def _show(display: Display, result: VerifyResult, done: Sequence[CellResult]) ->
         display.table("Side by side", ("case", *kinds), rows, fold=("case",))
     _table(display, "Modes and faults", [cell for cell in result.cells if cell.fault is not None])
     _table(display, "Cases", [cell for cell in result.cells if cell.fault is None])
-    for line in _notes(result, done):
+    if result.comparison:
+        columns = ("", *result.comparison.modes)
+        values = ((name, *values) for name, values in result.comparison.rows.items())
+        display.table("What each mode costs", columns, values, fold=columns)
+    for line in (*_certainty(result), *_notes(result)):
         display.say(line)
     verdict = Coloured(result.verdict.upper(), result.verdict)
-    display.say(verdict, f" in {result.seconds:.0f} s, seed {result.seed}")
+    display.say(verdict, f" in {result.seconds:.0f} s, seed {result.seed}: {result.headline}")
 
 
 def _in_short(cell: RunSummary) -> Coloured:
@@ -197,21 +201,31 @@ def _row(cell: RunSummary) -> dict[str, object]:
     }
 
 
-def _notes(result: VerifyResult, done: Sequence[CellResult]) -> Iterator[str]:
-    """Yield the lines below the tables, which explain each cell that did not simply hold."""
-    yield from (
-        f"{cell.name}: {summary_text.first_try(cell.first_try)}" for cell in result.cells if cell.first_try
-    )
-    for each in done:
-        if each.result.verdict is Verdict.INCONCLUSIVE and not each.result.skipped:
-            reasons = [check.summary for check in each.result.checks if check.verdict is not Verdict.HOLDS]
-            yield f"{each.cell.name}: inconclusive: {'; '.join(reasons)}"
-    for each in done:
-        if each.result.verdict in (Verdict.VIOLATED, Verdict.ERROR):
-            yield ""
-            yield from summary_text.lines(each.result)
-            yield f"  kept in {each.folder}"
-            yield f"  again: acked run {each.folder.parent / f'{each.cell.name}.yaml'}"
+def _certainty(result: VerifyResult) -> Iterator[str]:
+    yield "Certainty"
+    shared = overview.shared_weaknesses(result.certainty)
+    for mode, sure in result.certainty.items():
+        yield f"  {mode}: {sure.sentence or sure.tally}."
+        yield from (f"    {weakness}" for weakness in sure.weaknesses if weakness not in shared)
+    yield from (f"  every mode: {weakness}" for weakness in shared)
+
+
+def _notes(result: VerifyResult) -> Iterator[str]:
+    """Yield the lines below the tables, which explain the cells that did not simply hold."""
+    for cell, *others in overview.to_look_at(result.cells):
+        yield ""
+        yield f"{cell.name}: {cell.outcome}: {overview.finding(cell)}"
+        yield from (
+            f"    {line}" for cause in cell.causes[:1] if not cell.flaky for line in overview.story(cause)
+        )
+        if cell.first_try:
+            yield f"  {summary_text.first_try(cell.first_try)}"
+        if others:
+            yield f"  the same in {', '.join(other.name for other in others)}"
+        if cell.folder and not cell.skipped and Path(cell.folder).is_dir():
+            yield f"  kept in {cell.folder}"
+            yield f"  again: acked run {shlex.quote(f'{cell.folder}.yaml')}"
+    yield ""
     yield from summary_text.without_failover(result.without_failover, expected=result.expect_no_loss)
     if result.not_run:
         yield f"interrupted: {plural(len(result.not_run), 'cell')} not run"

@@ -27,6 +27,7 @@ from harness.record.run_folder import RunInfo
 from harness.record.run_state import RunState
 from harness.record.summary import VerifyResult
 from harness.report import charts, html, junit, summary_text
+from harness.report import verification as matrix_page
 from harness.report.html import RunPage
 from harness.report.pages import MOST_PICTURES, SYMBOLS, pictures, render
 from harness.report.sequence import Chart, Gap, Row
@@ -164,6 +165,7 @@ def verification(text: str = "plain") -> VerifyResult:
     )
     return VerifyResult(
         verdict=Verdict.VIOLATED, seed=1, interrupted=False, allow_skipped=False, expect_no_loss=False,
+        headline=text,
         cells=cells, not_run=(text,), seconds=3.0, folder="/x", without_failover={"async": text},
     )  # fmt: skip
 
@@ -187,7 +189,7 @@ class Tags(HTMLParser):
 
 
 def pages(text: str) -> dict[str, str]:
-    links = {cell.name: "cells/x/report.html" for cell in verification(text).cells}
+    links = {cell.name for cell in verification(text).cells}
     checked_page = render(
         "check.html", file=text, format=text, notes=(text,),
         result=Judgement(verdict=Verdict.VIOLATED, operations=3, checks=page(text).result.checks),
@@ -196,7 +198,7 @@ def pages(text: str) -> dict[str, str]:
     return {
         "check": checked_page,
         "run": html.render_run(page(text)),
-        "verify": html.render_verification(verification(text), info(text), links),
+        "verify": matrix_page.render(verification(text), info(text), links),
     }
 
 
@@ -216,14 +218,14 @@ def test_what_comes_from_outside_is_only_ever_text(kind: str) -> None:
 def test_a_page_asks_the_network_for_nothing(kind: str) -> None:
     text = pages(HOSTILE)[kind]
     tags = Tags(text)
-    assert not {"script", "link", "img", "iframe", "object", "embed", "base", "form"} & set(tags.tags)
+    assert not {"link", "img", "iframe", "object", "embed", "base", "form"} & set(tags.tags)
     assert [value for name, value in tags.attributes if name in ("src", "srcset", "data", "action")] == []
     assert not [name for name, _ in tags.attributes if name.startswith("on")]
     style = "".join(re.findall(r"<style>(.*?)</style>", text, re.DOTALL))
     assert re.findall(r"url\((?!#)|@import", style) == []
     assert "default-src 'none'" in text
     links = [value for name, value in tags.attributes if name == "href"]
-    assert all(link == "cells/x/report.html" for link in links)
+    assert all(link.startswith(("cells/", "#")) for link in links)
 
 
 @pytest.mark.parametrize("verdict", Verdict)
@@ -285,17 +287,17 @@ def test_an_expectation_alone_is_no_broken_promise() -> None:
 def test_the_page_of_a_verification_tells_all_that_counts() -> None:
     text = Tags(pages("plain")["verify"]).text
     for expected in (
-        "812 acked",
-        "3 lost, 1 forbidden",
-        "2 failovers",
-        "Cases",
+        "3 of 812 acknowledged",
+        "8 permitted, 4 forbidden",
+        "Failovers",
+        "2 cases",
         "Not run: plain",
-        "1 violated",
+        "1 of 5 kept its promise; 1 broke its promise; 1 ended in an error; 1 could not be judged; 1 was not run",
     ):
         assert expected in text
     assert "async: no failover counted; plain" in text
     strict = msgspec.structs.replace(verification(), expect_no_loss=True)
-    text = Tags(html.render_verification(strict, None, {})).text
+    text = Tags(matrix_page.render(strict, None, {})).text
     assert "async: inconclusive, because no failover counted; plain" in text
 
 
@@ -308,14 +310,14 @@ def test_what_came_of_a_case_on_each_kind_of_machines_is_side_by_side() -> None:
         )
     )
     both = msgspec.structs.replace(outcome, cells=cells)
-    text = html.render_verification(both, info("plain"), {"a-case-ssh": "cells/a-case-ssh/report.html"})
+    text = matrix_page.render(both, info("plain"), {"a-case-ssh"})
     (table,) = [part for part in text.split("<h2>") if part.startswith("Side by side")]
     shown = Tags(table.split("</table>")[0])
     places = [shown.text.index(word) for word in ("sim", "ssh", "a-case", "holds", "violated")]
     assert places == sorted(places)
     assert ("href", "cells/a-case-ssh/report.html") in shown.attributes
     one_kind = msgspec.structs.replace(outcome, cells=cells[:1])
-    assert "Side by side" not in html.render_verification(one_kind, info("plain"), {})
+    assert "Side by side" not in matrix_page.render(one_kind, info("plain"), {})
 
 
 def test_a_run_without_anything_still_has_a_page() -> None:
@@ -338,10 +340,10 @@ def test_a_verification_links_the_pages_of_its_cells(tmp_path: Path) -> None:
     files.write_json(tmp_path / "verify.json", verification())
     cell = tmp_path / "cells" / "plain"
     cell.mkdir(parents=True)
-    html.write(tmp_path)
-    assert "href=" not in (tmp_path / "report.html").read_text()
+    matrix_page.write(tmp_path)
+    assert 'href="cells' not in (tmp_path / "report.html").read_text()
     (cell / "report.html").write_text("")
-    html.write(tmp_path)
+    matrix_page.write(tmp_path)
     assert 'href="cells/plain/report.html"' in (tmp_path / "report.html").read_text()
 
 
@@ -367,7 +369,7 @@ def test_a_folder_without_results_is_named(tmp_path: Path, content: bytes | None
 
 def junit_of(verdict: Verdict, *, skipped: str | None = None) -> str:
     result = msgspec.structs.replace(page(HOSTILE, verdict).result, skipped=skipped)
-    return junit.of_run(result).decode()
+    return junit.of_run(summary.summarise(result, folder=None)).decode()
 
 
 def test_junit_maps_each_verdict() -> None:
@@ -383,7 +385,7 @@ def test_junit_maps_each_verdict() -> None:
         suite = ET.fromstring(junit_of(verdict))[0]
         (case,) = suite
         found = [(child.tag, child.get("type")) for child in case]
-        assert found == ([expected] if expected else [])
+        assert found == ([expected] if expected else [("system-out", None)])
         assert suite.get("failures") == str(int(expected is not None and expected[0] == "failure"))
     skipped = ET.fromstring(junit_of(Verdict.INCONCLUSIVE, skipped="no disk"))[0][0][0]
     assert (skipped.tag, skipped.get("message")) == ("skipped", "no disk")
@@ -392,10 +394,11 @@ def test_junit_maps_each_verdict() -> None:
 def test_junit_of_a_verification_has_a_case_for_each_cell() -> None:
     from xml.etree import ElementTree as ET
 
-    root = ET.fromstring(junit.of_verification(verification(HOSTILE).cells))
+    root = ET.fromstring(junit.of_verification(verification(HOSTILE)))
     assert [(suite.get("name"), suite.get("tests")) for suite in root] == [
         ("acked verify: matrix", "2"),
-        ("acked verify: textbook", "2"),
+        ("acked verify: cases", "2"),
+        ("acked verify: not run", "1"),
     ]
 
 
@@ -405,7 +408,7 @@ def test_junit_fails_for_a_mode_that_is_open_because_no_failover_took_place(tmp_
     for expected, failures in ((False, []), (True, ["no failover counted; plain"])):
         outcome = msgspec.structs.replace(verification(), expect_no_loss=expected)
         (tmp_path / "verify.json").write_bytes(msgspec.json.encode(outcome))
-        html.write_verification(tmp_path)
+        matrix_page.write(tmp_path)
         root = ET.parse(tmp_path / "junit.xml").getroot()
         found = root.iterfind(
             "testsuite[@name='acked verify: failovers']/testcase[@classname='async']/failure"

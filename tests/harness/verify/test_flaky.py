@@ -15,7 +15,8 @@ from harness.record.result import RunResult
 from harness.record.run_state import FILE, RunState
 from harness.record.starvation import Starved
 from harness.record.summary import FirstTry
-from harness.report import html, summary_text
+from harness.report import summary_text
+from harness.report import verification as matrix_page
 from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
@@ -92,7 +93,7 @@ def test_a_flaky_cell_is_marked_and_its_runs_are_told(tmp_path: Path) -> None:
     )
     assert [each.flaky for each in outcome.cells] == [False, True]
     assert msgspec.json.decode(msgspec.json.encode(outcome))["cells"][1]["first_try"]["why"] == "<refused>"
-    page = html.render_verification(outcome, None, {})
+    page = matrix_page.render(outcome, None, {})
     assert "holds, flaky" in page
     assert "2 s late" in page
     assert "&lt;refused&gt;" in page

@@ -27,7 +27,8 @@ _MADE = (
     *_OUTCOMES, "run.json", "scenario.yaml", "scenario.json", "history.jsonl", "episodes.jsonl", "course.json",
     "starvation.jsonl", "certificate-*.json", "report.html", "junit.xml", "error.txt", "evidence", "logs",
     "machines", "shrunk.yaml", "shrunk.txt", "cells", "campaign.json", "outcomes.jsonl", "findings", "errors",
-    "selftest.json", "calibration.jsonl", "status.jsonl", "progress.jsonl", "seed-*", "summary.md", ".*.part",
+    "selftest.json", "calibration.jsonl", "track-record.json",
+    "status.jsonl", "progress.jsonl", "seed-*", "summary.md", ".*.part",
 )  # fmt: skip
 """Everything that Acked creates in the folder of a run, verification, search, self-test or replay."""
 

@@ -26,6 +26,8 @@ from harness.search.machines import SearchMachines
 from harness.search.worker import counterexample
 from harness.verdict import Verdict
 
+SELFTEST_FILE: Final = "selftest.json"
+
 CANARY: Final = "canary"
 
 HOPELESS: Final = 20
@@ -75,13 +77,15 @@ class Silence(Struct, frozen=True, kw_only=True):
 
 
 class SelfTest(Struct, frozen=True, kw_only=True):
-    """The result that `acked selftest --json` prints.
+    """The result that `acked selftest --json` prints, and the content of `selftest.json`.
 
     The test was to hunt `wanted` bugs and had to find `needed` of them. After an interrupt, `bugs` holds only the
     hunts that had finished.
     """
 
     passed: bool
+    machines: str
+    blind: tuple[str, ...]
     interrupted: bool
     wanted: int
     needed: int
@@ -159,6 +163,8 @@ class Hunter:
         silent = silence is not None and silence.holds > 0 and not silence.accused and not silence.errors
         return SelfTest(
             passed=not interrupted and clean and silent and len(violations) >= needed,
+            machines=self.machines.kind,
+            blind=tuple(self.blind),
             interrupted=interrupted,
             wanted=len(bugs),
             needed=needed,

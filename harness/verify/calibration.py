@@ -96,7 +96,7 @@ def cases(
     changes: Sequence[Override] = (),
 ) -> tuple[CalibrationCase, ...]:
     """Return the installed cases that are named by number, system, name or pattern; raises UsageError."""
-    index = dict(sorted(_index(), key=lambda entry: entry[0].name))
+    index = dict(sorted(catalogue(), key=lambda entry: entry[0].name))
     for word in wanted:
         if not any(_matches(path, word) for path in index):
             systems = sorted({path.parent.name for path in index})
@@ -109,7 +109,8 @@ def cases(
     )
 
 
-def _index() -> Iterator[tuple[Path, KnownBehaviour]]:
+def catalogue() -> Iterator[tuple[Path, KnownBehaviour]]:
+    """Yield the scenario file and the entry of each installed case."""
     for name in plugins.installed("acked.cases"):
         for file in Path(plugins.load("acked.cases", name).__file__).parent.rglob("cases.yaml"):
             try:
@@ -187,12 +188,11 @@ class Calibration:
 
     def verdict(self) -> Verdict:
         """Judge Acked itself: violated if a case came out otherwise than documented. Open cases do not count."""
-        return merge(
-            self._agreement(case, number)
-            for case in self.cases.values()
-            if not case.known.open
-            for number in range(self.repeat)
-        )
+        return merge(self.verdict_of_case(case) for case in self.cases.values() if not case.known.open)
+
+    def verdict_of_case(self, case: CalibrationCase) -> Verdict:
+        """Return `holds` if every repetition of a case came out as documented."""
+        return merge(self._agreement(case, number) for number in range(self.repeat))
 
     def verdict_of_systems(self) -> Verdict:
         """Return the merged verdict of all runs, whatever was expected."""

@@ -3,12 +3,16 @@
 import re
 import statistics
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from datetime import date
+
+from msgspec import Struct
 
 from harness.text import escaped
 from harness.verdict import Verdict
 from harness.verify.calibration import Calibration, CalibrationCase
+
+FILE = "track-record.json"
 
 COLUMNS = (
     "case",
@@ -35,6 +39,33 @@ safe. [`acked calibrate --repeat {repeat} --table FILE`](calibration.md) wrote t
 - **seconds**: from the start of the servers to the expected result, failed tries included. With several
   repetitions this is the median, and the quartiles follow it.
 """
+
+
+class CaseOutcome(Struct, frozen=True, kw_only=True):
+    """How a case came out: `verdict` is `holds` if it was as documented. `row` has the `COLUMNS`."""
+
+    verdict: Verdict
+    row: Mapping[str, str]
+
+
+class TrackRecord(Struct, frozen=True, kw_only=True):
+    """The content of `track-record.json`: the cases that were run, by name."""
+
+    verdict: Verdict
+    cases: Mapping[str, CaseOutcome]
+
+
+def record(calibration: Calibration) -> TrackRecord:
+    """Return the record that a calibration leaves in its folder."""
+    cases = {
+        name: CaseOutcome(
+            verdict=calibration.verdict_of_case(case),
+            row=dict(zip(COLUMNS, row(calibration, case), strict=True)),
+        )
+        for name, case in calibration.cases.items()
+        if calibration.repetitions(case)
+    }
+    return TrackRecord(verdict=calibration.verdict(), cases=cases)
 
 
 def row(calibration: Calibration, case: CalibrationCase) -> tuple[str, ...]:

@@ -77,6 +77,7 @@ def command(
     state = Calibration(cases, resume or folder / "calibration.jsonl", repeat=repeat)
     with display:
         interrupted = asyncio.run(_run(state, folder, jobs or options.cpus(), display, steps.catch_signals()))
+    files.write_json(folder / track_record.FILE, track_record.record(state))
     steps.record_end(folder)
     rows, verdict = [track_record.row(state, case) for case in cases], state.verdict()
     if as_json:

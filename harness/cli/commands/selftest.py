@@ -20,7 +20,7 @@ from harness.scenario import assembly
 from harness.scenario.scenario import SIMULATED
 from harness.search import aims, executors, tables
 from harness.search.machines import SearchMachines
-from harness.search.selftest import Hunt, Hunter, HuntWatcher, SelfTest, SelfTestLimits
+from harness.search.selftest import SELFTEST_FILE, Hunt, Hunter, HuntWatcher, SelfTest, SelfTestLimits
 from harness.search.shrink import describe_size
 from harness.text import brief, plural
 from harness.verdict import ExitCode, Verdict
@@ -77,14 +77,15 @@ def command(
     if given["silence"] is None and given["silence_s"] is None:
         given["silence"] = CORRECT_STORE_SEEDS
     if machines == SIMULATED:
-        limits, folder = SelfTestLimits(canary=CANARY_SEEDS, **given), None
+        limits = SelfTestLimits(canary=CANARY_SEEDS, **given)
     else:
         limits = SelfTestLimits(canary=REAL_CANARY_SEEDS, share=REAL_SHARE, **given)
         assembly.refuse_folder(plugins.load("acked.machines", machines), results)
-        folder = steps.new_folder(results, "selftest", limits.first)
-    where = SearchMachines(machines, folder and folder / "cells")
+    folder = steps.new_folder(results, "selftest", limits.first)
+    on_disk = None if machines == SIMULATED else folder
+    where = SearchMachines(machines, on_disk and on_disk / "cells")
     display = Display(stderr=as_json, log_every_s=5)
-    with contextlib.closing(executors.LocalProcesses(jobs or options.cpus(), scratch=folder)) as workers:
+    with contextlib.closing(executors.LocalProcesses(jobs or options.cpus(), scratch=on_disk)) as workers:
         interrupts = steps.catch_signals()
         stop = interrupts.stop.is_set
         hunter = Hunter(workers, limits, _Progress(display), where, blind, stop)
@@ -96,8 +97,9 @@ def command(
     elif table is not None:
         text = table.read_text(encoding="utf-8") if table.exists() else ""
         files.write(table, tables.placed(text, machines, tables.table(result)).encode())
-    if folder is not None:
-        files.write_json(folder / "selftest.json", result)
+    files.write_json(folder / SELFTEST_FILE, result)
+    steps.record_end(folder)
+    if on_disk:
         notes.append(f"violated runs are kept in {folder}")
     if as_json:
         print_json(result)

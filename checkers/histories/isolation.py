@@ -76,7 +76,7 @@ class _Isolation:
 
 
 class ListAppendIsolation(_Isolation):
-    """Transactions that append values to lists, and read whole lists.
+    """Checks the isolation of transactions that append values to lists, and read whole lists.
 
     The option `start` says what lists held before the test began: a list, or a mapping from keys to lists.
     """
@@ -93,7 +93,7 @@ class ListAppendIsolation(_Isolation):
 
 
 class RwRegisterIsolation(_Isolation):
-    """Transactions that write values to registers, and read them.
+    """Checks the isolation of transactions that write values to registers, and read them.
 
     The option `start` gives the initial value, or a mapping from keys to values. Three more options add
     assumptions about the order of a register's versions, at any consistency level:
@@ -113,7 +113,7 @@ class RwRegisterIsolation(_Isolation):
 
 
 class RunTransactions:
-    """Applies `list-append` to the lists of a run whose contract promises strict serializability.
+    """Checks that a run's transactions on lists are strictly serializable, if the contract promises that.
 
     Other keys are left out: an anomaly among the lists is an anomaly whatever the other keys show. Without scipy
     the checker still reports anomalies that need no cycle, and otherwise judges nothing.

@@ -61,7 +61,9 @@ LOCKS = (Mutex.name, ReentrantMutex.name)
 
 
 class Linearizable:
-    """Checks every object against a model. The options apply only to bare histories.
+    """Checks that every operation appears to happen at one instant between its call and its return.
+
+    The options apply only to bare histories.
 
     - `failed_cas`: a compare-and-set that failed without an error proves that the value differed. That is true of
       Jepsen's clients, but others may fail for any reason.

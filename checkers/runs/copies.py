@@ -43,7 +43,7 @@ STORIES = 10
 
 
 class CopiesAtAck:
-    """Compares the copies of each acknowledged write with the contract."""
+    """Checks that each write had the promised copies when it was acknowledged."""
 
     name = "copies"
     accepts = (RecordedRun,)

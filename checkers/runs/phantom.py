@@ -25,7 +25,7 @@ from harness.text import plural
 
 
 class PhantomReads:
-    """Checks that values which reads showed survive, as far as the contract's visibility promises."""
+    """Checks that no read showed a value that was lost later, unless the contract permits that."""
 
     name = "phantom"
     accepts = (RecordedRun,)

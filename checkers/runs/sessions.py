@@ -57,7 +57,7 @@ class _Breach(Struct, frozen=True):
 
 
 class Sessions:
-    """Checks every read against the session guarantees. O(elements of its keys) per read."""
+    """Checks session guarantees, such as that a client reads its own writes. O(elements of its keys) per read."""
 
     name = "sessions"
     accepts = (RecordedRun,)

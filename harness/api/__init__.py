@@ -105,7 +105,7 @@ from harness.api.network import (
     Switch,
     TrafficShaper,
 )
-from harness.api.observer import Observer
+from harness.api.observer import Observer, StatusSample
 from harness.api.options import Options
 from harness.api.planning import Column, Drawn, Strike, Variant, aimed_at
 from harness.api.planted_bug import Bug, Edit, Where

@@ -1,7 +1,6 @@
 """Writes the reports of a run: a self-contained HTML page, JUnit XML and a Markdown summary."""
 
-import shlex
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
@@ -17,13 +16,14 @@ from harness.history import json_lines
 from harness.history.history import History
 from harness.history.operation import Outcome
 from harness.record import summary
-from harness.record.recording import Recording, check_command
+from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.record.run_folder import RESULTS_FILE, RunInfo
 from harness.record.run_state import RunState
-from harness.record.summary import VERIFY_FILE, RunSummary
-from harness.report import charts, junit, markdown, node_events, pages, sequence
+from harness.record.summary import VERIFY_FILE
+from harness.report import certainty, charts, junit, markdown, node_events, pages, sequence
 from harness.report.charts import Timeline
+from harness.report.links import PageLink, RunFiles, commands, files_of, to_matrix
 from harness.report.sequence import Chart
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
@@ -32,24 +32,6 @@ T = TypeVar("T")
 Record = TypeVar("Record", bound=Struct)
 
 REPORT_FILE = "report.html"
-
-EXPECTATIONS = "expectations"
-"""The name of the check of the scenario's own expectations."""
-
-SENTENCES: Mapping[Verdict, str] = {
-    Verdict.HOLDS: "The system kept its promise.",
-    Verdict.INCONCLUSIVE: "The evidence does not show whether the system kept its promise.",
-    Verdict.ERROR: "The harness or a node failed, so nothing is known about the promise.",
-    Verdict.VIOLATED: "The system broke its promise.",
-}
-
-
-def sentence(verdict: Verdict, runs: Iterable[RunResult | RunSummary]) -> str:
-    """Return the sentence that explains the verdict of one or more runs."""
-    violated = {check.checker for run in runs for check in run.checks if check.verdict is Verdict.VIOLATED}
-    if violated == {EXPECTATIONS}:
-        return "An expectation of the scenario was not met. No check found a violation of the mode's promise."
-    return SENTENCES[verdict]
 
 
 class RunPage(Struct, frozen=True, kw_only=True):
@@ -63,8 +45,10 @@ class RunPage(Struct, frozen=True, kw_only=True):
     started_ns: int | None
     """When the clients started."""
     commands: tuple[tuple[str, str], ...]
+    files: RunFiles = RunFiles()
+    back: PageLink | None = None
     sequence: Chart | None = None
-    """The sequence chart. Only a violated run that is not too long has one."""
+    """The sequence chart. Only a violated run has one."""
     sequence_error: str | None = None
 
 
@@ -90,9 +74,9 @@ def write_run(recording: Recording) -> Path:
 
 def render_run(page: RunPage) -> str:
     """Return the page of a run."""
-    explanation = sentence(page.result.verdict, [page.result])
+    certain = certainty.of([summary.summarise(page.result, folder=None)])
     return pages.render(
-        "run.html", page=page, result=page.result, sentence=explanation, texts=TEXTS, runbook=runbook.STEPS
+        "run.html", page=page, result=page.result, certainty=certain, texts=TEXTS, runbook=runbook.STEPS
     )
 
 
@@ -110,9 +94,9 @@ def load(recording: Recording) -> RunPage:
         events: tuple[NodeEvent, ...] = ()
         if system:
             events = recording.reports.events
-            if result.verdict is Verdict.VIOLATED and len(history) <= sequence.MOST_OPERATIONS:
+            if result.verdict is Verdict.VIOLATED:
                 try:
-                    chart = sequence.of(recording, result.checks)
+                    chart = sequence.of(recording, result.causes)
                 except (AckedError, OSError) as error:  # the page is useful without the chart
                     sequence_error = str(error)
         lost_ns: tuple[int, ...] = ()
@@ -122,7 +106,6 @@ def load(recording: Recording) -> RunPage:
         timeline = charts.timeline(
             history, result.episodes, node_events.marks(events), from_ns=started_ns, lost_ns=lost_ns
         )
-    scenario_file = shlex.quote(str(folder / "scenario.yaml"))
     return RunPage(
         result=result,
         scenario=scenario,
@@ -130,10 +113,9 @@ def load(recording: Recording) -> RunPage:
         contract=system.contract() if system else None,
         timeline=timeline,
         started_ns=started_ns,
-        commands=(
-            ("Run the scenario again", f"acked run {scenario_file}"),
-            ("Judge the recording again", check_command(folder, scenario)),
-        ),
+        commands=tuple(commands(folder, scenario)),
+        files=files_of(folder),
+        back=to_matrix(folder),
         sequence=chart,
         sequence_error=sequence_error,
     )

@@ -16,8 +16,10 @@ from markupsafe import Markup
 
 from harness import plugins, templates
 from harness.api import machine
-from harness.api.checker import CheckResult
+from harness.api.checker import CheckResult, Finding
 from harness.api.episode import Episode
+from harness.judge.meanings import meaning
+from harness.record.causes import RootCause
 from harness.report import charts, summary_text
 from harness.text import brief, plural
 from harness.verdict import Verdict
@@ -46,6 +48,7 @@ def render(template: str, **values: object) -> str:
 def _engine() -> jinja2.Environment:
     engine = templates.environment("harness.report")
     engine.globals.update(scripts=(), script=_script)
+    engine.globals.update(meaning=meaning, findings_of=_findings_of, without_cause=_without_cause)
     engine.globals.update(symbols=SYMBOLS, charts=charts, Verdict=Verdict, pictures=pictures)
     engine.filters.update(
         seconds=summary_text.seconds,
@@ -70,6 +73,20 @@ def _script(name: str) -> Markup:
 
 def _script_hash(script: str) -> str:
     return f"sha256-{base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()}"
+
+
+def _findings_of(cause: RootCause, checks: Sequence[CheckResult]) -> Mapping[str, list[Finding]]:
+    """Return the findings that a cause folds, by checker."""
+    folded, found = set(cause.findings), {cause.checker: list[Finding]()}
+    for number, check in enumerate(checks):
+        found[check.checker] = [each for at, each in enumerate(check.findings) if (number, at) in folded]
+    return {checker: findings for checker, findings in found.items() if findings}
+
+
+def _without_cause(number: int, check: CheckResult, causes: Sequence[RootCause]) -> list[Finding]:
+    """Return the findings of the check with this number that no cause folds."""
+    folded = {place for cause in causes for place in cause.findings}
+    return [finding for at, finding in enumerate(check.findings) if (number, at) not in folded]
 
 
 def pictures(checks: Sequence[CheckResult], episodes: Sequence[Episode] = ()) -> Mapping[str, list[Markup]]:

@@ -1,101 +1,140 @@
 """The sequence chart of a run: time goes down, with one column for the clients and one for each node.
 
-The chart folds events that a node repeats. Of a long run it shows the rows around the faults and around the times
-that the findings mention.
+The chart folds events that a node repeats. Of a long run it shows the rows around the faults and around the steps
+of the gravest cause.
 """
 
-import re
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from functools import reduce
-from itertools import groupby
-from operator import and_
-from typing import Any, Final, TypeGuard
+from collections.abc import Iterable, Sequence
+from functools import partial
+from itertools import compress, groupby
+from typing import Final
 
+import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
+from numpy.typing import NDArray
 
-from harness.api.checker import CheckResult, Finding
-from harness.api.episode import Episode
-from harness.api.events import NodeEvent
-from harness.api.workload import Workload, is_final_read
-from harness.history.history import History
-from harness.history.operation import Operation, Outcome
+from harness.record.causes import RootCause
 from harness.record.recording import Recording
-from harness.report import node_events
+from harness.report import sequence_rows
+from harness.report.sequence_rows import CLIENTS, Row
 from harness.scenario import assembly
-from harness.text import brief
+from harness.text import brief, plural
 from harness.verdict import Verdict
 
-CLIENTS: Final = "clients"
 MOST_ROWS: Final = 80
-MOST_OPERATIONS: Final = 20_000
-"""A longer run gets no chart on its page, because the chart holds all operations in memory."""
-MOST_STORIES: Final = 3
-"""The chart explains at most this many findings."""
+"""A run with up to this many rows is shown in full."""
+EXCERPT_ROWS: Final = 36
+"""The number of rows that remain of a longer run."""
+MOST_EVENTS: Final = 20_000
+"""If there are more operations or node events than this, only those near the story become rows."""
+MOST_FAULTS: Final = 5
+"""The chart marks at most this many faults of a cause, and adds as many starts and ends near the story."""
 MOST_REPEATS: Final = 5
 """The chart folds an event that a node reports more often than this."""
-MOST_VALUES: Final = 12
-"""The chart shows at most this many values of a read."""
-FAULT_PENALTY: Final = 10
-"""A penalty on the distance to a fault, in rows. The chart prefers rows near the times of a finding."""
-
-_MOMENT = re.compile(r"(\d+\.\d+) s: ")
-"""The time at the start of a finding's line."""
-
-
-class Row(Struct, frozen=True, kw_only=True):
-    """An event in the column `who`, or across all columns if `who` is None.
-
-    `kind` is the CSS class: `call`, `ok`, `fail`, `info`, `read`, `fault`, or for node events `routine` or
-    `major`.
-    """
-
-    at_ns: int
-    who: str | None
-    kind: str
-    text: str
 
 
 class Gap(Struct, frozen=True, kw_only=True):
-    """A number of omitted rows."""
+    """Omitted rows. They are not counted in a very long run."""
 
-    rows: int
+    rows: int | None
+
+    @property
+    def text(self) -> str:
+        """The words that stand for the rows."""
+        return f"{'rows' if self.rows is None else plural(self.rows, 'row')} left out"
 
 
 class Chart(Struct, frozen=True, kw_only=True):
-    """The rows of a run, and its violations as pairs of checker and finding."""
+    """The rows of a run, and the causes of its violations. The marks in the rows are about the first cause."""
 
     columns: tuple[str, ...]
     rows: tuple[Row | Gap, ...]
-    violations: tuple[tuple[str, Finding], ...]
+    violations: tuple[RootCause, ...]
 
 
-def of(recording: Recording, checks: Iterable[CheckResult]) -> Chart:
+def of(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     """Return the chart of a judged run; raises DamagedError or UsageError if the recording can't be read."""
-    nodes = assembly.node_names(recording.scenario.nodes)
-    stopped_ns = recording.state.stopped_ns if recording.state else None
-    rows = [
-        *operations(recording.history, recording.workload, stopped_ns),
-        *node_rows(recording.reports.events),
-        *_faults(recording.episodes),
-    ]
-    violations = tuple(
-        (check.checker, finding)
-        for check in checks
-        if check.verdict is Verdict.VIOLATED
-        for finding in check.findings
-        if finding.verdict is Verdict.VIOLATED
+    violations = tuple(cause for cause in causes if cause.verdict is Verdict.VIOLATED)
+    moments_ns = [step.at_ns for cause in violations[:1] for step in cause.steps if step.at_ns is not None]
+    history, events, faults = (
+        recording.history,
+        recording.reports.events,
+        list(sequence_rows.faults(recording.episodes)),
     )
+    stopped_ns = recording.state.stopped_ns if recording.state else None
+    if long := max(len(history), len(events)) > MOST_EVENTS:
+        told = np.isin(
+            history.id, [cause.operation for cause in violations[:1] if cause.operation is not None]
+        )
+        centres_ns = [
+            *moments_ns,
+            *(row.at_ns for row in faults),
+            *history.call_ns[told],
+            *history.return_ns[told],
+        ]
+        near = _nearest(history.call_ns, centres_ns) | _nearest(history.return_ns, centres_ns)
+        # A part of the final reads would look like a node's whole state.
+        history, stopped_ns = history.take(np.flatnonzero(near | told)), None
+        events = tuple(compress(events, _nearest(np.array([event.at_ns for event in events]), centres_ns)))
+    rows = [
+        *faults,
+        *sequence_rows.operations(history, recording.workload, stopped_ns),
+        *(sequence_rows.node_rows(events) if events else sequence_rows.role_changes(recording.statuses)),
+    ]
+    rows.sort(key=lambda row: row.at_ns)
+    rows = fold_repeats(rows) if events and not long else rows
+    rows = marked(rows, violations[0]) if violations else rows
+    shown = around(rows, moments_ns, EXCERPT_ROWS) if long or len(rows) > MOST_ROWS else rows
     return Chart(
-        columns=(CLIENTS, *nodes),
-        rows=around(
-            fold_repeats(sorted(rows, key=lambda row: row.at_ns)),
-            [at_ns for _, finding in violations[:MOST_STORIES] for at_ns in moments(finding)],
-        ),
+        columns=(CLIENTS, *assembly.node_names(recording.scenario.nodes)),
+        rows=tuple(Gap(rows=None) if long and isinstance(row, Gap) else row for row in shown),
         violations=violations,
     )
+
+
+def _nearest(times_ns: NDArray[np.int64], centres_ns: Sequence[int]) -> NDArray[np.bool_]:
+    """Select more of the times on each side of each centre than an excerpt can show."""
+    order, chosen = np.argsort(times_ns), np.zeros(len(times_ns), bool)
+    for place in np.searchsorted(times_ns[order], centres_ns):
+        chosen[order[max(0, place - MOST_ROWS) : place + MOST_ROWS]] = True
+    return chosen
+
+
+def marked(rows: Sequence[Row], cause: RootCause) -> list[Row]:
+    """Mark the faults and the operation of a cause in time-sorted rows, and add a row for its decisive step."""
+    rows, what = list(rows), "the lost write" if cause.lost else "the operation that shows the violation"
+    turns_ns = []
+
+    def mark(index: int, text: str) -> None:
+        rows[index] = replace(rows[index], marks=(*rows[index].marks, text))
+
+    for step in cause.steps:
+        if step.decisive and step.at_ns is not None:
+            turns_ns.append(step.at_ns)
+            row = Row(at_ns=step.at_ns, who=None, kind="decisive", text=brief(step.text))
+            insort(rows, row, key=lambda row: row.at_ns)
+    for index, row in enumerate(rows):
+        if row.episode in cause.episodes[:MOST_FAULTS]:
+            mark(
+                index,
+                "the fault that matters" if row.episode == cause.episodes[0] else "this fault matters, too",
+            )
+    if own := [
+        at for at, row in enumerate(rows) if row.operation is not None and row.operation == cause.operation
+    ]:
+        rows[own[-1]] = replace(rows[own[-1]], kind="wrong")
+        mark(own[-1], what)
+    if turns_ns:
+        # A deposed primary may acknowledge after the decisive step. There is no loss until it does.
+        certain_ns = max(turns_ns + [rows[at].at_ns for at in own if cause.lost])
+        if before := bisect_left(rows, certain_ns, key=lambda row: row.at_ns):
+            mark(
+                before - 1, f"the last row before the {'loss' if cause.lost else 'violation'} became certain"
+            )
+    return rows
 
 
 def fold_repeats(rows: Iterable[Row]) -> list[Row]:
@@ -114,25 +153,20 @@ def fold_repeats(rows: Iterable[Row]) -> list[Row]:
     return kept
 
 
-def moments(finding: Finding) -> Iterator[int]:
-    """Yield the times that a finding mentions, in nanoseconds."""
-    for line in finding.lines:
-        if mentioned := _MOMENT.match(line):
-            yield round(float(mentioned[1]) * 1e9)
-
-
-def around(rows: Sequence[Row], moments_ns: Iterable[int], most: int = MOST_ROWS) -> tuple[Row | Gap, ...]:
-    """Reduce time-sorted rows to `most`: the first, the last, and those nearest to `moments_ns` and to faults."""
-    if len(rows) <= most:
-        return tuple(rows)
+def around(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[Row | Gap, ...]:
+    """Reduce time-sorted rows to `most`: marked rows, final reads, and the rows nearest to moments and faults."""
     times_ns = [row.at_ns for row in rows]
-    mentioned = sorted({bisect_left(times_ns, at_ns) for at_ns in moments_ns})
+    told = {row.operation for row in rows if row.kind == "wrong"}
+    pinned = {
+        at for at, row in enumerate(rows) if row.marks or row.kind == "decisive" or row.operation in told
+    }
+    story = sorted(pinned | {bisect_left(times_ns, at_ns) for at_ns in moments_ns})
     faults = [index for index, row in enumerate(rows) if row.kind == "fault"]
-    edge = most // 8
+    faults = sorted(sorted(faults, key=partial(_distance, story))[:MOST_FAULTS])
 
     def far(index: int) -> tuple[bool, int]:
-        nearest = min(_distance(mentioned, index), _distance(faults, index) + FAULT_PENALTY)
-        return edge <= index < len(rows) - edge, nearest
+        nearest = min(_distance(story, index), 2 * _distance(faults, index) + 1)  # the story gets more room
+        return index not in pinned, 1 if rows[index].kind == "read" else nearest
 
     kept = set(sorted(range(len(rows)), key=far)[:most])
     parts: list[Row | Gap] = []
@@ -148,114 +182,3 @@ def _distance(centres: Sequence[int], index: int) -> int:
     """Return the distance from an index to the nearest of the sorted `centres`."""
     after = bisect_left(centres, index)
     return min((abs(centre - index) for centre in centres[max(0, after - 1) : after + 1]), default=1 << 62)
-
-
-def operations(history: History, workload: Workload, stopped_ns: int | None) -> Iterator[Row]:
-    """Yield the rows of calls and responses. A call and its response share a number."""
-    final: list[Operation] = []
-    others: list[Operation] = []
-    for operation in history:
-        last = stopped_ns is not None and is_final_read(operation, node=operation.node, stopped_ns=stopped_ns)
-        (final if last else others).append(operation)
-    others.sort(key=lambda operation: operation.call_ns)
-    for number, operation in enumerate(others, 1):
-        name = f"{number} (the harness)" if operation.process < 0 else f"{number}"
-        text = f"→ {name}: {operation.f} {' '.join(map(_argument, operation.args))}"
-        yield Row(at_ns=operation.call_ns, who=CLIENTS, kind="call", text=brief(text))
-        if operation.return_ns is not None:
-            text = f"← {number}: {_response(operation, workload)}"
-            yield Row(at_ns=operation.return_ns, who=CLIENTS, kind=str(operation.outcome), text=brief(text))
-    yield from _final_reads(final, workload)
-
-
-def _final_reads(reads: Sequence[Operation], workload: Workload) -> Iterator[Row]:
-    """Yield each node's final state. If the nodes share many values, the rows only count those values."""
-    seen: dict[str, Counter[str]] = {}
-    at_ns: dict[str, int] = {}
-    for read in reads:
-        assert read.node is not None, "a final read asks one node"
-        seen.setdefault(read.node, Counter()).update(f"{key}={value}" for key, value in workload.sees(read))
-        at_ns[read.node] = read.return_ns or read.call_ns
-    shared = reduce(and_, seen.values()) if len(seen) > 1 else Counter()
-    if shared.total() <= MOST_VALUES:
-        shared = Counter()
-    for node, values in seen.items():
-        own = list((values - shared).elements())
-        parts = [f"{shared.total()} values common to all"] if shared else []
-        parts += own[:MOST_VALUES]
-        parts += [f"{len(own) - MOST_VALUES} more"] if len(own) > MOST_VALUES else []
-        text = f"final read: {', '.join(parts) or 'nothing'}"
-        yield Row(at_ns=at_ns[node], who=node, kind="read", text=brief(text))
-
-
-def _response(operation: Operation, workload: Workload) -> str:
-    match operation.outcome:
-        case Outcome.OK:
-            index = (operation.epoch, operation.offset)
-            where = "" if None in index else " {}:{}".format(*index)
-            value = _value(operation, blind=bool(workload.writes(operation)))
-            shown = f" = {value}" if value else ""
-            degraded = ", degraded" if operation.degraded else ""
-            return f"{operation.f} ok, {operation.node}{where}{degraded}{shown}"
-        case Outcome.FAIL:
-            return f"{operation.f} refused"
-        case Outcome.INFO:
-            return f"{operation.f} unknown"
-
-
-def _value(operation: Operation, *, blind: bool) -> str:
-    """Format the value of a response: only the reads of a transaction, and "" for a plain write."""
-    value, asked = operation.value, operation.args[0] if operation.args else None
-    if value is None and blind:
-        return ""
-    if _is_transaction(asked) and _is_transaction(value) and len(asked) == len(value):
-        read = [step for step, before in zip(value, asked, strict=True) if before[-1] is None]
-        return "; ".join(" ".join((*map(str, step[:-1]), _short(step[-1]))) for step in read)
-    if _is_key_list(asked) and isinstance(value, list | tuple) and len(asked) == len(value):
-        return "; ".join(f"{key} {_short(each)}" for key, each in zip(asked, value, strict=True))
-    return _short(value)
-
-
-def _short(value: Any) -> str:
-    """Format a value, without the middle of a long list."""
-    if not isinstance(value, list | tuple) or len(value) <= MOST_VALUES:
-        return str(value)
-    half = MOST_VALUES // 2
-    ends = [*map(str, value[:half]), f"… {len(value) - 2 * half} more …", *map(str, value[-half:])]
-    return f"[{', '.join(ends)}]"
-
-
-def _argument(argument: Any) -> str:
-    """Format the argument of a call."""
-    if _is_transaction(argument):
-        return "; ".join(" ".join(str(part) for part in step if part is not None) for step in argument)
-    return ", ".join(argument) if _is_key_list(argument) else _short(argument)
-
-
-def _is_key_list(value: Any) -> TypeGuard[Sequence[str]]:
-    return isinstance(value, list | tuple) and bool(value) and all(isinstance(part, str) for part in value)
-
-
-def _is_transaction(value: Any) -> TypeGuard[Sequence[Sequence[Any]]]:
-    """Return whether the value is a transaction, which is a list of lists."""
-    return (
-        isinstance(value, list | tuple)
-        and bool(value)
-        and all(isinstance(step, list | tuple) and bool(step) for step in value)
-    )
-
-
-def node_rows(events: Iterable[NodeEvent]) -> Iterator[Row]:
-    """Yield the rows of node events."""
-    for event in events:
-        if text := node_events.describe(event):
-            kind = "routine" if node_events.is_routine(event) else "major"
-            yield Row(at_ns=event.at_ns, who=event.node, kind=kind, text=brief(text))
-
-
-def _faults(episodes: Iterable[Episode]) -> Iterator[Row]:
-    for episode in episodes:
-        what = f"{episode.fault} {', '.join(episode.aimed_at)}".rstrip()
-        yield Row(at_ns=episode.injected_ns or episode.from_ns, who=None, kind="fault", text=what)
-        if episode.healing_ns is not None:
-            yield Row(at_ns=episode.healing_ns, who=None, kind="fault", text=f"end of {what}")

@@ -8,12 +8,13 @@ from typing import Final
 from harness.judge import runs
 from harness.record.recording import Recording
 from harness.report import sequence
-from harness.report.sequence import MOST_STORIES, Chart, Gap, Row
+from harness.report.sequence import Chart, Gap
+from harness.report.sequence_rows import Row
 from harness.text import brief, plural
 
 WIDTH: Final = 24
-MOST_LINES: Final = 8
-"""A long finding is reduced to this many lines at its start and at its end."""
+MOST_STORIES: Final = 3
+"""The text tells at most this many causes."""
 
 _TIME = 11
 """The width of the times on the left."""
@@ -22,7 +23,7 @@ _TIME = 11
 def chart(folder: Path) -> str:
     """Judge a recorded run again, and return its chart as text."""
     recording = Recording(folder)
-    return drawn(sequence.of(recording, runs.analyse(recording).checks))
+    return drawn(sequence.of(recording, runs.analyse(recording).causes))
 
 
 def drawn(chart: Chart) -> str:
@@ -34,8 +35,9 @@ def _rows(chart: Chart) -> Iterator[str]:
     yield "   time s  " + _side_by_side(chart.columns)
     for row in chart.rows:
         match row:
-            case Gap(rows=rows):
-                yield f"{'…':>9}  ({plural(rows, 'row')} left out)"
+            case Gap():
+                yield f"{'…':>9}  ({row.text})"
+                continue
             case Row(who=None, text=text):
                 across = (WIDTH + 1) * len(chart.columns)
                 yield f"{row.at_ns / 1e9:9.4f}  " + f"─── {text} ".ljust(across, "─")
@@ -44,6 +46,7 @@ def _rows(chart: Chart) -> Iterator[str]:
                 for part in textwrap.wrap(text, WIDTH) or [""]:
                     yield time + _side_by_side([part if name == who else "│" for name in chart.columns])
                     time = " " * _TIME
+        yield from (f"{'':{_TIME}}▲ {mark}" for mark in row.marks)
 
 
 def _side_by_side(cells: Sequence[str]) -> str:
@@ -51,20 +54,10 @@ def _side_by_side(cells: Sequence[str]) -> str:
 
 
 def _violations(chart: Chart) -> Iterator[str]:
-    for checker, finding in chart.violations[:MOST_STORIES]:
+    for cause in chart.violations[:MOST_STORIES]:
         yield ""
-        yield f"VIOLATED, says {checker}: {brief(finding.title)}"
-        yield from (f"  {brief(line)}" for line in _abridged(finding.lines))
+        yield f"VIOLATED, says {cause.checker}: {brief(cause.title)}"
+        yield from (f"  {brief(line)}" for line in (cause.sentence, *cause.consequences) if line)
     if len(chart.violations) > MOST_STORIES:
         yield ""
         yield f"{plural(len(chart.violations) - MOST_STORIES, 'more violation')}; see the report"
-
-
-def _abridged(lines: Sequence[str]) -> Iterator[str]:
-    """Yield the first and the last lines of a long story."""
-    if len(lines) <= 2 * MOST_LINES:
-        yield from lines
-        return
-    yield from lines[:MOST_LINES]
-    yield f"… {len(lines) - 2 * MOST_LINES} more lines"
-    yield from lines[-MOST_LINES:]

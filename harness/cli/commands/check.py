@@ -254,7 +254,7 @@ def _save(
     out: Path, judgement: Judgement, file: Path, format_name: str, notes: tuple[str, ...]
 ) -> Mapping[str, Path]:
     """Write the certificates and the page. Return the certificate files by checker."""
-    from harness.report import pages
+    from harness.report import links, pages
 
     with files.storing(out):
         out.mkdir(parents=True, exist_ok=True)
@@ -269,7 +269,7 @@ def _save(
         file=str(file),
         format=format_name,
         notes=notes,
-        certificates=saved,
+        certificates=[link for link in links.files_of(out).certificates if link.text in saved],
         commands=commands,
     )
     files.write(out / _PAGE_FILE, page.encode())

@@ -14,6 +14,7 @@ from checkers.linearizability import MODELS, CallsBuilder, check
 from checkers.linearizability.findings import windows
 from checkers.transactions import Builder, certificate
 from harness import files
+from harness.api import StoryStep
 from harness.api.checker import CheckResult, Finding
 from harness.api.contract import Mode, contract_for
 from harness.api.episode import Episode, Proof
@@ -22,6 +23,7 @@ from harness.history.history import History
 from harness.history.operation import Operation, Outcome
 from harness.judge.checking import Judgement
 from harness.record import summary
+from harness.record.causes import RootCause
 from harness.record.result import Latency, Rpo, RunResult
 from harness.record.run_folder import RunInfo
 from harness.record.run_state import RunState
@@ -29,6 +31,7 @@ from harness.record.summary import VerifyResult
 from harness.report import charts, html, junit, summary_text
 from harness.report import verification as matrix_page
 from harness.report.html import RunPage
+from harness.report.links import PageLink
 from harness.report.pages import MOST_PICTURES, SYMBOLS, pictures, render
 from harness.report.sequence import Chart, Gap, Row
 from harness.scenario.scenario import Scenario
@@ -89,7 +92,9 @@ def page(text: str = "plain", verdict: Verdict = Verdict.VIOLATED) -> RunPage:
     columns = History.of(operations())
     contract = contract_for(Mode.ASYNC, ("n1", "n2"))
     return RunPage(
-        result=result,
+        result=msgspec.structs.replace(
+            result, causes=tuple(cause(text, *each) for each in enumerate(result.checks))
+        ),
         scenario=Scenario(name="x", mode=Mode.ASYNC, description=text, system=text),
         info=info(text),
         contract=msgspec.structs.replace(contract, promise=text),
@@ -107,6 +112,13 @@ def page(text: str = "plain", verdict: Verdict = Verdict.VIOLATED) -> RunPage:
             violations=(),
         ),
     )
+
+
+def cause(text: str, number: int, check: CheckResult) -> RootCause:
+    return RootCause(
+        verdict=check.verdict, checker=check.checker, key=text, title=text, sentence=text, consequences=(text,),
+        steps=(StoryStep(S, text, decisive=True), StoryStep(None, text)), findings=((number, 0),),
+    )  # fmt: skip
 
 
 def checked(text: str, verdict: Verdict, certificate: dict[str, Any]) -> CheckResult:
@@ -191,10 +203,19 @@ class Tags(HTMLParser):
 def pages(text: str) -> dict[str, str]:
     links = {cell.name for cell in verification(text).cells}
     checked_page = render(
-        "check.html", file=text, format=text, notes=(text,),
-        result=Judgement(verdict=Verdict.VIOLATED, operations=3, checks=page(text).result.checks),
-        certificates={f"{text} window": Path(text)}, commands=((text, text),),
-    )  # fmt: skip
+        "check.html",
+        file=text,
+        format=text,
+        notes=(text,),
+        result=Judgement(
+            verdict=Verdict.VIOLATED,
+            operations=3,
+            checks=page(text).result.checks,
+            causes=page(text).result.causes,
+        ),
+        certificates=[PageLink("#certificate", f"{text} window")],
+        commands=((text, text),),
+    )
     return {
         "check": checked_page,
         "run": html.render_run(page(text)),
@@ -232,7 +253,7 @@ def test_a_page_asks_the_network_for_nothing(kind: str) -> None:
 def test_the_page_of_a_run_tells_all_that_counts(verdict: Verdict) -> None:
     text = Tags(html.render_run(page("plain", verdict))).text
     for expected in (
-        verdict.upper(), SYMBOLS[verdict], html.SENTENCES[verdict], "812", "2 permitted, 1 forbidden",
+        verdict.upper(), SYMBOLS[verdict], "812", "2 permitted, 1 forbidden",
         "0.25 s", "3 operations, 60 bytes", "1.50 s", "2.0 ms", "30.0 ms", "What was promised",
         "after a failover: a suffix", "2.000 s", "3.000 s", "4.000 s", "seed 7",
     ):  # fmt: skip
@@ -277,11 +298,10 @@ def test_an_expectation_alone_is_no_broken_promise() -> None:
     kept = CheckResult(checker="durability", verdict=Verdict.HOLDS, summary="98 lost: 98 permitted")
     broken = msgspec.structs.replace(kept, verdict=Verdict.VIOLATED)
     only_expected = msgspec.structs.replace(result, checks=(kept, unmet))
-    assert html.sentence(Verdict.VIOLATED, [only_expected]).startswith(
-        "An expectation of the scenario was not"
-    )
     both = msgspec.structs.replace(result, checks=(broken, unmet))
-    assert html.sentence(Verdict.VIOLATED, [only_expected, both]) == "The system broke its promise."
+    remark = "An expectation of the scenario was not met"
+    assert remark in html.render_run(msgspec.structs.replace(page(), result=only_expected))
+    assert remark not in html.render_run(msgspec.structs.replace(page(), result=both))
 
 
 def test_the_page_of_a_verification_tells_all_that_counts() -> None:

@@ -11,15 +11,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from harness.api.checker import Finding
+from harness.api import Episode, Role, StatusSample, StoryStep
 from harness.api.events import Waiting
 from harness.errors import UsageError
 from harness.history.history import History
 from harness.history.operation import Operation, Outcome
 from harness.judge import runs
+from harness.record.causes import RootCause
 from harness.record.recording import Recording
-from harness.report import html, sequence, sequence_text
-from harness.report.sequence import CLIENTS, Chart, Gap, Row, around, fold_repeats, moments
+from harness.report import html, sequence, sequence_rows, sequence_text
+from harness.report.sequence import Chart, Gap, around, fold_repeats, marked
+from harness.report.sequence_rows import CLIENTS, Row
 from harness.scenario import scenario_file
 from harness.search.attempts import Try, attempt
 from harness.text import brief
@@ -42,10 +44,21 @@ faults:
   - {pause: {}, target: n1, at_s: 0.5, for_s: 1.0}
 """
 
+LOSS = RootCause(
+    verdict=Verdict.VIOLATED,
+    checker="durability",
+    key="durability",
+    title="lost",
+    episodes=(4,),
+    operation=7,
+    lost="7",
+    steps=(StoryStep(800 * S, "n3 is elected", decisive=True),),
+)
+
 
 def chart_of(folder: Path) -> Chart:
     recording = Recording(folder)
-    return sequence.of(recording, runs.analyse(recording).checks)
+    return sequence.of(recording, runs.analyse(recording).causes)
 
 
 def told(at_s: float, text: str, *, who: str | None = "n1", kind: str = "routine") -> Row:
@@ -111,10 +124,41 @@ def test_a_few_times_and_what_clients_do_are_told_each() -> None:
     assert fold_repeats([*few, *calls]) == [*few, *calls]
 
 
-def test_the_moments_of_a_story_are_read_from_its_lines() -> None:
-    lines = ("5.492 s: pause of n1, until 6.863 s", "after 3.0 s nothing", "26.717 s: n3 had it")
-    finding = Finding(verdict=Verdict.VIOLATED, title="1.000 s: a title", lines=lines)
-    assert list(moments(finding)) == [5_492_000_000, 26_717_000_000]
+@pytest.mark.parametrize(("acknowledged", "last"), [(500, 799), (900, 899)])
+def test_the_fault_the_write_and_the_last_chance_are_marked_in_any_excerpt(
+    acknowledged: int, last: int
+) -> None:
+    rows = [told(number, f"{number}", kind="routine" if number % 3 else "fault") for number in range(1000)]
+    rows[30] = replace(rows[30], episode=4)
+    rows[400], rows[acknowledged] = (replace(rows[at], operation=7) for at in (400, acknowledged))
+    kept = [row for row in around(marked(rows, LOSS), [], most=5) if isinstance(row, Row)]
+    assert {row.text: row.marks for row in kept} == {
+        "30": ("the fault that matters",),
+        "400": (),
+        f"{acknowledged}": ("the lost write",),
+        f"{last}": ("the last row before the loss became certain",),
+        "n3 is elected": (),
+    }
+    assert "▲ the lost write" in map(str.strip, lines_of(kept))
+
+
+def test_a_fault_is_shown_at_its_start_and_not_when_a_probe_confirmed_it() -> None:
+    (row,) = sequence_rows.faults(
+        [Episode(id=4, fault="kill", targets=("n1",), from_ns=S, injected_ns=2 * S)]
+    )
+    assert (row.at_ns, row.episode) == (S, 4)
+
+
+def test_a_system_without_reports_shows_its_changes_of_role() -> None:
+    roles = (Role.REPLICA, Role.REPLICA, None, Role.PRIMARY)
+    rows = sequence_rows.role_changes(
+        StatusSample(at_ns=at, node="n2", role=role) for at, role in enumerate(roles)
+    )
+    assert {row.at_ns: row.text for row in rows} == {
+        0: "answers as replica",
+        2: "does not answer",
+        3: "answers as primary",
+    }
 
 
 def test_of_a_long_run_what_lies_around_its_moments_and_faults_is_told() -> None:
@@ -122,8 +166,8 @@ def test_of_a_long_run_what_lies_around_its_moments_and_faults_is_told() -> None
     rows[300] = told(300, "pause n1", who=None, kind="fault")
     kept = around(rows, [700 * S], most=40)
     shown = [row.at_ns // S for row in kept if isinstance(row, Row)]
-    assert shown == [*range(5), *range(298, 303), *range(688, 713), *range(995, 1000)]
-    assert [row.rows for row in kept if isinstance(row, Gap)] == [293, 385, 282]
+    assert shown == [*range(294, 307), *range(687, 714)]
+    assert [row.rows for row in kept if isinstance(row, Gap)] == [294, 380, 286]
 
 
 def test_many_faults_do_not_hide_the_moments_of_a_story() -> None:
@@ -149,6 +193,12 @@ def test_no_row_is_lost_without_being_counted(count: int, at_s: list[int], most:
     assert len(shown) + sum(row.rows for row in kept if isinstance(row, Gap)) == count
 
 
+@pytest.fixture
+def whole(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sequence, "MOST_ROWS", 10_000)
+
+
+@pytest.mark.usefixtures("whole")
 def test_a_recorded_run_tells_of_clients_nodes_and_faults(recorded: Path) -> None:
     chart = chart_of(recorded)
     assert chart.columns == (CLIENTS, "n1", "n2", "n3")
@@ -160,8 +210,9 @@ def test_a_recorded_run_tells_of_clients_nodes_and_faults(recorded: Path) -> Non
     assert any(who == "n1" and text.startswith("PRIMARY of epoch 1") for who, _, text in seen)
     assert any(who in ("n2", "n3") and kind == "major" and "election" in text for who, kind, text in seen)
     assert any(who == "n2" and text.startswith("has 1") for who, _, text in seen)
+    assert any(text.endswith(" times in all") for _, _, text in seen)
     assert {who for who, kind, _ in seen if kind == "read"} == {"n1", "n2", "n3"}
-    assert {finding.verdict for _, finding in chart.violations} == {Verdict.VIOLATED}
+    assert {finding.verdict for finding in chart.violations} == {Verdict.VIOLATED}
 
 
 def operation(**fields: object) -> Operation:
@@ -170,14 +221,14 @@ def operation(**fields: object) -> Operation:
 
 
 def texts(*operations: Operation) -> list[str]:
-    rows = sequence.operations(History.of(operations), append({}), None)
+    rows = sequence_rows.operations(History.of(operations), append({}), None)
     return [row.text for row in sorted(rows, key=lambda row: row.at_ns)]
 
 
-def test_operations_are_numbered_by_their_calls_whoever_was_answered_first() -> None:
+def test_operations_have_the_numbers_of_the_history() -> None:
     slow = operation(id=2, f="append", args=("k", 7), call_ns=S, return_ns=3 * S)
     quick = operation(id=1, f="append", args=("k", 8), call_ns=S + 1, return_ns=2 * S)
-    assert texts(quick, slow)[:2] == ["→ 1: append k 7", "→ 2: append k 8"]
+    assert texts(quick, slow)[:2] == ["→ 2: append k 7", "→ 1: append k 8"]
 
 
 def test_of_a_transaction_the_answer_tells_what_was_read() -> None:
@@ -222,7 +273,9 @@ def test_final_reads_in_parts_are_compared_node_by_node() -> None:
         for place, node in enumerate(("n1", "n2"))
         for part, keys in enumerate((range(20, 40), range(7, 8)))
     ]
-    rows = [row for row in sequence.operations(History.of(reads), append({}), 5 * S) if row.kind == "read"]
+    rows = [
+        row for row in sequence_rows.operations(History.of(reads), append({}), 5 * S) if row.kind == "read"
+    ]
     assert [(row.who, row.text) for row in rows] == [
         ("n1", "final read: 20 values common to all, k7=7"),
         ("n2", "final read: 20 values common to all"),
@@ -235,7 +288,7 @@ def test_final_reads_in_parts_are_compared_node_by_node() -> None:
 )
 def test_who_waits_says_for_what(reason: str, text: str) -> None:
     event = Waiting(node="n1", at_ns=S, epoch=1, reason=reason)
-    (row,) = sequence.node_rows([event])
+    (row,) = sequence_rows.node_rows([event])
     assert (row.who, row.kind, row.text) == ("n1", "major", text)
 
 
@@ -248,6 +301,7 @@ def test_what_is_not_known_is_told_so() -> None:
     assert texts(degraded)[1] == "← 1: put ok, n1, degraded"
 
 
+@pytest.mark.usefixtures("whole")
 def test_calls_and_answers_share_a_number_and_those_of_the_harness_are_named(recorded: Path) -> None:
     calls: dict[str, str] = {}
     answered = set()
@@ -260,13 +314,13 @@ def test_calls_and_answers_share_a_number_and_those_of_the_harness_are_named(rec
             assert calls[number] == f
             answered.add(number)
     assert len(answered) > 5
-    assert rows[0].text.startswith("→ 1 (the harness): append list")
+    assert rows[0].text.startswith("→ 0 (the harness): append list")
     assert any(re.fullmatch(r"← \d+: append ok, n1 1\d+:\d+", row.text) for row in rows)
     assert {row.kind for row in rows} >= {"call", "ok", "info"}
 
 
 def test_of_many_findings_the_first_are_told() -> None:
-    told = [("copies", Finding(verdict=Verdict.VIOLATED, title=f"write {number}")) for number in range(5)]
+    told = [replace(LOSS, title=f"write {number}") for number in range(5)]
     text = sequence_text.drawn(Chart(columns=(CLIENTS,), rows=(), violations=tuple(told)))
     assert [f"write {number}" in text for number in range(5)] == [True, True, True, False, False]
     assert "2 more violations" in text
@@ -294,14 +348,23 @@ def test_a_page_says_why_it_has_none(recorded: Path, tmp_path: Path) -> None:
             chart_of(folder)
 
 
-def test_a_long_run_has_none(recorded: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sequence, "MOST_OPERATIONS", 10)
-    assert html.load(Recording(recorded)).sequence is None
+def test_a_very_long_run_has_the_same_marks(recorded: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def marks() -> set[Row]:
+        cause = replace(LOSS, episodes=(0,), steps=(StoryStep(S, "n3 is elected", decisive=True),))
+        return {
+            row
+            for row in sequence.of(Recording(recorded), [cause]).rows
+            if isinstance(row, Row) and row.marks
+        }
+
+    expected = marks()
+    monkeypatch.setattr(sequence, "MOST_EVENTS", 10)
+    monkeypatch.setattr(sequence, "MOST_ROWS", 3)
+    assert marks() == expected
+    assert sum(len(row.marks) for row in expected) == 3
 
 
 def test_the_story_of_a_primary_without_a_fence_can_be_read_in_a_minute(recorded: Path) -> None:
-    rows = [row for row in chart_of(recorded).rows if isinstance(row, Row)]
-    assert any(row.text.endswith(" times in all") for row in rows)
     lines = sequence_text.chart(recorded).splitlines()
     assert len(lines) < 200
     assert any("left out)" in line for line in lines)

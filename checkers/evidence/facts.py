@@ -1,16 +1,18 @@
 """The facts of a run that several checkers need. Each index is built once, on first use."""
 
+from collections.abc import Iterable
 from functools import cached_property
 
 import numpy as np
 from msgspec.structs import replace
 
-from checkers.arrays import Mask
+from checkers.arrays import Ints, Mask
 from checkers.evidence.incidents import FOREVER, active_episodes, destructions, lying_disks
 from checkers.evidence.ledger import Ledger, LedgerRow, read_ledger
 from checkers.evidence.lineage import ENDLESS, Lineage
 from checkers.evidence.reports import ReportIndex
 from harness.api import Cause, Effect, Elected, Reads, RecordedRun
+from harness.history.history import History
 
 
 class RunFacts:
@@ -151,6 +153,30 @@ class RunFacts:
             return write.node
         election = self.lineage.elections.get(write.epoch)
         return election.node if election else None
+
+    def rows_of(self, key: str) -> Ints:
+        """Return the ledger's rows of the writes to a key."""
+        return self.run.derived(_rows_by_key).get(key, np.zeros(0, np.int64))
+
+    def write_of(self, key: str, value: int) -> LedgerRow | None:
+        """Return the write of an element, or None if no client wrote it."""
+        rows = self.rows_of(key)
+        return next(map(self.ledger.write, rows[self.ledger.value[rows] == value].tolist()), None)
+
+    def operations(self, ids: Iterable[int]) -> History:
+        """Return the operations with these ids."""
+        return self.run.history.take(np.flatnonzero(np.isin(self.run.history.id, list(ids))))
+
+    def read_ns(self, key: str) -> int | None:
+        """Return when the survivor answered the final read of a key."""
+        read = self.ledger.last_reads({key}).get(key)
+        return read.return_ns if read else None
+
+
+def _rows_by_key(run: RecordedRun) -> dict[str, Ints]:
+    ledger = run.derived(_ledger)
+    rows = np.split(np.argsort(ledger.key, kind="stable"), np.cumsum(np.bincount(ledger.key)))
+    return dict(zip(ledger.keys, rows, strict=False))
 
 
 def _ledger(run: RecordedRun) -> Ledger:

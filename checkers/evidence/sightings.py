@@ -3,6 +3,7 @@
 Each read costs a few set operations. A read that agrees with the final state takes no memory.
 """
 
+from array import array
 from collections.abc import Iterable, Sequence
 
 import numpy as np
@@ -31,6 +32,11 @@ class Sighting(Struct, frozen=True, kw_only=True):
             id=read.id, process=read.process, node=read.node, call_ns=read.call_ns, return_ns=read.return_ns
         )
 
+    @property
+    def read(self) -> str:
+        """The read, as the subject of a sentence."""
+        return "a read" if self.node is None else f"a read of {self.node}"
+
     def __str__(self) -> str:
         where = "" if self.node is None else f" on {self.node}"
         return f"{at(self.return_ns)}: read{where} by process {self.process} (operation {self.id})"
@@ -55,6 +61,8 @@ class Sightings:
 
     def __init__(self, run: RecordedRun) -> None:
         self.absent: dict[Element, Sighting] = {}
+        self.saw_absent = array("q")
+        """The ids of all reads that showed an `absent` element."""
         self.refused: dict[Element, Sighting] = {}
         self.repeated: dict[Element, Sighting] = {}
         self.disorders: list[Disorder] = []
@@ -76,6 +84,7 @@ class Sightings:
         final, refused = self._final.get(key), self._refused.get(key)
         if final is not None and not distinct <= final:
             _note(self.absent, key, distinct - final, read)
+            self.saw_absent.append(read.id)
         if refused is not None and not distinct.isdisjoint(refused):
             _note(self.refused, key, distinct & refused, read)
         if len(distinct) < len(values):

@@ -6,14 +6,30 @@ write in an epoch whose election dropped it.
 """
 
 from bisect import bisect_left
+from collections.abc import Sequence
 from operator import attrgetter
 
 from msgspec import Struct
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.incidents import FOREVER
+from checkers.evidence.steps import becomes_primary, fault_step, last_fault
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at, seconds
-from harness.api import CheckResult, Element, Operation, Outcome, Permit, RecordedRun, not_judged, undecided
+from harness.api import (
+    CheckResult,
+    Diagnosis,
+    Element,
+    Operation,
+    Outcome,
+    Permit,
+    RecordedRun,
+    StoryStep,
+    decisive,
+    not_judged,
+    undecided,
+)
+from harness.api.diagnosis import in_order
+from harness.text import plural
 
 
 class SurvivingWrite(Struct, frozen=True, gc=False):
@@ -26,6 +42,8 @@ class SurvivingWrite(Struct, frozen=True, gc=False):
     return_ns: int
     epoch: int | None
     offset: int | None
+    id: int
+    node: str | None
 
     def __str__(self) -> str:
         return f"{self.key}={self.value}"
@@ -43,7 +61,9 @@ class SurvivingWrites:
             return_ns = op.return_ns if op.outcome is Outcome.OK and op.return_ns is not None else FOREVER
             for element in run.workload.writes(op) if op.outcome is not Outcome.FAIL else ():
                 if element in final:
-                    write = SurvivingWrite(*element, op.process, op.call_ns, return_ns, op.epoch, op.offset)
+                    write = SurvivingWrite(
+                        *element, op.process, op.call_ns, return_ns, op.epoch, op.offset, op.id, op.node
+                    )
                     self.by_element[element] = write
                     if return_ns < FOREVER:
                         self.acknowledged.setdefault(write.key, []).append(write)
@@ -85,4 +105,47 @@ def describe_miss(read: Operation, write: SurvivingWrite, *, role: str) -> tuple
         f"{at(read.call_ns)}: process {read.process} read {write.key}, {age} later",
         f"{at(read.return_ns or read.call_ns)}: {read.node or 'a node'} answered {role}, without {write}",
         f"the final state contains {write}",
+    )
+
+
+def miss_diagnosis(
+    run: RecordedRun,
+    misses: Sequence[tuple[Operation, SurvivingWrite]],
+    *,
+    clause: str,
+    what: str,
+    role: str,
+    kind: str = "",
+) -> Diagnosis:
+    """Diagnose reads that missed writes. `what` says what the reads did, and `role` how the first was answered.
+
+    The misses follow from another cause if a node never applied these writes, or had lost them for a while.
+    """
+    read, write = misses[0]
+    node, answered_ns = read.node or "a node", read.return_ns or read.call_ns
+    ids = list(dict.fromkeys(each.id for each, _ in misses))
+    faults = last_fault(run.episodes, [read.node, write.node], answered_ns)
+    elections = [each for each in RunFacts(run).lineage.elections.values() if each.at_ns <= answered_ns][1:]
+    acknowledger, since = write.node or "the system", ""
+    written = StoryStep(write.call_ns, f"a client writes {write}")
+    if write.return_ns <= read.call_ns:
+        since = f", which {acknowledger} had acknowledged {seconds(read.call_ns - write.return_ns)} earlier"
+        written = StoryStep(write.return_ns, f"{acknowledger} acknowledges {write}")
+    return Diagnosis(
+        clause=clause,
+        title=f"{plural(len(ids), 'read')} {what}",
+        sentence=f"At {at(answered_ns)} {node} answered {role} without {write}{since}.",
+        steps=in_order(
+            (
+                *map(fault_step, faults),
+                *(StoryStep(each.at_ns, becomes_primary(each)) for each in elections[-1:]),
+                written,
+                StoryStep(read.call_ns, f"a client reads {write.key}"),
+                decisive(answered_ns, f"{node} answers {role} without the write", kind),
+            )
+        ),
+        episodes=tuple(each.id for each in faults),
+        operations=ids,
+        follows=("convergence", "durability/list-order", "durability/atomicity", "recency"),
+        through=[(each.id, missed.id) for each, missed in misses],
     )

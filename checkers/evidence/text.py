@@ -8,7 +8,6 @@ from harness.api import Finding, Verdict
 MAX_RANGES = 8
 """More ranges of offsets than this are abbreviated to the first offset, the last, and a count."""
 
-LOST = "was acknowledged and is lost"
 NO_RECOVERY = "the system is expected not to recover"
 NO_FINAL_STATE = "there is no final state to compare reads with"
 
@@ -26,6 +25,11 @@ def seconds(duration_ns: int) -> str:
 def names(nodes: Collection[str]) -> str:
     """Return nodes as text: "n1, n2", sorted, or "no node"."""
     return ", ".join(sorted(nodes)) or "no node"
+
+
+def listed(nodes: Collection[str]) -> str:
+    """Return nodes for a sentence: "n1, n2 and n3", sorted, or "no node"."""
+    return " and ".join(names(nodes).rsplit(", ", 1))
 
 
 def runs(entries: Iterable[tuple[int | None, int | None]]) -> str:

@@ -10,12 +10,14 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from checkers.evidence.text import LOST
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from checkers.expectations import observations, windows
 from checkers.expectations.windows import GRACE_S, During, Ratio
 from harness.api import Answer, Expectation, RecordedRun, SettingError, broken, met, not_shown
 from harness.api.expectation import Results
-from harness.text import plural
+from harness.text import lost_of, plural
 
 
 def _one_of(*choices: str) -> Callable[[str, Any], str]:
@@ -92,12 +94,34 @@ def _loss(choice: str, run: RecordedRun, results: Results) -> Answer:
     if choice == "shown" and not permitted:
         return not_shown("the loss that this scenario provokes was not seen")
     if choice == "none" and lost:
-        stories = [finding for result in results for finding in result.findings if LOST in finding.title]
-        lines = [line for story in stories[:1] for line in (story.title, *story.lines)]
-        return broken(f"{seen}, and none is expected", *lines)
+        seen += ", and none is expected"
+        title = f"{lost_of(lost, acknowledged or 0)}, and the scenario expects no loss"
+        return _because(broken(seen), results, "durability", "loss", title)
     if choice == "none" and looked_for != acknowledged:
         return not_shown(f"{seen}, but only {looked_for} of {acknowledged} were looked for")
     return met(seen)
+
+
+def _because(answer: Answer, results: Results, checker: str, name: str, title: str) -> Answer:
+    """Give the broken expectation `name` the story of the checker that saw the same, and fold it under that."""
+    for finding in (each for result in results if result.checker == checker for each in result.findings):
+        told = finding.diagnosis
+        if told is not UNSET and (told.lost or name != "loss"):
+            consequence = (
+                1,
+                "expectation of the scenario is not met",
+                "expectations of the scenario are not met",
+            )
+            told = replace(
+                told,
+                clause=name,
+                title=title,
+                follows=(f"{checker}/{told.clause}",),
+                through=(),
+                consequence=consequence,
+            )
+            return replace(answer, lines=(finding.title, *finding.lines), diagnosis=told)
+    return answer
 
 
 def _counted(
@@ -110,7 +134,10 @@ def _counted(
     seen = plural(count, what)
     if choice == "shown":
         return met(seen) if count else not_shown(seen)
-    return broken(f"{seen}, and none is expected") if count else met(seen)
+    if not count:
+        return met(seen)
+    answer = broken(f"{seen}, and none is expected")
+    return _because(answer, results, checker, figure, answer.seen) if checker == "phantom" else answer
 
 
 def _recovered(expected: bool, run: RecordedRun, results: Results) -> Answer:
@@ -122,8 +149,10 @@ def _recovered(expected: bool, run: RecordedRun, results: Results) -> Answer:
         return not_shown(f"no write was acknowledged, but {unhealed[0]} was never healed")
     seen = "writes were acknowledged" if run.recovered else "no write was acknowledged"
     helped = "" if run.rescue is None else ", but not before an operator had helped"
-    answer = met if (run.recovered and not helped) is expected else broken
-    return answer(f"{seen} after the last heal{helped}")
+    seen += f" after the last heal{helped}"
+    if (run.recovered and not helped) is expected:
+        return met(seen)
+    return _because(broken(seen), results, "liveness", "recovered", seen)
 
 
 _SHOWN, _SHOWN_OR_NONE = _one_of("shown"), _one_of("shown", "none")

@@ -13,6 +13,7 @@ from msgspec import Struct
 from numpy.typing import NDArray
 
 from checkers.arrays import Ints, Mask
+from checkers.evidence.involved import connected
 from checkers.evidence.keys import list_transactions, why_not_ordered
 from checkers.histories.micro import APPEND, READ, WRITE
 from checkers.histories.transactions import MicroOps, has_micro_ops, micro_ops
@@ -135,7 +136,7 @@ class RunTransactions:
         result = check(txns, ListAppendIsolation.name)
         if result.verdict is Verdict.INCONCLUSIVE and not available():
             return not_judged(self.name, result.reason)
-        return _result(self.name, result, {})
+        return connected(run, _result(self.name, result, {}))
 
 
 def _result(

@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy as np
 
+from checkers.evidence.involved import connected
 from checkers.evidence.keys import calls_by_model, keys, why_not_ordered
 from checkers.histories.calls import (
     OPERATION_NAMES,
@@ -112,9 +113,8 @@ class Linearizable:
         count = sum(len(result.objects) for result in results)
         size = plural(sum(len(calls) for _, calls in parts), "operation")
         scope = f"{size} on {plural(count, 'key')} that {'was' if count == 1 else 'were'} read:"
-        return self._result(
-            scope, parts, results, {"keys": count, "not_judged": len(read) - count}, orders=True
-        )
+        figures = {"keys": count, "not_judged": len(read) - count}
+        return connected(run, self._result(scope, parts, results, figures, orders=True))
 
     def _check_history(self, history: History, request: Request) -> CheckResult:
         if request.own_model is not None:

@@ -1,21 +1,24 @@
 """Turns the result of a linearizability check into findings and certificates."""
 
-from collections.abc import Callable, Iterable, Mapping
-from itertools import islice
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from checkers.linearizability.certificate import Linearization, Window
 from checkers.linearizability.models.formatting import either
 from checkers.linearizability.objects import ObjectResults
+from harness.api import Diagnosis, StoryStep, decisive
 from harness.api.checker import Finding
-from harness.text import plural
+from harness.api.diagnosis import in_order
+from harness.text import plural, share_of
 from harness.verdict import Verdict
 
 STORIES = 5
 """At most this many violated objects get a finding of their own."""
 
+_NOUNS = {"list-append": "list", "set": "set", "register": "register", "cas-register": "register"}
 
 ExtraLines = Callable[[Window], Iterable[str]]
 
@@ -30,8 +33,12 @@ def findings(*results: ObjectResults, more: ExtraLines = no_lines) -> tuple[Find
 
     `more` adds lines to a window's finding.
     """
-    shown = islice((window for result in results for window in result.windows), STORIES)
-    violations = [_finding(window, more(window)) for window in shown]
+    failing, violations = [window for result in results for window in result.windows], []
+    if failing:
+        diagnosis = _diagnosis(failing, sum(len(result.objects) for result in results))
+        violations = [
+            replace(_finding(window, more(window)), diagnosis=diagnosis) for window in failing[:STORIES]
+        ]
     reasons = dict.fromkeys(reason for result in results for reason in result.reasons)
     undecided = (Finding(verdict=Verdict.INCONCLUSIVE, title=reason) for reason in reasons)
     return (*violations, *undecided)
@@ -56,6 +63,50 @@ def _plain(value: Any) -> Any:
         case tuple():
             return list(value)
     raise NotImplementedError(f"{type(value).__name__} can't be written into a certificate")
+
+
+def _diagnosis(failing: Sequence[Window], objects: int) -> Diagnosis:
+    """Tell the first window: the operation that fits nowhere, and the last few that were called before it."""
+    window, count = failing[0], len(failing)
+    stuck = next(each for each in window.operations if each.id == window.stuck)
+    others = [each for each in window.required if each is not stuck]
+    noun = _NOUNS.get(window.model, "object") if len({each.model for each in failing}) == 1 else "object"
+    share = (
+        f"the {noun}" if objects == 1 else share_of(count, objects, noun if count == objects else "object")
+    )
+    where = "" if window.key is None else f" on {window.key}"
+    if len(others) == 1:
+        why = f"contradicts operation {others[0].id} ({others[0].text})"
+    elif others:
+        why = f"fits into no order with {len(others)} other operations"
+    else:
+        why = "is impossible in " + (
+            "any state" if window.any_state else f"the state before it, {either(window.entry_texts)}"
+        )
+    return Diagnosis(
+        clause="one-order",
+        title=f"{share} {'is' if count == 1 else 'are'} not linearizable",
+        sentence=f"Operation {stuck.id}{where} ({stuck.text}) {why}.",
+        steps=in_order(
+            (
+                *(
+                    StoryStep(each.return_ns or each.call_ns, f"process {each.process}: {each.text}")
+                    for each in others[-STORIES:]
+                ),
+                decisive(
+                    stuck.return_ns,
+                    "; ".join(filter(None, (f"process {stuck.process}: {stuck.text}", stuck.story))),
+                ),
+            )
+        ),
+        operations=[stuck.id, *(each.id for found in failing for each in found.required)],
+        through=[[each.id for each in found.required] for found in failing],
+        consequence=(
+            count,
+            f"{noun} is therefore not linearizable",
+            f"{noun}s are therefore not linearizable",
+        ),
+    )
 
 
 def _finding(window: Window, more: Iterable[str]) -> Finding:

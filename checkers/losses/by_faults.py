@@ -26,7 +26,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.incidents import FOREVER, Destruction, active_episodes, kept_down, suspects
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.text import names
-from checkers.losses.classification import Classification, forbidden, permitted, unproved
+from checkers.losses.classification import Breach, Classification, forbidden, permitted, unproved
 from harness.api import Cause, Effect, Elected, Episode, Failover, Medium, Permit
 from harness.api.system import LEAST_ADVANCED, MOST_ADVANCED
 
@@ -92,7 +92,8 @@ class FaultClassifier:
         if lied_to := self._facts.lied_to(since_ns=trace.call_ns):
             return _disks_lied(lied_to)
         return forbidden(
-            "nothing shows a failover after the write, and no fault destroyed the primary's disk"
+            Breach.NO_FAILOVER,
+            "nothing shows a failover after the write, and no fault destroyed the primary's disk",
         )
 
     def _failover(self, trace: WriteTrace) -> str | None:
@@ -150,7 +151,8 @@ class FaultClassifier:
         if lied_to := self._facts.lied_to(since_ns=trace.call_ns):
             return _disks_lied(lied_to)
         return forbidden(
-            f"{self._promise(trace)}; {_destruction(gone)}" + (", but of no other node" if gone else "")
+            Breach.COPY_REMAINED,
+            f"{self._promise(trace)}; {_destruction(gone)}" + (", but of no other node" if gone else ""),
         )
 
     def _promise(self, trace: WriteTrace) -> str:

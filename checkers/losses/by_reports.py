@@ -26,7 +26,7 @@ from checkers.evidence.holders import Copies
 from checkers.evidence.incidents import FOREVER, suspects
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.text import names
-from checkers.losses.classification import Classification, LossStatus, forbidden, unproved
+from checkers.losses.classification import Breach, Classification, LossStatus, forbidden, unproved
 from checkers.losses.clauses import DISK_GONE, DroppedWrite, apply_clauses, disks_lied, disks_lost
 from harness.api import Elected, Permit
 from harness.api.system import MOST_ADVANCED
@@ -64,7 +64,9 @@ class ReportClassifier:
             return unproved(f"{forgetful} had forgotten an epoch, so the order of epochs is unknown")
         _, later = self._survived.get(epoch, (-1, -1))
         if later > offset:
-            return forbidden(f"a hole in the log: offset {later} of epoch {epoch} survived")
+            return forbidden(
+                Breach.NOT_IN_STATE, f"a hole in the log: offset {later} of epoch {epoch} survived"
+            )
         if survivor_epoch is None:
             return unproved("the election of the surviving primary was not reported")
         contained = lineage.contains(survivor_epoch, epoch, offset)
@@ -72,14 +74,16 @@ class ReportClassifier:
             return unproved("an election before the surviving primary's was not reported")
         if contained:
             must = f"no election dropped the write: the log of epoch {survivor_epoch} must contain it"
-            return self._not_dropped(write, copies, must)
+            return self._not_dropped(write, copies, forbidden(Breach.NOT_IN_STATE, must))
         election = lineage.dropped_by(survivor_epoch, epoch, offset)
         if election is None:
             older = f"epoch {epoch} acknowledged the write, but the older epoch {survivor_epoch} survived"
-            return self._not_dropped(write, copies, older)
+            return self._not_dropped(write, copies, forbidden(Breach.OLDER_EPOCH, older))
         return self._dropped(write, copies, election)
 
-    def _not_dropped(self, write: LedgerRow, copies: tuple[Copy, ...], objection: str) -> Classification:
+    def _not_dropped(
+        self, write: LedgerRow, copies: tuple[Copy, ...], objection: Classification
+    ) -> Classification:
         """Classify a write that no election dropped. Only lost disks overrule the `objection`."""
         counted = self._counted(copies)
         if counted and not self._short[write.row] and all(copy.loss in DISK_GONE for copy in counted):
@@ -87,7 +91,7 @@ class ReportClassifier:
         lied_to = self._facts.lied_to(since_ns=write.call_ns)
         if not counted and lied_to and not self._short[write.row]:
             return disks_lied(self._facts.contract, lied_to)
-        return forbidden(objection)
+        return objection
 
     def _dropped(self, write: LedgerRow, copies: tuple[Copy, ...], election: Elected) -> Classification:
         """Classify a write that `election` dropped. Earlier elections count if they caused truncations."""

@@ -1,6 +1,7 @@
 """The classification of one lost write: permitted, forbidden or unproved, with the reason."""
 
 import enum
+from collections.abc import Iterable
 
 from msgspec import Struct
 
@@ -16,6 +17,21 @@ class LossStatus(enum.StrEnum):
     PERMITTED = "permitted"
 
 
+class Breach(enum.StrEnum):
+    """How a forbidden loss came about, as far as the evidence shows."""
+
+    VOTER_HELD = "voter-held-the-write"
+    WINNER_HELD = "winner-held-the-write"
+    HOLDER_UNHEARD = "holder-not-heard"
+    STALE_PRIMARY = "old-primary-went-on"
+    OLDER_EPOCH = "older-epoch-survived"
+    NOT_IN_STATE = "in-the-log-but-not-in-the-state"
+    TOO_FEW_COPIES = "too-few-copies"
+    DISKS_LOST = "disks-lost"
+    NO_FAILOVER = "no-failover"
+    COPY_REMAINED = "promised-copy-not-destroyed"
+
+
 class Classification(Struct, frozen=True, kw_only=True):
     """The status of one lost write, with the reason and the evidence.
 
@@ -25,6 +41,10 @@ class Classification(Struct, frozen=True, kw_only=True):
 
     status: LossStatus
     reason: str
+    how: str = ""
+    """The breach or the permit, as a part of a cause's key."""
+    holders: tuple[str, ...] = ()
+    """The nodes whose copies the election should have kept."""
     permit: Permit | None = None
     election: Elected | None = None
     copies: tuple[Copy, ...] = ()
@@ -33,12 +53,16 @@ class Classification(Struct, frozen=True, kw_only=True):
 
 def permitted(permit: Permit, reason: str) -> Classification:
     """Classify a loss as excused by a clause."""
-    return Classification(status=LossStatus.PERMITTED, reason=reason, permit=permit)
+    return Classification(
+        status=LossStatus.PERMITTED, reason=reason, how=permit.replace("_", "-"), permit=permit
+    )
 
 
-def forbidden(reason: str) -> Classification:
+def forbidden(how: Breach, reason: str, holders: Iterable[str] = ()) -> Classification:
     """Classify a loss as a violation."""
-    return Classification(status=LossStatus.FORBIDDEN, reason=reason)
+    return Classification(
+        status=LossStatus.FORBIDDEN, reason=reason, how=how.value, holders=tuple(sorted(holders))
+    )
 
 
 def unproved(reason: str) -> Classification:

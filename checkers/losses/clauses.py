@@ -8,7 +8,7 @@ from checkers.evidence.fates import Copy, CopyLoss
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.reports import NEVER
 from checkers.evidence.text import names, seconds
-from checkers.losses.classification import Classification, forbidden, permitted, unproved
+from checkers.losses.classification import Breach, Classification, forbidden, permitted, unproved
 from harness.api import Cause, Contract, Elected, Failover, Permit
 
 DISK_GONE = (CopyLoss.WIPED, CopyLoss.DAMAGED)
@@ -63,7 +63,10 @@ def apply_clauses(dropped: DroppedWrite) -> Classification:
     if objection := _wrong_log(dropped):
         return objection
     if dropped.short:
-        return forbidden("the write was acknowledged with fewer copies than promised, so nothing excuses it")
+        return forbidden(
+            Breach.TOO_FEW_COPIES,
+            "the write was acknowledged with fewer copies than promised, so nothing excuses it",
+        )
     mode_alone = dropped.most_advanced and Permit.FAILOVER_SUFFIX in dropped.contract.permits
     if dropped.election.cause is Cause.OPERATOR and not mode_alone and not dropped.compared:
         reason = f"an operator promoted {dropped.election.node}, which did not hold the write"
@@ -93,16 +96,21 @@ def _wrong_log(dropped: DroppedWrite) -> Classification | None:
     mistake = f"; {names(cut)} truncated the write, and no election justified that" if cut else ""
     if election.node in holders:
         return forbidden(
-            f"{election.node} {verb} the write when it became primary of epoch {election.epoch}{mistake}"
+            Breach.WINNER_HELD,
+            f"{election.node} {verb} the write when it became primary of epoch {election.epoch}{mistake}",
         )
     if dropped.compared:
         return forbidden(
+            Breach.VOTER_HELD,
             f"an operator compared the logs of {names(dropped.compared)} and promoted {election.node} as the most "
-            f"advanced, but {names(holders)} {verb} the write{mistake}"
+            f"advanced, but {names(holders)} {verb} the write{mistake}",
+            holders,
         )
     return forbidden(
+        Breach.VOTER_HELD,
         f"the election of {election.node} for epoch {election.epoch} heard {names(holders)}, "
-        f"which {verb} the write{mistake}"
+        f"which {verb} the write{mistake}",
+        holders,
     )
 
 
@@ -111,8 +119,9 @@ def _after_a_failover(dropped: DroppedWrite) -> Classification:
     election, late_ns = dropped.election, dropped.write.call_ns - dropped.election.at_ns
     if dropped.contract.failover is not Failover.MANUAL and late_ns > dropped.tolerance_ns:
         return forbidden(
+            Breach.STALE_PRIMARY,
             f"{dropped.primary or 'a stale primary'} accepted the write {seconds(late_ns)} after {election.node} "
-            f"had become primary of epoch {election.epoch}"
+            f"had become primary of epoch {election.epoch}",
         )
     if dropped.precedent is not None:
         return dropped.precedent
@@ -153,7 +162,9 @@ def _without_holders(dropped: DroppedWrite) -> Classification:
         return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{reason} {dropped.election.node}")
     if missed:
         return forbidden(
-            f"{names(missed)} still held the write, and {dropped.election.node} was elected without it"
+            Breach.HOLDER_UNHEARD,
+            f"{names(missed)} still held the write, and {dropped.election.node} was elected without it",
+            missed,
         )
     if dropped.precedent is not None:
         return dropped.precedent
@@ -185,4 +196,4 @@ def disks_lost(contract: Contract, gone: tuple[Copy, ...]) -> Classification:
             return permitted(
                 permit, f"faults destroyed or damaged the disks of {holders}, and no other node held it"
             )
-    return forbidden("all copies were on lost disks, which the contract does not excuse")
+    return forbidden(Breach.DISKS_LOST, "all copies were on lost disks, which the contract does not excuse")

@@ -2,66 +2,127 @@
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import islice
 
 import numpy as np
+from msgspec import Struct
+from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.sightings import Sightings
+from checkers.evidence.sightings import Sighting, Sightings
+from checkers.evidence.steps import fault_step, last_fault, write_steps
 from checkers.evidence.text import at
-from harness.api import Finding, Operation, Outcome, violation
+from harness.api import Diagnosis, Finding, Operation, Outcome, StoryStep, decisive, violation
+from harness.api.diagnosis import in_order
 from harness.history.history import FAIL, INFO
+from harness.text import plural
 
 STORIES = 10
 """The number of findings of each kind. Further ones are only counted."""
 
 
+class _Damage(Struct, frozen=True):
+    """A finding about a `write`. The `read` showed `what` is wrong with a key; None stands for the final read."""
+
+    finding: Finding
+    key: str
+    write: LedgerRow | None
+    what: str
+    read: Sighting | None = None
+
+
 def integrity_violations(facts: RunFacts) -> Iterator[Finding]:
     """Yield the violations that no mode excuses."""
     seen = facts.run.derived(Sightings)
-    repeated = (
-        violation(f"{key}={value} was written once, and is in its list more than once", str(sighting))
-        for (key, value), sighting in seen.repeated.items()
-    )
-    for kind in (
-        _resurrected(facts, seen),
-        _invented(facts, seen),
-        repeated,
-        _torn(facts),
-        _disordered(seen),
+    for clause, title, damages in (
+        (
+            "failed-writes",
+            "{} took effect after the client had reported a failure",
+            _resurrected(facts, seen),
+        ),
+        ("only-written-values", "reads showed {} that no client had made", _invented(facts, seen)),
+        ("exactly-once", "{} took effect more than once", _repeated(facts, seen)),
+        ("atomicity", "{} of several keys took effect only in part", _torn(facts)),
+        ("list-order", "reads of lists skipped or misplaced {}", _disordered(facts, seen)),
     ):
-        yield from islice(kind, STORIES)
-        if more := sum(1 for _ in kind):
-            yield violation(f"and {more} more of the same kind")
+        if found := list(damages):
+            diagnosis = _diagnosis(facts, clause, title, found)
+            yield from (replace(each.finding, diagnosis=diagnosis) for each in found[:STORIES])
+            if more := len(found[STORIES:]):
+                yield violation(f"and {more} more of the same kind", diagnosis=diagnosis)
     yield from _impossible_counters(facts)
 
 
-def _resurrected(facts: RunFacts, seen: Sightings) -> Iterator[Finding]:
+def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Damage]) -> Diagnosis:
+    first, ids = damages[0], list(dict.fromkeys(each.write.id for each in damages if each.write))
+    read, read_ns = (
+        f"the final read of {facts.run.survivor}",
+        facts.read_ns(first.key) or facts.run.stopped_ns,
+    )
+    if first.read:
+        read, read_ns = first.read.read, first.read.return_ns
+    faults = last_fault(
+        facts.run.episodes,
+        facts.contract.nodes,
+        first.write.end_ns if first.write and clause == "failed-writes" else read_ns,
+    )
+    return Diagnosis(
+        clause=clause,
+        title=title.format(plural(len(ids or damages), "write")),
+        sentence=f"At {at(read_ns)} {read} showed {first.what}.",
+        steps=in_order(
+            (
+                *(write_steps(facts, first.write) if first.write else ()),
+                *map(fault_step, faults),
+                decisive(read_ns, f"{read} shows {first.what}"),
+            )
+        ),
+        episodes=tuple(each.id for each in faults),
+        operations=ids or [each.read.id for each in damages if each.read],
+        follows=("convergence", "durability/exactly-once") if clause == "list-order" else (),
+        through=list(zip(ids)),
+    )
+
+
+def _resurrected(facts: RunFacts, seen: Sightings) -> Iterator[_Damage]:
     """Find failed writes that took effect."""
-    ledger = facts.ledger
+    ledger, although = facts.ledger, "although the client had reported that this write certainly failed"
     for write in ledger.writes((ledger.outcome == FAIL) & ledger.present):
-        yield violation(
+        finding = violation(
             f"{write.element} was refused, but is in the final state",
             f"{at(write.call_ns)}: called; the system answered that the write failed",
             f"the final state of {facts.run.survivor} shows it",
         )
+        yield _Damage(finding, write.key, write, f"{write.element}, {although}")
     for (key, value), sighting in seen.refused.items():
         if value not in ledger.final.get(key, ()):
-            yield violation(f"{key}={value} was refused, but a read returned it", str(sighting))
+            finding = violation(f"{key}={value} was refused, but a read returned it", str(sighting))
+            yield _Damage(finding, key, facts.write_of(key, value), f"{key}={value}, {although}", sighting)
 
 
-def _invented(facts: RunFacts, seen: Sightings) -> Iterator[Finding]:
+def _invented(facts: RunFacts, seen: Sightings) -> Iterator[_Damage]:
     """Find elements that nobody wrote."""
     for key, value in facts.ledger.unwritten:
-        yield violation(f"{key}={value} is in the final state, but nobody wrote it")
+        finding = violation(f"{key}={value} is in the final state, but nobody wrote it")
+        yield _Damage(finding, key, None, f"{key}={value}, which no client wrote")
     written = facts.ledger.absent() if seen.absent else {}
     for (key, value), sighting in seen.absent.items():
         if (key, value) not in written:
-            yield violation(f"{key}={value} was read, but nobody wrote it", str(sighting))
+            finding = violation(f"{key}={value} was read, but nobody wrote it", str(sighting))
+            yield _Damage(finding, key, None, f"{key}={value}, which no client wrote", sighting)
 
 
-def _torn(facts: RunFacts) -> Iterator[Finding]:
+def _repeated(facts: RunFacts, seen: Sightings) -> Iterator[_Damage]:
+    """Find elements that a list shows twice."""
+    for (key, value), sighting in seen.repeated.items():
+        finding = violation(
+            f"{key}={value} was written once, and is in its list more than once", str(sighting)
+        )
+        what = f"{key}={value} more than once, although a client had written it only once"
+        yield _Damage(finding, key, facts.write_of(key, value), what, sighting)
+
+
+def _torn(facts: RunFacts) -> Iterator[_Damage]:
     """Find operations with several writes of which only some survived.
 
     A `peek` shows its keys at one moment. An operation with an unknown outcome may take effect between two peeks,
@@ -86,11 +147,13 @@ def _torn(facts: RunFacts) -> Iterator[Finding]:
         missing = [write for write in writes if not ledger.present[write.row]]
         if ledger.outcome[writes[0].row] == INFO and not _missed(reads, present, missing):
             continue
-        yield violation(
+        finding = violation(
             f"operation {writes[0].id} wrote {_elements(writes)} atomically, but only a part survived",
             f"present: {_elements(present)}",
             f"missing: {_elements(missing)}",
         )
+        what = f"{present[0].element} but not {missing[0].element}, although one transaction had written both"
+        yield _Damage(finding, missing[0].key, missing[0], what)
 
 
 def _missed(
@@ -104,15 +167,18 @@ def _missed(
     )
 
 
-def _disordered(seen: Sightings) -> Iterator[Finding]:
+def _disordered(facts: RunFacts, seen: Sightings) -> Iterator[_Damage]:
     """Find reads of lists that the final list contradicts."""
     for disorder in seen.disorders:
         how = "without" if disorder.missing else "before"
-        yield violation(
+        finding = violation(
             f"a read of {disorder.key} showed {disorder.second} {how} {disorder.first}",
             str(disorder.sighting),
             f"both were acknowledged by then, and the final list has {disorder.first} first",
         )
+        key, first = disorder.key, disorder.first
+        what = f"{key}={disorder.second} {how} {key}={first}, which comes first in the final list"
+        yield _Damage(finding, key, facts.write_of(key, first), what, disorder.sighting)
 
 
 def _elements(writes: Sequence[LedgerRow]) -> str:
@@ -126,11 +192,12 @@ def _impossible_counters(facts: RunFacts) -> Iterator[Finding]:
     upper bound is the sum of all increments that may have happened.
     """
     history, least, most = facts.run.history, Counter[str](), Counter[str]()
+    failed = Counter[str]()
     for op in history.take(history.rows("increment")):
         key, amount = op.args[:2]
         least[key] += amount if op.outcome is Outcome.OK and _survives(facts, op) else 0
-        most[key] += amount if op.outcome is not Outcome.FAIL else 0
-    for key, read in sorted(facts.ledger.last_reads(set(most)).items()):
+        (failed if op.outcome is Outcome.FAIL else most)[key] += amount
+    for key, read in sorted(facts.ledger.last_reads(set(least)).items()):
         final = read.value[read.args[0].index(key)] or 0
         if not least[key] <= final <= most[key]:
             what = (
@@ -140,7 +207,31 @@ def _impossible_counters(facts: RunFacts) -> Iterator[Finding]:
                 f"{key} is {final} in the end: it {what}",
                 f"sum of the acknowledged increments that no failover dropped: {least[key]}",
                 f"sum of all increments that may have happened: {most[key]}",
+                diagnosis=_miscounted(facts, key, final, range(least[key], most[key] + 1), failed[key]),
             )
+
+
+def _miscounted(facts: RunFacts, key: str, final: int, possible: range, failed: int) -> Diagnosis:
+    """Diagnose a counter. An excess follows from failed writes that took effect only if they can add up to it."""
+    least, most = possible.start, possible.stop - 1
+    if final < least:
+        clause, title = "counted-increments", "a counter lacks acknowledged increments"
+        bound = f"the acknowledged increments that must have survived add up to {least:,}"
+    else:
+        clause, title = "exactly-once", "a counter is higher than its increments allow"
+        bound = f"all increments that may have happened add up to {most:,}"
+    return Diagnosis(
+        clause=clause,
+        title=title,
+        sentence=f"In the end {key} was {final:,} on {facts.run.survivor}, although {bound}.",
+        steps=(
+            StoryStep(facts.run.stopped_ns, f"the clients stop; {bound}"),
+            decisive(
+                facts.read_ns(key), f"the final read of {facts.run.survivor} shows that {key} is {final:,}"
+            ),
+        ),
+        follows=("durability/failed-writes",) if 0 < final - most <= failed else (),
+    )
 
 
 def _survives(facts: RunFacts, increment: Operation) -> bool:

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fates import Copy, CopyLoss
-from checkers.evidence.text import LOST, at, names
+from checkers.evidence.text import at, names
 from checkers.losses.classification import Classification, LossStatus
 from checkers.losses.classifier import LostElement
 from harness.api import Elected, Episode, Finding, Verdict
@@ -46,7 +46,7 @@ def loss_story(facts: RunFacts, lost: LostElement) -> Finding:
         lines.append(f"in the end {facts.run.survivor} says that {lost.write.key} does not exist: {said}")
     return Finding(
         verdict=VERDICTS[lost.classification.status],
-        title=f"{lost.write.element} {LOST}: {lost.classification.status}",
+        title=f"{lost.write.element} was acknowledged and is lost: {lost.classification.status}",
         lines=(*lines, _conclusion(lost.classification)),
     )
 

@@ -4,20 +4,30 @@ Most losses leave only a few numbers behind, so memory stays small however many 
 """
 
 from array import array
-from collections.abc import Callable, Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any
 
 import numpy as np
+from msgspec.structs import replace
 
 from checkers.evidence.text import rest
 from checkers.losses.classification import LossStatus
 from checkers.losses.classifier import LostElement
 from checkers.losses.story import VERDICTS
-from harness.api import Episode, Finding
+from harness.api import Diagnosis, Episode, Finding
 
 STORIES = 10
 """The number of losses that get a story. The others are only counted."""
+
+
+class _LossGroup:
+    """Losses with the same status that came about in the same way."""
+
+    def __init__(self) -> None:
+        self.first: list[LostElement] = []
+        self.ids, self.epochs, self.offsets = array("q"), array("q"), array("q")
 
 
 class LossTotals:
@@ -25,10 +35,7 @@ class LossTotals:
 
     def __init__(self, episodes: Iterable[Episode], losses: Iterable[LostElement]) -> None:
         self._began = {episode.id: episode.from_ns for episode in episodes}
-        self._first: dict[LossStatus, list[LostElement]] = {status: [] for status in LossStatus}
-        self._ids, self._epochs, self._offsets = (
-            {status: array("q") for status in LossStatus} for _ in range(3)
-        )
+        self._groups: dict[tuple[LossStatus, str], _LossGroup] = defaultdict(_LossGroup)
         self._bytes = 0
         self._acknowledged: dict[int, tuple[int, int]] = {}
         """The times of the first and the last lost acknowledgement of each episode."""
@@ -38,7 +45,8 @@ class LossTotals:
     def counts(self) -> dict[str, int]:
         """Count the lost operations. Each counts once, under the worst status of its elements."""
         counts, counted = {}, np.zeros(0, np.int64)
-        for status, ids in self._ids.items():
+        for status in LossStatus:
+            ids = np.concatenate((counted, *(group.ids for group in self._with(status))))
             new = np.setdiff1d(ids, counted)
             counts[str(status)], counted = len(new), np.concatenate((counted, new))
         return {"lost": len(counted), **counts}
@@ -58,24 +66,38 @@ class LossTotals:
             "rpo_seconds": max(ages, default=0) / 1e9,
         }
 
-    def findings(self, story: Callable[[LostElement], Finding], *, what: str) -> Iterator[Finding]:
-        """Yield the worst losses as stories, and the others as ranges of offsets under the title `what`."""
+    def findings(
+        self,
+        story: Callable[[LostElement], Finding],
+        diagnose: Callable[[LostElement, Sequence[int]], Diagnosis],
+        *,
+        what: str,
+    ) -> Iterator[Finding]:
+        """Yield the worst losses as stories, and the others as ranges of offsets under the title `what`.
+
+        `diagnose` gets the first loss of each group, and the ids of the group's operations.
+        """
         left = STORIES
         for status in LossStatus:
-            stories = self._first[status][:left]
-            left -= len(stories)
-            yield from map(story, stories)
-            others = islice(zip(self._epochs[status], self._offsets[status], strict=True), len(stories), None)
-            if entries := [entry if min(entry) >= 0 else (None, None) for entry in others]:
-                yield rest(VERDICTS[status], f"{what}, {status}", entries)
+            for group in self._with(status):
+                diagnosis = diagnose(group.first[0], array("q", dict.fromkeys(group.ids)))
+                found = list(map(story, group.first[:left]))
+                left -= len(found)
+                others = islice(zip(group.epochs, group.offsets, strict=True), len(found), None)
+                if entries := [entry if min(entry) >= 0 else (None, None) for entry in others]:
+                    found.append(rest(VERDICTS[status], f"{what}, {status}", entries))
+                yield from (replace(finding, diagnosis=diagnosis) for finding in found)
+
+    def _with(self, status: LossStatus) -> Iterator[_LossGroup]:
+        return (group for (each, _), group in self._groups.items() if each is status)
 
     def _add(self, loss: LostElement) -> None:
-        write, status = loss.write, loss.classification.status
-        if len(self._first[status]) < STORIES:
-            self._first[status].append(loss)
-        self._ids[status].append(write.id)
-        self._epochs[status].append(-1 if write.epoch is None else write.epoch)
-        self._offsets[status].append(-1 if write.offset is None else write.offset)
+        write, group = loss.write, self._groups[loss.classification.status, loss.classification.how]
+        if len(group.first) < STORIES:
+            group.first.append(loss)
+        group.ids.append(write.id)
+        group.epochs.append(-1 if write.epoch is None else write.epoch)
+        group.offsets.append(-1 if write.offset is None else write.offset)
         self._bytes += write.size_bytes
         if loss.classification.episodes and write.return_ns is not None:
             episode, at_ns = loss.classification.episodes[0], write.return_ns

@@ -12,12 +12,16 @@ from hashlib import blake2b
 from typing import Any
 
 import msgspec
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from checkers.evidence.divergence import diagnoses
+from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import appended_keys
 from checkers.evidence.text import NO_RECOVERY, names
 from harness.api import (
     CheckResult,
+    Diagnosis,
     Finding,
     Operation,
     Outcome,
@@ -139,18 +143,20 @@ def _differences(run: RecordedRun, keys: Sequence[str]) -> Iterator[Finding]:
                     views[key][operation.node] = value
     certain = [key for key in keys if key not in open_sums and not _only_unknown(views[key], unknown[key])]
     certain_set = set(certain)
-    for verdict, group in (
-        (Verdict.VIOLATED if run.recovered and run.settled else Verdict.INCONCLUSIVE, certain),
-        (Verdict.INCONCLUSIVE, [key for key in keys if key not in certain_set]),
-    ):
+    groups: list[tuple[list[str], Diagnosis | UnsetType]] = [(certain, UNSET)]
+    if run.recovered and run.settled:
+        shown = {key: {node: _elements(view) for node, view in views[key].items()} for key in certain}
+        groups = list(diagnoses(RunFacts(run), shown))
+    for group, diagnosis in (*groups, ([key for key in keys if key not in certain_set], UNSET)):
+        verdict = Verdict.INCONCLUSIVE if diagnosis is UNSET else Verdict.VIOLATED
         for key in group[:STORIES]:
             title = f"{key} differs between nodes"
             if key not in certain_set:
                 title += ", by writes of unknown outcome only"
-            yield Finding(verdict=verdict, title=title, lines=tuple(_views(views[key])))
+            yield Finding(verdict=verdict, title=title, lines=tuple(_views(views[key])), diagnosis=diagnosis)
         if group[STORIES:]:
             title = f"the nodes differ in {plural(len(group) - STORIES, 'more key')}"
-            yield Finding(verdict=verdict, title=title)
+            yield Finding(verdict=verdict, title=title, diagnosis=diagnosis)
 
 
 def _only_unknown(views: Mapping[str, Any], unknown: Collection[int]) -> bool:

@@ -14,13 +14,28 @@ from typing import Any
 import numpy as np
 
 from checkers.evidence.facts import RunFacts
+from checkers.evidence.steps import becomes_primary, fault_step, last_fault
 from checkers.evidence.text import at, names
 from checkers.losses.classification import LossStatus
 from checkers.losses.classifier import LossClassifier
+from checkers.losses.diagnosis import loss_diagnosis
 from checkers.losses.integrity import integrity_violations
 from checkers.losses.story import loss_story
 from checkers.losses.totals import LossTotals
-from harness.api import CheckResult, Finding, RecordedRun, Verdict, doubt, result_of, violation
+from harness.api import (
+    CheckResult,
+    Diagnosis,
+    Elected,
+    Finding,
+    RecordedRun,
+    StoryStep,
+    Verdict,
+    decisive,
+    doubt,
+    result_of,
+    violation,
+)
+from harness.api.diagnosis import in_order
 from harness.text import plural
 
 CERTIFIED = 1_000
@@ -44,7 +59,9 @@ class Durability:
         others = (*integrity_violations(facts), *_gaps(facts))
         findings = (
             *rivals,
-            *totals.findings(partial(loss_story, facts), what="acknowledged and lost"),
+            *totals.findings(
+                partial(loss_story, facts), partial(loss_diagnosis, facts), what="acknowledged and lost"
+            ),
             *others,
         )
         figures = {
@@ -71,15 +88,44 @@ def _rivals(facts: RunFacts) -> Iterator[Finding]:
             twice = "twice" if before.epoch == after.epoch else f"after epoch {before.epoch}"
             lost = facts.lost_its_disk(before, after)
             why = f"{names(after.heard)} elected it" if lost else "no fault destroyed its disk in between"
+            title = f"{after.node} began epoch {after.epoch} {twice}"
             yield violation(
-                f"{after.node} began epoch {after.epoch} {twice}",
+                title,
                 f"at {at(before.at_ns)} and at {at(after.at_ns)}: {why}",
+                diagnosis=_reused(
+                    facts, title, before, after, "forgotten-with-the-disk" if lost else "forgotten"
+                ),
             )
     for first, second in facts.lineage.rivals:
         forgetful = facts.lied_to(since_ns=0, until_ns=second.at_ns + facts.tolerance_ns)
         title = f"epoch {first.epoch} had two primaries, {first.node} and {second.node}"
         excuse = f"the disks of {names(forgetful)} may have lost a vote, because they lied about flushes"
-        yield doubt(title, excuse) if forgetful else violation(title)
+        yield (
+            doubt(title, excuse)
+            if forgetful
+            else violation(title, diagnosis=_reused(facts, title, first, second, "two-primaries"))
+        )
+
+
+def _reused(facts: RunFacts, title: str, first: Elected, second: Elected, kind: str) -> Diagnosis:
+    """Diagnose an epoch number that was used again. Nodes can't tell the entries of the two epochs apart."""
+    faults, ledger = last_fault(facts.run.episodes, second.heard, second.at_ns), facts.ledger
+    unanswered = (ledger.epoch < 0) & (ledger.call_ns >= first.at_ns)
+    return Diagnosis(
+        clause="unique-epochs",
+        title=title,
+        sentence=f"At {at(second.at_ns)} {second.node} became primary of epoch {second.epoch}, although "
+        f"{first.node} had begun epoch {first.epoch} at {at(first.at_ns)}; epoch numbers must grow.",
+        steps=in_order(
+            (
+                StoryStep(first.at_ns, f"{becomes_primary(first)}, in epoch {first.epoch}"),
+                *map(fault_step, faults),
+                decisive(second.at_ns, f"{becomes_primary(second)}, in epoch {second.epoch}", kind),
+            )
+        ),
+        episodes=tuple(each.id for each in faults),
+        operations=ledger.id[np.isin(ledger.epoch, (first.epoch, second.epoch)) | unanswered].tolist(),
+    )
 
 
 def _gaps(facts: RunFacts) -> Iterator[Finding]:

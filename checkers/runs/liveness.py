@@ -22,24 +22,31 @@ can't happen in a simulation. There such a death is a violation, unless a fault 
 
 from collections.abc import Sequence
 
-from checkers.evidence.text import names
+from checkers.evidence.steps import becomes_primary, fault_step
+from checkers.evidence.text import at, names
 from harness.api import (
     CheckResult,
     Damaged,
     Death,
+    Degraded,
+    Diagnosis,
     Effect,
     Elected,
+    Episode,
     Failover,
     NodeEvent,
     RecordedRun,
     Started,
     SteppedDown,
+    StoryStep,
     Waiting,
+    decisive,
     result_of,
     runbook,
     undecided,
     violation,
 )
+from harness.api.diagnosis import in_order
 from harness.api.episode import UNSOUND_DISK
 from harness.api.runbook import RUINS, struck
 
@@ -61,14 +68,14 @@ class Liveness:
         if came_back and rescue is None:
             return result_of(self.name, "writes were acknowledged after the last heal, and all nodes agreed")
         if (death := _by_itself(run)) is not None:
-            return self._violated(run, f"not all nodes recovered: {death.description}")
+            return self._violated(run, "no-crash", f"not all nodes recovered: {death.description}")
         excuse, events = _excuse(run), _before_rescue(run)
         why = runbook.reason(run.contract, run.episodes, events, counted=run.counted)
         if excuse is not None and (why is None or not came_back):
             return result_of(self.name, f"not expected to recover: {excuse}")
         if why is not None:
             if excuse is None and _silent(run, events):
-                return self._violated(run, f"no node says that it waits, though {why}")
+                return self._violated(run, "reports-waiting", f"no node says that it waits, though {why}")
             if rescue is None:
                 return result_of(self.name, f"not expected to recover: {why}")
             promoted = f"{why}; so an operator promoted {names(rescue.targets)}"
@@ -77,7 +84,9 @@ class Liveness:
             return undecided(self.name, f"{promoted}, but not all nodes recovered")
         within = f"within {run.recovery_s:g} s after the faults were healed"
         if rescue is not None:
-            return self._violated(run, f"no write was acknowledged {within}, until an operator helped")
+            return self._violated(
+                run, "writes-resume", f"no write was acknowledged {within}, until an operator helped"
+            )
         if run.recovered is None:
             return undecided(self.name, "the run ended before recovery was tested")
         if run.recovered and (refusing := struck(run.episodes, UNSOUND_DISK)):
@@ -93,15 +102,66 @@ class Liveness:
         if run.recovered and run.survivor is None:
             return undecided(self.name, "another primary took over while the nodes were read")
         if not run.recovered:
-            return self._violated(run, f"no write was acknowledged {within}")
+            return self._violated(run, "writes-resume", f"no write was acknowledged {within}")
         if run.protected is False:
-            return self._violated(run, f"the primary did not return to full protection {within}")
-        return self._violated(run, f"the nodes did not converge {within}")
+            return self._violated(
+                run, "protection-returns", f"the primary did not return to full protection {within}"
+            )
+        return self._violated(run, "nodes-catch-up", f"the nodes did not converge {within}")
 
-    def _violated(self, run: RecordedRun, title: str) -> CheckResult:
-        faults = (episode for episode in run.episodes if not episode.compared)
+    def _violated(self, run: RecordedRun, clause: str, title: str) -> CheckResult:
+        faults = [episode for episode in run.episodes if not episode.compared]
         lines = tuple(f"{episode.fault} of {names(episode.aimed_at)}: healed" for episode in faults)
-        return result_of(self.name, title, [violation(title, *lines)])
+        diagnosis = _diagnosis(run, clause, title, [each for each in faults if not each.idle])
+        return result_of(self.name, title, [violation(title, *lines, diagnosis=diagnosis)])
+
+
+def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Episode]) -> Diagnosis:
+    """Diagnose a failure to recover. It follows from a refused disk if that is why a node stays down."""
+    refusing = {event.node for event in run.events if isinstance(event, Damaged)}
+    if death := _by_itself(run):
+        refusing &= {death.node}
+        title = f"{death.node} exited by itself, and the cluster did not recover in full"
+        sentence = f"At {at(death.at_ns)} {death.description}."
+        faults = [each for each in faults if each.from_ns <= death.at_ns]
+        steps = [decisive(death.at_ns, death.description)]
+    else:
+        healed_ns = max((each.until_ns or 0 for each in faults), default=0)
+        said = _last_word(run)
+        sentence = f"All faults were healed by {at(healed_ns)}" if faults else "No fault struck the cluster"
+        sentence += (
+            f"; in the last report on roles, at {at(said[0].at_ns or 0)}, {said[0].text}."
+            if said
+            else ", so the cluster had to recover by itself."
+        )
+        steps = [
+            *said,
+            *([StoryStep(healed_ns, "the last fault is healed")] if faults else ()),
+            decisive(None, title),
+        ]
+    return Diagnosis(
+        clause=clause,
+        title=title,
+        sentence=sentence,
+        steps=in_order((*map(fault_step, faults[-3:]), *steps)),
+        episodes=tuple(each.id for each in reversed(faults[-3:])),
+        follows=("retention/readable-disk",) if refusing else (),
+    )
+
+
+def _last_word(run: RecordedRun) -> list[StoryStep]:
+    """Return the last report on who is primary and how well protected, as a list that may be empty."""
+    for event in reversed(_before_rescue(run)):
+        match event:
+            case Waiting():
+                return [StoryStep(event.at_ns, f"{event.node} says: {event.reason}")]
+            case SteppedDown():
+                return [StoryStep(event.at_ns, f"{event.node} steps down: {event.reason}")]
+            case Degraded() if run.protected is False:
+                return [StoryStep(event.at_ns, f"{event.node} goes on with fewer copies")]
+            case Elected():
+                return [StoryStep(event.at_ns, becomes_primary(event))]
+    return []
 
 
 def _excuse(run: RecordedRun) -> str | None:

@@ -9,19 +9,35 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import partial
 
+import numpy as np
 from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
+from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.sightings import Sighting, Sightings
+from checkers.evidence.steps import fault_step, write_steps
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at
 from checkers.losses.by_faults import WriteTrace
 from checkers.losses.classification import LossStatus
 from checkers.losses.classifier import LossClassifier, LostElement
 from checkers.losses.story import VERDICTS
 from checkers.losses.totals import LossTotals
-from harness.api import CheckResult, Finding, RecordedRun, Visibility, result_of, undecided
+from harness.api import (
+    CheckResult,
+    Diagnosis,
+    Finding,
+    RecordedRun,
+    StoryStep,
+    Visibility,
+    decisive,
+    result_of,
+    undecided,
+)
+from harness.api.diagnosis import in_order
 from harness.history.history import INFO, OK
 from harness.text import plural
+
+_UNACKNOWLEDGED = "never-acknowledged"
 
 
 class PhantomReads:
@@ -48,7 +64,7 @@ class PhantomReads:
             return result_of(self.name, "every value that a read showed survived", figures=figures)
         counts = ", ".join(f"{figures[status]} {status}" for status in LossStatus if figures[status])
         findings = LossTotals(run.episodes, phantoms).findings(
-            partial(_story, facts), what="read and then lost"
+            partial(_story, facts), partial(_diagnosis, facts), what="read and then lost"
         )
         return result_of(self.name, f"{summary}: {counts}", findings, figures=figures)
 
@@ -70,7 +86,8 @@ def _phantoms(facts: RunFacts) -> Iterator[LostElement]:
             trace = WriteTrace(
                 call_ns=write.call_ns, existed_ns=seen.return_ns, shown_by=seen.node, degraded=degraded
             )
-            yield LostElement(write=write, classification=classifier.classify_trace(trace))
+            classification = replace(classifier.classify_trace(trace), how=_UNACKNOWLEDGED)
+            yield LostElement(write=write, classification=classification)
     yield from classifier.classify(acknowledged)
 
 
@@ -96,3 +113,50 @@ def _story(facts: RunFacts, phantom: LostElement) -> Finding:
             f"{status}: {phantom.classification.reason}",
         ),
     )
+
+
+def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
+    """Diagnose phantoms. Those of acknowledged writes follow from the loss of these writes."""
+    write, seen, found, ledger = first.write, _sighting(facts, first), first.classification, facts.ledger
+    writes = list(ledger.writes(np.isin(ledger.id, ids) & ~ledger.present))
+    elements = {(each.key, each.value) for each in writes}
+    reads = sum(
+        read.call_ns < facts.run.stopped_ns and not elements.isdisjoint(facts.run.workload.sees(read))
+        for read in facts.operations(facts.run.derived(Sightings).saw_absent)
+    )
+    unanswered = found.how == _UNACKNOWLEDGED
+    what = "had seen unacknowledged writes that were lost" if unanswered else "had seen the lost writes"
+    faults = [each for each in facts.run.episodes if each.id in found.episodes[:1]]
+    return Diagnosis(
+        clause=f"{found.status}-phantom",
+        title=f"{plural(reads, 'read')} showed {plural(len(ids), 'write')} that did not last",
+        sentence=f"At {at(seen.return_ns)} {seen.read} showed {write.element}, which "
+        f"{'was never acknowledged and ' * unanswered}is missing from the final state.",
+        steps=in_order(
+            (
+                *write_steps(facts, write),
+                decisive(seen.return_ns, f"{seen.read} shows the write", found.how),
+                *map(fault_step, faults),
+                StoryStep(
+                    facts.read_ns(write.key), f"the final read of {facts.run.survivor} lacks the write"
+                ),
+            )
+        ),
+        episodes=found.episodes,
+        operations=ids,
+        follows=(f"durability/{found.status}-loss", "convergence"),
+        through=_with_predecessors(facts, writes) if unanswered else list(zip(ids)),
+        consequence=(reads, f"read {what}", f"reads {what}"),
+    )
+
+
+def _with_predecessors(facts: RunFacts, writes: Sequence[LedgerRow]) -> list[tuple[int, ...]]:
+    """Pair each write with the last one acknowledged before its call. A log that drops that one drops both."""
+    ledger = facts.ledger
+    rows = np.flatnonzero(ledger.acknowledged())
+    rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
+    places = np.searchsorted(ledger.return_ns[rows], [write.call_ns for write in writes], "right").tolist()
+    return [
+        (write.id, *ledger.id[rows[:place][-1:]].tolist())
+        for write, place in zip(writes, places, strict=True)
+    ]

@@ -7,8 +7,26 @@ The checker compares each `get` with the surviving writes. Reads of a named node
 failover there is no lease, so nothing is promised.
 """
 
-from checkers.evidence.surviving import SurvivingWrites, describe_miss, without_final_state
-from harness.api import CheckResult, Outcome, Reads, RecordedRun, not_judged, result_of, violation
+from collections.abc import Iterator, Sequence
+
+from checkers.evidence.surviving import (
+    SurvivingWrite,
+    SurvivingWrites,
+    describe_miss,
+    miss_diagnosis,
+    without_final_state,
+)
+from harness.api import (
+    CheckResult,
+    Finding,
+    Operation,
+    Outcome,
+    Reads,
+    RecordedRun,
+    not_judged,
+    result_of,
+    violation,
+)
 from harness.history.history import OK
 from harness.text import plural
 
@@ -37,11 +55,31 @@ class Recency:
         judged = plural(answered, "read")
         if not stale:
             return result_of(self.name, f"{judged} showed every earlier acknowledged write")
-        findings = (
-            violation(
-                f"a read of {write.key} missed {write}", *describe_miss(read, write, role="as the primary")
-            )
-            for read, write in stale[:STORIES]
-        )
+        groups: dict[str, list[tuple[Operation, SurvivingWrite]]] = {}
+        for read, write in stale:
+            groups.setdefault(_answered_by(read, write), []).append((read, write))
+        findings = (finding for kind, misses in groups.items() for finding in _findings(run, kind, misses))
         count = len({read.id for read, _ in stale})
         return result_of(self.name, f"of {judged}, {count} missed an earlier acknowledged write", findings)
+
+
+def _answered_by(read: Operation, write: SurvivingWrite) -> str:
+    """Return how the primary that answered a read relates to the one that acknowledged the write, if known."""
+    if read.epoch is not None and write.epoch is not None and read.epoch != write.epoch:
+        return "old-primary" if read.epoch < write.epoch else "new-primary"
+    if read.node is None or write.node is None:
+        return ""
+    return "same-primary" if read.node == write.node else "other-primary"
+
+
+def _findings(
+    run: RecordedRun, kind: str, misses: Sequence[tuple[Operation, SurvivingWrite]]
+) -> Iterator[Finding]:
+    role, what = "as the primary", "of the primary missed a write that had been acknowledged"
+    diagnosis = miss_diagnosis(run, misses, clause="fresh-reads", what=what, role=role, kind=kind)
+    for read, write in misses[:STORIES]:
+        yield violation(
+            f"a read of {write.key} missed {write}",
+            *describe_miss(read, write, role=role),
+            diagnosis=diagnosis,
+        )

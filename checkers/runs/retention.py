@@ -13,11 +13,14 @@ can write to the disk, or if the node's process died earlier on a real machine.
 
 from collections.abc import Iterator, Sequence
 
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.steps import fault_step, last_fault
 from checkers.evidence.text import at
 from harness.api import (
     Applied,
     CheckResult,
     Damaged,
+    Diagnosis,
     Effect,
     Episode,
     Finding,
@@ -26,14 +29,19 @@ from harness.api import (
     RecordedRun,
     Started,
     Stored,
+    StoryStep,
     Truncated,
     Verdict,
+    decisive,
     not_judged,
     result_of,
     violation,
 )
+from harness.api.diagnosis import in_order
 from harness.api.episode import POWER_LOST, UNSOUND_DISK
 from harness.text import plural
+
+_AFTER = {Effect.BIT_FLIPPED: "after-a-flipped-bit", Effect.DISK_FAILED: "after-a-disk-error"}
 
 
 class Retention:
@@ -67,6 +75,7 @@ class _DurableLog:
     def __init__(self, node: str, run: RecordedRun) -> None:
         self.restarts = 0
         self._node = node
+        self._facts = RunFacts(run)
         self._episodes = [episode for episode in run.episodes if node in episode.targets]
         self._sealed = run.sealed or not run.strangers
         self._deaths_ns = [death.at_ns for death in run.deaths if run.strangers and death.node == node]
@@ -95,10 +104,12 @@ class _DurableLog:
             case Damaged(at_ns=at_ns, reason=reason):
                 self.restarts += 1
                 if not self._struck(at_ns, UNSOUND_DISK):
+                    title = f"{self._node} refused its disk, though no fault had damaged it"
                     yield Finding(
                         verdict=self._refused(at_ns),
-                        title=f"{self._node} refused its disk, though no fault had damaged it",
+                        title=title,
                         lines=(f"{at(at_ns)}: {reason}",),
+                        diagnosis=self._refusal(title, event),
                     )
 
     def _refused(self, at_ns: int) -> Verdict:
@@ -116,7 +127,53 @@ class _DurableLog:
             f"{at(reported_ns)}: {self._node} reported the entry on disk",
             f"{at(started.at_ns)}: {self._node} started, and its log ended with entry {started.log_offset} "
             f"of epoch {started.log_epoch}",
+            diagnosis=self._shortened(started),
         )
+
+    def _refusal(self, title: str, event: Damaged) -> Diagnosis:
+        faults = last_fault(self._episodes, [self._node], event.at_ns)
+        return Diagnosis(
+            clause="readable-disk",
+            title=title,
+            sentence=f"At {at(event.at_ns)} {self._node} could not use its own files: {event.reason}.",
+            steps=in_order(
+                (
+                    *self._last_report(),
+                    *map(fault_step, faults),
+                    decisive(event.at_ns, f"{self._node} refuses its disk: {event.reason}"),
+                )
+            ),
+            episodes=tuple(each.id for each in faults),
+        )
+
+    def _shortened(self, started: Started) -> Diagnosis:
+        node, ledger, (epoch, last) = self._node, self._facts.ledger, self._end()
+        faults = last_fault(self._episodes, [node], started.at_ns)
+        end = f"entry {started.log_offset} of epoch {started.log_epoch}"
+        log = f"a log that ends with {end}" if started.log_offset else "an empty log"
+        gone = (ledger.epoch <= epoch) & (ledger.offset > started.log_offset) & (ledger.offset <= last)
+        kind = next((kind for effect, kind in _AFTER.items() if self._struck(started.at_ns, (effect,))), "")
+        return Diagnosis(
+            clause="durable-entries",
+            title=f"{node} restarted without entries that it had reported as durable",
+            sentence=f"At {at(started.at_ns)} {node} started with {log}, although it had reported entry {last} "
+            f"of epoch {epoch} on its disk.",
+            steps=in_order(
+                (
+                    *self._last_report(),
+                    *map(fault_step, faults),
+                    decisive(started.at_ns, f"{node} starts with {log}", kind),
+                )
+            ),
+            episodes=tuple(each.id for each in faults),
+            operations=ledger.id[gone].tolist(),
+            follows=("copies",),
+            through=[ledger.id[gone].tolist()],
+        )
+
+    def _last_report(self) -> Iterator[StoryStep]:
+        for epoch, _, last, at_ns in self._ranges[-1:]:
+            yield StoryStep(at_ns, f"{self._node} reports entry {last} of epoch {epoch} on its disk")
 
     def _end(self) -> tuple[int, int]:
         epoch, _, last, _ = self._ranges[-1]

@@ -13,7 +13,7 @@ If the primary's reads need not be linearizable in the run, the checker only mea
 
 import enum
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from operator import attrgetter
 
 import numpy as np
@@ -22,9 +22,20 @@ from msgspec import Struct
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.incidents import FOREVER
 from checkers.evidence.ledger import Ledger, LedgerRow
-from checkers.evidence.surviving import SurvivingWrite, SurvivingWrites, without_final_state
+from checkers.evidence.surviving import SurvivingWrite, SurvivingWrites, miss_diagnosis, without_final_state
 from checkers.evidence.text import at, seconds
-from harness.api import CheckResult, Finding, Operation, Outcome, RecordedRun, result_of, violation
+from harness.api import (
+    CheckResult,
+    Diagnosis,
+    Finding,
+    Operation,
+    Outcome,
+    RecordedRun,
+    StoryStep,
+    decisive,
+    result_of,
+    violation,
+)
 from harness.text import plural
 
 STORIES = 5
@@ -94,7 +105,7 @@ class Sessions:
         if excuse:
             return result_of(self.name, f"{summary}; not judged: {excuse}", figures=figures, applies=False)
         fencing = (_late_finding(*map(facts.ledger.write, rows)) for rows in late[:STORIES])
-        return result_of(self.name, summary, (*_findings(breaches), *fencing), figures=figures)
+        return result_of(self.name, summary, (*_findings(run, breaches), *fencing), figures=figures)
 
 
 class _Clients:
@@ -178,14 +189,37 @@ def _reads(run: RecordedRun, surviving: SurvivingWrites) -> Iterator[tuple[Opera
                 yield op, shown
 
 
-def _findings(breaches: Iterable[tuple[Operation, _Breach]]) -> Iterator[Finding]:
+def _diagnosis(run: RecordedRun, breaches: Sequence[tuple[Operation, _Breach]]) -> Diagnosis:
+    """Diagnose reads that went back in time, or reads with a gap. One read often breaks several guarantees."""
+    misses, first = [(read, breach.missed) for read, breach in breaches], breaches[0][1]
+    if first.later is not None:
+        return miss_diagnosis(
+            run,
+            misses,
+            clause="no-gaps",
+            what="showed a write but missed an earlier one",
+            role=f"with the later write {first.later} but",
+        )
+    what = "missed what the same client had written or read before"
+    return miss_diagnosis(run, misses, clause="own-past", what=what, role="as the primary")
+
+
+def _findings(run: RecordedRun, breaches: Iterable[tuple[Operation, _Breach]]) -> Iterator[Finding]:
     counts = Counter[Guarantee]()
-    for read, breach in sorted(breaches, key=lambda each: (each[0].return_ns, each[0].id)):
+    ordered = sorted(breaches, key=lambda each: (each[0].return_ns, each[0].id))
+    diagnoses = {
+        own: _diagnosis(run, group)
+        for own in (True, False)
+        if (group := [each for each in ordered if (each[1].guarantee in _PRIMARY_ONLY) is own])
+    }
+    for read, breach in ordered:
         counts[breach.guarantee] += 1
         if counts[breach.guarantee] <= STORIES:
             where = "the primary" if read.f == "get" else read.node
             title = f"a read of {where} missed {breach.guarantee.value}: {breach.missed}"
-            yield violation(title, *_story(read, breach))
+            yield violation(
+                title, *_story(read, breach), diagnosis=diagnoses[breach.guarantee in _PRIMARY_ONLY]
+            )
 
 
 def _story(read: Operation, breach: _Breach) -> Iterator[str]:
@@ -238,10 +272,26 @@ def _late_acknowledgements(ledger: Ledger) -> tuple[list[tuple[int, int]], int]:
 
 
 def _late_finding(write: LedgerRow, newer: LedgerRow) -> Finding:
+    old, new = write.node or "the old primary", newer.node or "the new primary"
+    diagnosis = Diagnosis(
+        clause="fencing",
+        title="an old primary acknowledged writes after its successor had taken over",
+        sentence=f"At {at(write.end_ns)} {old} acknowledged {write.element} in epoch {write.epoch}, although "
+        f"epoch {newer.epoch} had acknowledged writes since {at(newer.end_ns)}.",
+        steps=(
+            StoryStep(newer.end_ns, f"{new} acknowledges {newer.element} in epoch {newer.epoch}"),
+            StoryStep(write.call_ns, f"a client writes {write.element}"),
+            decisive(write.end_ns, f"{old} acknowledges the write in epoch {write.epoch}"),
+        ),
+        operations=(write.id,),
+        follows=("durability/forbidden-loss",),
+        through=[(write.id,)],
+    )
     return violation(
         f"epoch {write.epoch} acknowledged {write.element} after epoch {newer.epoch} had taken over",
         f"{at(newer.end_ns)}: {newer.element} was acknowledged in epoch {newer.epoch}",
         f"{at(write.call_ns)}: {write.element} was called",
         f"{at(write.end_ns)}: {write.element} was acknowledged in epoch {write.epoch}",
         f"the final state lacks {write.element}",
+        diagnosis=diagnosis,
     )

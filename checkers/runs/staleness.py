@@ -10,11 +10,18 @@ may still hold its lease, so nothing is promised.
 
 from operator import attrgetter
 
-from checkers.evidence.surviving import SurvivingWrite, SurvivingWrites, describe_miss, without_final_state
+from checkers.evidence.surviving import (
+    SurvivingWrite,
+    SurvivingWrites,
+    describe_miss,
+    miss_diagnosis,
+    without_final_state,
+)
 from checkers.evidence.text import seconds
 from harness.api import (
     Cause,
     CheckResult,
+    Diagnosis,
     Elected,
     Finding,
     Operation,
@@ -60,14 +67,22 @@ class Staleness:
         if not stale:
             return result_of(self.name, f"no staler than allowed: {judged}")
         summary = f"of {judged}, {len({read.id for read, _ in stale})} exceeded the bound"
-        return result_of(self.name, summary, (_finding(read, write) for read, write in stale[:STORIES]))
+        role = f"a read with a bound of {seconds(_bound_ns(stale[0][0]))}"
+        diagnosis = miss_diagnosis(
+            run, stale, clause="lag-bound", what="returned older data than the client allowed", role=role
+        )
+        return result_of(
+            self.name, summary, (_finding(read, write, diagnosis) for read, write in stale[:STORIES])
+        )
 
 
 def _bound_ns(read: Operation) -> int:
     return int(read.args[1] * 1_000_000)
 
 
-def _finding(read: Operation, write: SurvivingWrite) -> Finding:
+def _finding(read: Operation, write: SurvivingWrite, diagnosis: Diagnosis) -> Finding:
     bound = seconds(_bound_ns(read))
     story = describe_miss(read, write, role=f"as if at most {bound} behind")
-    return violation(f"a read of {write.key} with a bound of {bound} missed {write}", *story)
+    return violation(
+        f"a read of {write.key} with a bound of {bound} missed {write}", *story, diagnosis=diagnosis
+    )

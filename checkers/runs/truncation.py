@@ -15,19 +15,23 @@ and a power cut are no truncations.
 from checkers.arrays import Mask
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.lineage import Lineage
+from checkers.evidence.steps import fault_step, last_fault, write_steps
 from checkers.evidence.text import at
 from harness.api import (
     CheckResult,
+    Diagnosis,
     Elected,
     Finding,
     RecordedRun,
     Truncated,
     Verdict,
+    decisive,
     doubt,
     not_judged,
     result_of,
     violation,
 )
+from harness.api.diagnosis import in_order
 from harness.text import plural
 
 STORIES = 10
@@ -94,9 +98,22 @@ def _wrong(facts: RunFacts, cut: Truncated, primary: Elected, taken: Mask) -> Fi
         (primary.at_ns, elected + log if primary.log_epoch else elected),
         (cut.at_ns, _what(cut)),
     ]
+    title = f"{cut.node} cut off {count} that its primary {primary.node} held"
+    faults = last_fault(facts.run.episodes, [cut.node, write.node], cut.at_ns)
+    deletes = f"{cut.node} follows {primary.node} and deletes the write, which {primary.node} holds"
+    diagnosis = Diagnosis(
+        clause="keep-shared-entries",
+        title=title,
+        sentence=f"At {at(cut.at_ns)} {_what(cut)} to follow {primary.node}, "
+        "although a node may delete only what its primary lacks.",
+        steps=in_order((*write_steps(facts, write), *map(fault_step, faults), decisive(cut.at_ns, deletes))),
+        episodes=tuple(each.id for each in faults),
+        operations=facts.ledger.id[taken].tolist(),
+    )
     return violation(
-        f"{cut.node} cut off {count} that its primary {primary.node} held",
+        title,
         *tuple(f"{at(time_ns)}: {what}" for time_ns, what in sorted(story)),
+        diagnosis=diagnosis,
     )
 
 

@@ -3,13 +3,19 @@
 from typing import Any
 
 import msgspec
-from msgspec import structs
+from msgspec import UNSET, structs
 
-from checkers.transactions.check import IsolationResult
+from checkers.transactions.check import AnomalyReport, IsolationResult
 from checkers.transactions.explanation import Step, Story
+from checkers.transactions.models import ruled_out
+from harness.api import Diagnosis, StoryStep
 from harness.api.checker import Finding
+from harness.api.diagnosis import in_order
 from harness.text import plural
 from harness.verdict import Verdict
+
+STEPS = 7
+"""The short story of a cycle has at most this many transactions."""
 
 
 def summary(result: IsolationResult) -> str:
@@ -30,12 +36,58 @@ def findings(result: IsolationResult) -> tuple[Finding, ...]:
             verdict=verdict,
             title=f"{found.anomaly}: {plural(found.count, 'case')}",
             lines=tuple(line for story in found.stories[:2] for line in (story.title, *story.lines)),
+            diagnosis=_diagnosis(result, found) if verdict is Verdict.VIOLATED else UNSET,
         )
-        for found in result.found
+        for found in sorted(
+            result.found, key=lambda each: result.consistency not in ruled_out([each.anomaly])
+        )
     ]
     if result.reason:
         findings.append(Finding(verdict=Verdict.INCONCLUSIVE, title=result.reason))
     return tuple(findings)
+
+
+def _diagnosis(result: IsolationResult, found: AnomalyReport) -> Diagnosis:
+    """Diagnose an anomaly. It follows from a graver anomaly if all its stories share a transaction with that."""
+    story, cases = found.stories[0], f"{plural(found.count, 'case')} of {found.anomaly}"
+    forbidden = result.consistency in ruled_out([found.anomaly])
+    sentence, last = (
+        story.title,
+        story.steps[-1] if story.is_cycle else max(story.steps, key=lambda step: step.call_ns),
+    )
+    if story.is_cycle:
+        names = ", ".join(f"T{step.id}" for step in story.steps[:STEPS]) + ", …" * (len(story.steps) > STEPS)
+        sentence = f"The transactions {names} have no serial order: they depend on each other in a cycle"
+    steps = [
+        StoryStep(
+            step.call_ns,
+            f"T{step.id} ({step.outcome}): {', '.join(step.micro)}"
+            + f"; it comes before T{after.id}: {step.why}" * bool(step.why),
+            decisive=step is last,
+        )
+        for step, after in zip(story.steps, (*story.steps[1:], story.steps[0]), strict=True)
+    ]
+    ids = [[step.id for step in each.steps] for each in found.stories]
+    return Diagnosis(
+        clause=str(found.anomaly),
+        title=f"the transactions are not {result.consistency}: {cases}"
+        if forbidden
+        else f"{cases}, which {result.consistency} allows",
+        sentence=f"{sentence}.",
+        steps=in_order(steps[-STEPS:]),
+        operations=[id_ for each in ids for id_ in each],
+        follows=tuple(
+            f"{result.workload}/{each.anomaly}"
+            for each in result.found[: result.found.index(found)]
+            if result.consistency in ruled_out([each.anomaly])
+        ),
+        through=ids,
+        consequence=(
+            found.count,
+            "isolation anomaly follows from that",
+            "isolation anomalies follow from that",
+        ),
+    )
 
 
 def certificate(result: IsolationResult) -> dict[str, Any]:

@@ -6,6 +6,7 @@ from typing import Any, Protocol, runtime_checkable
 from msgspec import Struct
 
 from harness.api.checker import CheckResult, RecordedRun
+from harness.api.diagnosis import Diagnosis
 from harness.verdict import Verdict
 
 Results = Sequence[CheckResult]
@@ -18,6 +19,8 @@ class Answer(Struct, frozen=True, kw_only=True):
     seen: str
     lines: tuple[str, ...] = ()
     figures: Mapping[str, float] = {}
+    diagnosis: Diagnosis | None = None
+    """The cause, if the expectation knows more than `seen` and `lines` say."""
 
 
 @runtime_checkable

@@ -3,8 +3,12 @@
 from collections.abc import Mapping
 from typing import Any
 
+from msgspec import UNSET, UnsetType
+
 from harness.api.checker import CheckResult, Finding, RecordedRun
-from harness.api.expectation import Results
+from harness.api.diagnosis import Diagnosis
+from harness.api.expectation import Answer, Results
+from harness.judge.folding import steps_of
 from harness.scenario import assembly
 from harness.text import plural
 from harness.verdict import Verdict, merge
@@ -22,10 +26,25 @@ def check(expect: Mapping[str, Any], run: RecordedRun, results: Results) -> Chec
         verdict=merge((Verdict.HOLDS, *(answer.verdict for answer in answers.values()))),
         summary=f"{as_expected} of {plural(len(answers), 'expectation')} met",
         findings=tuple(
-            Finding(verdict=answer.verdict, title=f"{name}: {answer.seen}", lines=answer.lines)
+            Finding(
+                verdict=answer.verdict,
+                title=f"{name}: {answer.seen}",
+                lines=answer.lines,
+                diagnosis=_diagnosis(name, answer),
+            )
             for name, answer in answers.items()
         ),
         figures={figure: value for answer in answers.values() for figure, value in answer.figures.items()},
+    )
+
+
+def _diagnosis(name: str, answer: Answer) -> Diagnosis | UnsetType:
+    if answer.verdict is Verdict.HOLDS:
+        return UNSET
+    outcome = "contradicts" if answer.verdict is Verdict.VIOLATED else "does not show"
+    sentence = f"The run {outcome} what the scenario expects under '{name}'."
+    return answer.diagnosis or Diagnosis(
+        clause=name, title=answer.seen, sentence=sentence, steps=steps_of(answer.lines)
     )
 
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from harness.api.checker import CheckResult, Finding
 from harness.api.diagnosis import Diagnosis, StoryStep
 from harness.record.causes import RootCause, packed, ranges
+from harness.text import brief, plural
 from harness.verdict import Verdict
 
 STEPS = 7
@@ -75,7 +76,7 @@ def _symptoms(index: int, check: CheckResult) -> Iterator[_Symptom]:
             continue
         shared = finding.verdict, id(finding.diagnosis)
         if shared not in found:
-            diagnosis = _undiagnosed(finding) if finding.diagnosis is UNSET else finding.diagnosis
+            diagnosis = _undiagnosed(check, finding) if finding.diagnosis is UNSET else finding.diagnosis
             found[shared] = _Symptom(check.checker, finding.verdict, diagnosis)
         found[shared].findings.append((index, place))
     # A check may rank below its findings, and then its own verdict counts.
@@ -85,14 +86,32 @@ def _symptoms(index: int, check: CheckResult) -> Iterator[_Symptom]:
         yield _Symptom(check.checker, check.verdict, Diagnosis(clause="", title=check.summary))
 
 
-def _undiagnosed(finding: Finding) -> Diagnosis:
-    """Return the little that a title and lines say. The lines of an error are a traceback, not a story."""
-    lines = () if finding.verdict is Verdict.ERROR else finding.lines[:STEPS]
-    return Diagnosis(clause="", title=finding.title, steps=tuple(StoryStep(None, line) for line in lines))
+def steps_of(lines: Sequence[str]) -> tuple[StoryStep, ...]:
+    """Return the first lines of a finding as a story."""
+    return tuple(StoryStep(None, line) for line in lines[:STEPS])
+
+
+def _undiagnosed(check: CheckResult, first: Finding) -> Diagnosis:
+    """Return the little that titles and lines say. The lines of an error are a traceback, not a story."""
+    _, *more = (
+        each.title for each in check.findings if each.verdict is first.verdict and each.diagnosis is UNSET
+    )
+    sentence = f"The check '{check.checker}' reports this"
+    if more:
+        sentence += f", and {plural(len(more), 'more finding')}{', such as' * (len(more) > 1)}: {more[0]}"
+    steps = () if first.verdict is Verdict.ERROR else steps_of(first.lines)
+    return Diagnosis(clause="", title=first.title, sentence=f"{sentence}.", steps=steps)
 
 
 def _explanation(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | None:
     """Return the symptom from which this one follows, or None if any part of it is unexplained."""
+    if symptom.verdict is not Verdict.VIOLATED:  # several checks may lack the same evidence
+        for other in symptoms[: symptoms.index(symptom)]:
+            if not other.diagnosis.clause and (other.verdict, other.diagnosis.title) == (
+                symptom.verdict,
+                symptom.diagnosis.title,
+            ):
+                return other
     candidates = [
         other
         for name in symptom.diagnosis.follows
@@ -114,15 +133,18 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
     followers = sorted((each for each in symptoms if each.parent), key=lambda each: not each.diagnosis.lost)
     root, told = roots[0], roots[0].diagnosis
     losses = [each for each in symptoms if each.diagnosis.lost]
+    shorten = str if root.verdict is Verdict.ERROR else brief
     return RootCause(
         verdict=root.verdict,
         checker=root.checker,
         clause=told.clause,
         key=root.key,
-        title=told.title,
-        sentence=told.sentence,
-        steps=told.steps,
-        consequences=_consequences(each.diagnosis for each in followers),
+        title=shorten(told.title),
+        sentence=shorten(told.sentence),
+        steps=tuple(replace(step, text=shorten(step.text)) for step in told.steps),
+        consequences=_consequences(
+            each.diagnosis for each in followers if each.diagnosis.title != told.title
+        ),
         findings=tuple(place for each in (*roots, *followers) for place in each.findings),
         episodes=tuple(dict.fromkeys(id_ for each in (root, *losses) for id_ in each.diagnosis.episodes)),
         operation=next(map(int, told.operations), None),
@@ -138,7 +160,7 @@ def _consequences(diagnoses: Iterable[Diagnosis]) -> tuple[str, ...]:
         if diagnosis.consequence:
             counts[diagnosis.consequence[1:]] += diagnosis.consequence[0]
         else:
-            titles.append(diagnosis.title)
+            titles.append(brief(diagnosis.title))
     counted = (f"{count:,} {one if count == 1 else many}" for (one, many), count in counts.items())
     return (*counted, *dict.fromkeys(titles))
 

@@ -17,7 +17,7 @@ class RootCause(Struct, frozen=True, kw_only=True):
 
     `key` is "checker/clause/shape", as far as the checker names a clause and a shape. Seeds, node names and times
     don't change the key, so it groups the findings of different runs. `title` says what broke, and `sentence` why.
-    `sentence` and `steps` are empty if the checker gave only a title.
+    `sentence` and `steps` may be empty.
     """
 
     verdict: Verdict

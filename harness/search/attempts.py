@@ -33,8 +33,8 @@ class Try(Struct, frozen=True, kw_only=True):
 class TrySummary(Struct, frozen=True, kw_only=True):
     """The part of a try's result that a search saves.
 
-    `violations` holds pairs of checker and title. `digest` is a hash of all files that the run wrote. `seconds` is
-    real time and `simulated_s` is virtual time.
+    `violations` holds the key and the title of each cause, and `checkers` names all checkers that were violated.
+    `digest` is a hash of all files that the run wrote. `seconds` is real time and `simulated_s` is virtual.
     """
 
     seed: int
@@ -43,6 +43,7 @@ class TrySummary(Struct, frozen=True, kw_only=True):
     acknowledged: int = 0
     operations: int = 0
     violations: tuple[tuple[str, str], ...] = ()
+    checkers: tuple[str, ...] = ()
     features: tuple[str, ...] = ()
     digest: str = ""
     seconds: float = 0.0
@@ -101,6 +102,7 @@ def result_of(request: Try, result: RunResult, recording: Recording) -> TryResul
         acknowledged=result.acknowledged,
         operations=operations,
         violations=violations(result),
+        checkers=tuple(check.checker for check in result.checks if check.verdict is Verdict.VIOLATED),
         features=features,
         digest=digest(recording.folder),
         simulated_s=sum(result.seconds.values()),
@@ -114,15 +116,8 @@ def failed(request: Try, error: Exception) -> TryResult:
 
 
 def violations(result: RunResult) -> tuple[tuple[str, str], ...]:
-    """Return each checker that reports a violation, with the title of its first violation."""
-    return tuple(
-        (
-            check.checker,
-            next((f.title for f in check.findings if f.verdict is Verdict.VIOLATED), check.summary),
-        )
-        for check in result.checks
-        if check.verdict is Verdict.VIOLATED
-    )
+    """Return the key and the title of each cause of a violation, the gravest first."""
+    return tuple((cause.key, cause.title) for cause in result.causes if cause.verdict is Verdict.VIOLATED)
 
 
 def digest(folder: Path) -> str:

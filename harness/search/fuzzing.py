@@ -164,7 +164,7 @@ def fuzz(
         verdicts={str(verdict): tally.verdicts[verdict] for verdict in Verdict if tally.verdicts[verdict]},
         features=len(search.coverage),
         coverage=_groups(search.coverage),
-        findings=tuple(findings.by_kind.values()),
+        findings=tuple(findings.by_key.values()),
         errors=tuple(tally.errors),
         bug=plan.aim.settings.get("bug"),
         folder=str(folder.path),

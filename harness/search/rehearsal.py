@@ -96,7 +96,7 @@ class Rehearsal:
 
     def _rehearse(self, result: TryResult) -> None:
         seed, scenario = result.seed, result.scenario
-        kind = tuple(sorted({checker for checker, _ in result.violations}))
+        kind = result.checkers
         self._seen[kind] += 1
         if self._seen[kind] % (1 + self._misses[kind] // PATIENCE):
             return

@@ -35,7 +35,7 @@ HOPELESS: Final = 20
 
 
 class Hunt(Struct, frozen=True, kw_only=True):
-    """The result of one hunt. `seed`, `checker` and `title` identify the violation, or are None without one.
+    """The result of one hunt. `seed`, `checker`, `key` and `title` identify the violation, or are None.
 
     The hunt tried `seeds` seeds. The harness failed in `errors` of them, most recently with `error`. `faults` and
     `operations` give the size of the counterexample, which is shrunk only in simulation.
@@ -50,6 +50,7 @@ class Hunt(Struct, frozen=True, kw_only=True):
     error: str | None = None
     seed: int | None = None
     checker: str | None = None
+    key: str | None = None
     title: str | None = None
     faults: int | None = None
     operations: int | None = None
@@ -184,7 +185,8 @@ class Hunter:
         )
         for count, result in enumerate(results, 1):
             self.watcher.hunting(name, count)
-            yield replace(result, violations=tuple(v for v in result.violations if v[0] not in self.blind))
+            seeing = tuple(checker for checker in result.checkers if checker not in self.blind)
+            yield replace(result, checkers=seeing, violations=result.violations if seeing else ())
 
     def _hunt(self, name: str, aim: Aim, seeds: int | None) -> tuple[Hunt | None, TryResult | None]:
         """Return the hunt and the violated run. A hunt that was interrupted before a violation is None."""
@@ -194,8 +196,8 @@ class Hunter:
             errors = hunt.errors + (result.verdict is Verdict.ERROR)
             hunt = replace(hunt, seeds=hunt.seeds + 1, errors=errors, error=result.error or hunt.error)
             if result.violations:
-                violation, (checker, title) = result, result.violations[0]
-                hunt = replace(hunt, seed=result.seed, checker=checker, title=title)
+                violation, (key, title) = result, result.violations[0]
+                hunt = replace(hunt, seed=result.seed, checker=result.checkers[0], key=key, title=title)
                 if self.machines.kind != SIMULATED:
                     hunt = replace(hunt, faults=len(result.scenario.faults), operations=result.operations)
             if violation or hunt.errors == hunt.seeds == HOPELESS:

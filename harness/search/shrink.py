@@ -1,8 +1,8 @@
 """Shrinks a violated run to the fewest faults and operations that still cause the violation.
 
 The shrinker first turns the run's operations into a script (`harness.workloads.script`), so that it can drop any
-operation while the others keep their times. It simulates each smaller scenario, and keeps the scenario if the same
-checker still reports a violation.
+operation while the others keep their times. It simulates each smaller scenario, and keeps the scenario if it still
+shows a cause with the same key.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -39,16 +39,19 @@ class Shrunk(Struct, frozen=True, kw_only=True):
     scenario: Scenario
     faults: int
     operations: int
-    checker: str
+    key: str
     title: str
     tries: int
 
 
-def shrink(result: TryResult, *, tries: int = 400) -> Shrunk:
-    """Shrink a violated run within a budget of `tries` runs; raises UsageError if the run is not violated."""
+def shrink(result: TryResult, *, key: str | None = None, tries: int = 400) -> Shrunk:
+    """Shrink a violated run within a budget of `tries` runs; raises UsageError if the run is not violated.
+
+    The shrunk run keeps the cause with this `key`, or by default the gravest cause.
+    """
     if not result.violations:
         raise UsageError(f"{result.scenario.name}: {result.verdict}; only a violated run can be shrunk")
-    return _Shrinker(result, tries).shrunk()
+    return _Shrinker(result, key or result.violations[0][0], tries).shrunk()
 
 
 def describe_size(faults: int | None, operations: int | None) -> str:
@@ -86,8 +89,8 @@ def minimized(
 
 
 class _Shrinker:
-    def __init__(self, result: TryResult, budget: int) -> None:
-        self._checker = result.violations[0][0]
+    def __init__(self, result: TryResult, key: str, budget: int) -> None:
+        self._key = key
         self._budget, self._spent = budget, 0
         self._result, self._best = result, result.scenario
 
@@ -109,8 +112,8 @@ class _Shrinker:
             scenario=self._best,
             faults=len(self._best.faults),
             operations=len(_calls(self._best)) if self._best.workload == SCRIPT else self._result.operations,
-            checker=self._checker,
-            title=dict(self._result.violations)[self._checker],
+            key=self._key,
+            title=dict(self._result.violations)[self._key],
             tries=min(self._spent, self._budget),
         )
 
@@ -119,9 +122,9 @@ class _Shrinker:
         return self._spent <= self._budget
 
     def _fails(self, scenario: Scenario) -> bool:
-        """Simulate a scenario. It becomes the best so far if the same checker reports a violation."""
+        """Simulate a scenario. It becomes the best so far if it shows the same cause."""
         result = attempt(Try(seed=scenario.seed, scenario=scenario))
-        if violated := self._checker in dict(result.violations):
+        if violated := self._key in dict(result.violations):
             self._result, self._best = result, scenario
         return violated
 

@@ -134,7 +134,7 @@ class _Progress(fuzzing.FuzzWatcher):
     def found(self, finding: SearchFinding) -> None:
         size = describe_size(finding.faults, finding.operations)
         state = "shrinking it" if finding.faults is None else f"shrunk to {size}"
-        line = f"seed {finding.seed}: {finding.checker}: {brief(finding.title)}; {state}"
+        line = f"seed {finding.seed}: {finding.key}: {brief(finding.title)}; {state}"
         self._display.say(Coloured(line, Verdict.VIOLATED))
 
     def shrinking(self, count: int) -> None:
@@ -175,10 +175,9 @@ def _pace(result: FuzzResult) -> str:
 
 def _describe(finding: SearchFinding) -> Iterator[str]:
     yield ""
-    yield f"violated: {finding.checker}: {brief(finding.title)}"
+    yield f"violated: {finding.key}: {brief(finding.title)}"
     more = ", …" if finding.count > len(finding.seeds) else ""
-    original = "" if finding.kind == finding.title else f", first seen as: {brief(finding.kind)}"
-    yield f"  in {plural(finding.count, 'seed')}: {', '.join(map(str, finding.seeds))}{more}{original}"
+    yield f"  in {plural(finding.count, 'seed')}: {', '.join(map(str, finding.seeds))}{more}"
     if finding.problem is not None:
         yield f"  {finding.problem}"
     if finding.chart and finding.file and finding.run:

@@ -30,8 +30,9 @@ from harness.verify.matrix import Cell
 class _Replay(Struct, frozen=True, kw_only=True):
     """The JSON result: `violated` out of `times` runs had a violation.
 
-    `violations` holds the checkers and titles from the first violated run. `same` says whether the two simulated
-    runs recorded the same bytes, and `digest` is the hash of those bytes. Both are None on real machines.
+    `violations` holds the keys and titles of causes in the first violated run. `same` says whether the two
+    simulated runs recorded the same bytes, and `digest` is the hash of those bytes. Both are None on real
+    machines.
     """
 
     verdict: Verdict
@@ -120,7 +121,7 @@ def _repeat(scenario: Scenario, times: int, folder: Path, progress: CellProgress
 
 def _lines(result: _Replay) -> Iterator[str]:
     yield f"{result.name}: {result.verdict.upper()} (seed {result.seed}, machines {result.machines})"
-    yield from (f"  violated: {checker}: {brief(title)}" for checker, title in result.violations)
+    yield from (f"  violated: {key}: {brief(title)}" for key, title in result.violations)
     if result.error:
         yield f"  error: {result.error}"
     if result.same:

@@ -14,6 +14,7 @@ from harness import files
 from harness.cli import options, steps
 from harness.cli.display import print_result
 from harness.errors import HarnessError
+from harness.record.causes import checker_of
 from harness.report import sequence_text
 from harness.scenario import scenario_file
 from harness.scenario.scenario import SIMULATED
@@ -41,10 +42,16 @@ def command(*, run: Path, trust: bool, as_json: bool) -> int:
         attempt(Try(seed=scenario.seed, scenario=shrunk.scenario), keep=scratch)
         chart = sequence_text.chart(scratch / f"seed-{scenario.seed}")
     files.write(chart_file, chart.encode())
-    result = {"verdict": Verdict.VIOLATED, **asdict(shrunk), "file": str(file), "chart": str(chart_file)}
+    result = {
+        "verdict": Verdict.VIOLATED,
+        "checker": checker_of(shrunk.key),
+        **asdict(shrunk),
+        "file": str(file),
+        "chart": str(chart_file),
+    }
     del result["scenario"]
     lines = [
-        f"violated: {shrunk.checker}: {brief(shrunk.title)}",
+        f"violated: {shrunk.key}: {brief(shrunk.title)}",
         f"  shrunk to {describe_size(shrunk.faults, shrunk.operations)}, in {plural(shrunk.tries, 'run')}",
         *chart.splitlines(),
         f"again: acked replay {shlex.quote(str(file))}",

@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from harness.record.causes import checker_of
 from harness.search.attempts import Try, TryResult
 from harness.search.findings import SearchFinding
 from harness.search.shrink import Shrunk
@@ -23,6 +24,7 @@ def outcome(wanted: Try, **fields: Any) -> TryResult:
     values = {"verdict": Verdict.HOLDS, "acknowledged": 1, "simulated_s": 10.0, **fields}
     if "violations" in fields:
         values["verdict"] = Verdict.VIOLATED
+        values["checkers"] = tuple(checker_of(key) for key, _ in fields["violations"])
     return TryResult(seed=wanted.seed, scenario=wanted.scenario, **values)
 
 
@@ -52,13 +54,13 @@ class Here:
 
 def story(found: TryResult) -> Counterexample:
     """Return the story of a violation that was as short as can be."""
-    checker, title = found.violations[0]
+    key, title = found.violations[0]
     return Counterexample(
         shrunk=Shrunk(
             scenario=replace(found.scenario, faults=()),
             faults=0,
             operations=3,
-            checker=checker,
+            key=key,
             title=title,
             tries=7,
         ),

@@ -14,7 +14,7 @@ from harness.scenario import scenario_file
 from harness.search.attempts import Try
 from harness.search.drawn_scenarios import Aim, scenario
 from harness.search.executors import LocalProcesses
-from harness.search.findings import Findings, kind
+from harness.search.findings import Findings
 from harness.search.fuzzing import FuzzResult, fuzz
 from harness.search.search_folder import SearchFolder, SearchPlan
 from harness.verdict import Verdict
@@ -195,8 +195,8 @@ def test_a_finding_has_the_title_of_its_shortest_story(tmp_path: Path) -> None:
 
     result = run(begin(tmp_path / "c"), Retold(rule))
     assert [each.title for each in result.findings] == ["list-0=1 was lost", "list-0=1 was lost"]
-    assert [each.kind for each in result.findings] == ["list-3=7 was lost", "n1 and n2 differ"]
-    assert [each.count for each in result.findings] == [3, 1], "kinds are told by the titles of the runs"
+    assert [each.key for each in result.findings] == ["durability", "convergence"]
+    assert [each.count for each in result.findings] == [3, 1]
 
 
 def test_a_second_interrupt_ends_at_once_and_what_was_found_is_told(tmp_path: Path) -> None:
@@ -210,16 +210,12 @@ def test_a_second_interrupt_ends_at_once_and_what_was_found_is_told(tmp_path: Pa
     assert (result.seeds, result.verdict) == (4, Verdict.VIOLATED)
 
 
-def test_titles_that_differ_in_numbers_are_of_one_kind() -> None:
-    wanted = Try(seed=1, scenario=scenario(1, AIM))
-
-    def named(title: str, checker: str = "durability") -> tuple[str, str]:
-        return kind(outcome(wanted, violations=((checker, title),)))
-
-    assert named("list-5=477 was lost") == named("list-0=3 was lost")
-    assert named("held by n1, n2 and n3 only") == named("held by n2 only")
-    assert named("x was lost") != named("x was found")
-    assert named("x was lost") != named("x was lost", "phantom")
+def test_violations_are_grouped_by_key_whatever_their_titles() -> None:
+    findings = Findings(Here())
+    for seed, violation in enumerate((("copies/a", "lost"), ("copies/a", "gone"), ("copies/b", "lost"))):
+        findings.add(outcome(Try(seed=seed, scenario=scenario(1, AIM)), violations=(violation,)))
+    found = [(each.checker, each.key, each.seeds) for each in findings.by_key.values()]
+    assert found == [("copies", "copies/a", (0, 1)), ("copies", "copies/b", (2,))]
 
 
 def test_a_finding_that_can_not_be_shrunk_is_told_all_the_same() -> None:
@@ -234,7 +230,7 @@ def test_a_finding_that_can_not_be_shrunk_is_told_all_the_same() -> None:
     findings = Findings(Failing())
     findings.add(outcome(Try(seed=1, scenario=scenario(1, AIM)), violations=(("durability", "lost"),)))
     assert list(findings.collect_shrunk(lambda finding, example: finding)) == []
-    assert findings.by_kind["durability", "lost"].problem == "not shrunk: ValueError: odd"
+    assert findings.by_key["durability"].problem == "not shrunk: ValueError: odd"
 
 
 def test_workers_and_their_number_make_no_difference(tmp_path: Path) -> None:

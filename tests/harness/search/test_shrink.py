@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from harness.api.contract import Mode
 from harness.errors import UsageError
+from harness.record.causes import checker_of
 from harness.record.recording import Recording
 from harness.report import sequence_text
 from harness.run import running
@@ -70,9 +71,9 @@ def test_it_shrinks_to_a_few_operations(failing, tmp_path):
     assert kept == shrunk.scenario
     result = running.perform(Recording(tmp_path, kept))
     assert result.verdict is Verdict.VIOLATED
-    assert (shrunk.checker, shrunk.title) in violations(result)
+    assert (shrunk.key, shrunk.title) in violations(result)
     told = sequence_text.chart(tmp_path)
-    assert f"VIOLATED, says {shrunk.checker}: " in told
+    assert f"VIOLATED, says {checker_of(shrunk.key)}: " in told
     assert ": append " in told
     assert len(told.splitlines()) < 150
 
@@ -120,13 +121,13 @@ def values(scenario: Scenario) -> list[int]:
     return [call["args"][1] for call in scenario.workload_options["calls"]]
 
 
-def test_only_what_the_same_checker_finds_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_same_cause_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     def rule(scenario: Scenario) -> tuple[tuple[str, str], ...]:
         needed = 2 in values(scenario) and any(step.fault == "kill" for step in scenario.faults)
-        return (("durability", "lost"),) if needed else (("liveness", "stuck"),)
+        return (("durability", "lost"),) if needed else (("durability/exactly-once", "twice"),)
 
     shrunk = shrunk_by(rule, monkeypatch)
-    assert shrunk.checker == "durability"
+    assert shrunk.key == "durability"
     assert values(shrunk.scenario) == [2]
     assert [step.fault for step in shrunk.scenario.faults] == ["kill"]
     assert (shrunk.operations, shrunk.faults) == (1, 1)
@@ -141,7 +142,7 @@ def test_its_title_is_that_of_what_is_left(monkeypatch: pytest.MonkeyPatch) -> N
         ),
         monkeypatch,
     )
-    assert (shrunk.checker, shrunk.title) == ("liveness", "stuck with 0")
+    assert (shrunk.key, shrunk.title) == ("liveness", "stuck with 0")
 
 
 def test_settings_nodes_and_fractions_that_make_no_difference_are_left_out(

@@ -25,6 +25,7 @@ from msgspec import Struct
 from harness.errors import DamagedError, UsageError
 from harness.files import storing
 from harness.history import json_lines
+from harness.record import commits
 from harness.scratch import hold, in_memory, remove_abandoned, unheld
 
 LATEST = "latest"
@@ -50,6 +51,7 @@ class RunInfo(Struct, frozen=True, kw_only=True):
     """Where and how a run was made: the content of `run.json`. Times are UTC, ISO 8601."""
 
     acked: str
+    commit: str = ""
     python: str
     kernel: str
     distribution: str
@@ -143,6 +145,7 @@ def describe(seed: int, command: Sequence[str], started: datetime) -> RunInfo:
     """Describe this host and the installed versions."""
     return RunInfo(
         acked=metadata.version("acked"),
+        commit=commits.of_acked(),
         python=platform.python_version(),
         kernel=f"{platform.system()} {platform.release()}",
         distribution=_distribution(),

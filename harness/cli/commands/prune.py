@@ -3,13 +3,12 @@
 Acked removes only folders that it created. With --max-size it removes the oldest runs first.
 """
 
-import re
-from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import click
 
+from harness import units
 from harness.cli import options
 from harness.cli.display import print_result
 from harness.errors import UsageError
@@ -17,30 +16,17 @@ from harness.record import pruning
 from harness.text import plural
 from harness.verdict import ExitCode, Verdict
 
-
-def _with_unit(units: Mapping[str, int], example: str) -> Callable[[str], int]:
-    """Return a parser for a whole number that is followed by one of the units."""
-
-    def parse(value: str) -> int:
-        match = re.fullmatch(r"(\d{1,9})([A-Za-z])", value, re.ASCII)
-        if match is None or match[2] not in units:
-            raise click.BadParameter(f"{value!r} needs a number and a unit ({', '.join(units)}): {example}")
-        return int(match[1]) * units[match[2]]
-
-    return parse
-
-
-_AGE_S = _with_unit({"m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}, "30d")
-_BYTES = _with_unit({"M": 10**6, "G": 10**9, "T": 10**12}, "10G")
 _VERDICT = click.Choice([verdict.value for verdict in Verdict])
 
 
 @click.command(help=__doc__)
 @click.option(
-    "--older-than", "age_s", type=_AGE_S, metavar="AGE", help="Only runs older than this: 30d, 12h."
+    "--older-than", "age_s", type=units.duration_s, metavar="AGE", help="Only runs older than this: 30d, 12h."
 )
 @click.option("--verdict", type=_VERDICT, multiple=True, help="Only runs with this verdict (repeatable).")
-@click.option("--max-size", type=_BYTES, metavar="SIZE", help="Stop when the rest fits this size: 10G, 500M.")
+@click.option(
+    "--max-size", type=units.size_bytes, metavar="SIZE", help="Stop when the rest fits this size: 10G, 500M."
+)
 @click.option("--yes", is_flag=True, help="Remove the runs instead of only listing them.")
 @options.results
 @options.as_json

@@ -1,0 +1,198 @@
+"""Reads the plan of a night, and builds the scenario of every cell, so that all mistakes show before it starts."""
+
+import glob
+import itertools
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from harness import plugins, units
+from harness.nights import known
+from harness.nights.plan import KeepPolicy, NightPlan, PlannedCell
+from harness.nights.records import NightCell
+from harness.record import commits
+from harness.scenario import fields, overrides, scenario_file, yaml_document
+from harness.scenario.fields import Reader, Validator
+from harness.scenario.overrides import Override
+from harness.scenario.problems import InvalidValue, ScenarioError
+from harness.scenario.yaml_document import YamlNode
+from harness.verify import calibration
+
+
+def _with_unit(parse: Callable[[str], int], least: int = 0) -> Reader[int]:
+    def read(node: YamlNode) -> int:
+        try:
+            value = parse(str(node.plain()))
+        except ValueError as error:
+            raise InvalidValue(str(error)) from None
+        if value < least:
+            raise InvalidValue(f"{node} is not allowed; allowed: more than 0")
+        return value
+
+    return read
+
+
+_Readers = Mapping[str, Reader[Any] | None]
+
+_PLAN: _Readers = {
+    "name": fields.name,
+    "budget": _with_unit(units.duration_s, 1),
+    "jobs": fields.integer(1, 1024),
+    "run_limit": _with_unit(units.duration_s, 1),
+    "shrink": fields.number(least=0, most=0.9),
+    "known": fields.text,
+    **dict.fromkeys(("seeds", "keep", "matrix")),
+}
+_KEEP: _Readers = {
+    "size": _with_unit(units.size_bytes),
+    **dict.fromkeys(("passed", "failed", "nights"), _with_unit(units.duration_s)),
+}
+_SEEDS: _Readers = {
+    "fixed": lambda node: tuple(dict.fromkeys(map(fields.integer(0, 2**63 - 1), node.elements))),
+    "new": fields.integer(0, 10**6),
+}
+_ENTRY: _Readers = {
+    **dict.fromkeys(("scenarios", "systems", "modes", "machines", "seeds")),
+    "exclude": lambda node: tuple(map(fields.text, node.elements)),
+    "set": fields.mapping,
+    "share": fields.number(above=0),
+}
+_SYSTEM: _Readers = {
+    "system": fields.text,
+    "name": fields.name,
+    "settings": fields.mapping,
+    "source": fields.text,
+}
+_ATTRIBUTES = {
+    "size": "size_bytes",
+    **{key: f"{key}_s" for key in ("budget", "run_limit", "passed", "failed", "nights")},
+    **{key: f"{key}_seeds" for key in _SEEDS},
+}
+"""The attributes of the records for those keys that have another name there."""
+
+
+class _System(NamedTuple):
+    """An element of `systems`. The default leaves each scenario its own system."""
+
+    name: str = ""
+    changes: tuple[Override, ...] = ()
+    commit: str = ""
+
+
+def load(path: Path, changes: Sequence[Override] = ()) -> NightPlan:
+    """Read a plan and apply overrides to it. Raises UsageError. Paths in the plan are relative to the file."""
+    root = overrides.applied(yaml_document.read(scenario_file.read_text(path), str(path)), changes)
+    validator = Validator(root, "a plan", path.parent)
+    values = {"name": path.stem} | _table(root, _PLAN, validator)
+    validator.require(root, "budget", "say how long the night may take, such as 30m or 6h")
+    if "known" in values:
+        values["known"] = known.load(path.parent / values["known"])
+    keep = KeepPolicy(**_table(root["keep"], _KEEP, validator))
+    seeds = _table(root["seeds"], _SEEDS, validator)
+    cells: dict[str, PlannedCell] = {}
+    for entry in root["matrix"].elements:
+        for cell in _cells(entry, seeds, validator):
+            if cells.setdefault(cell.name, cell) is not cell:
+                validator.reject(entry, f"two cells are called {cell.name}; give one system another `name`")
+    if not cells and not validator.problems:
+        validator.reject(root["matrix"], "has no cell; add an entry such as {scenarios: [failover.yaml]}")
+    validator.finish()
+    return NightPlan(**values, keep=keep, cells=tuple(cells.values()))
+
+
+def _table(node: YamlNode, readers: _Readers, validator: Validator) -> dict[str, Any]:
+    if not isinstance(node.value, dict | None):
+        validator.reject(node, f"{node} is not a mapping; allowed fields: {', '.join(readers)}")
+    validator.reject_unknown(node, readers)
+    return {_ATTRIBUTES.get(key, key): value for key, value in validator.read_all(node, readers).items()}
+
+
+def _cells(entry: YamlNode, seeds: Mapping[str, Any], validator: Validator) -> Iterator[PlannedCell]:
+    """Yield a cell for each combination of the entry's scenarios, systems, modes and machines."""
+    values = _table(entry, _ENTRY, validator)
+    seeds = {**seeds, **_table(entry["seeds"], _SEEDS, validator)}
+    if seeds == {"fixed_seeds": (), "new_seeds": 0}:
+        validator.reject(entry["seeds"], "leaves no seed to run; give a fixed seed, or allow new seeds")
+    if not entry["scenarios"].elements:
+        validator.reject(entry["scenarios"], "missing; name scenario files, or cases that come with Acked")
+    for file, system, mode, machines in itertools.product(
+        dict.fromkeys(file for node in entry["scenarios"].elements for file in _files(node, validator)),
+        [_system(node, validator) for node in entry["systems"].elements] or [_System()],
+        [(_change("mode", node),) for node in entry["modes"].elements] or [()],
+        [(_change("machines", node),) for node in entry["machines"].elements] or [()],
+    ):
+        changes = (*_changes(entry["set"]), *system.changes, *mode, *machines)
+        cell = _identity(file, changes, system.name)
+        if any(fnmatchcase(cell.name, pattern) for pattern in values.get("exclude", ())):
+            continue
+        try:
+            scenario = scenario_file.load(file, changes)
+        except ScenarioError as error:
+            seen = {(problem.where, problem.field) for problem in validator.problems}
+            validator.problems += [
+                replace(problem, message=f"{problem.message} (in the cell {cell.name})")
+                for problem in error.problems
+                if (problem.where, problem.field) not in seen
+            ]
+            continue
+        share = values.get("share", 1.0)
+        yield PlannedCell(cell=cell, scenario=scenario, commit=system.commit, share=share, **seeds)
+
+
+def _identity(file: Path, changes: Sequence[Override], system: str) -> NightCell:
+    """Name a cell before its scenario is validated, so that `exclude` can drop an impossible combination."""
+    root = overrides.applied(yaml_document.read(scenario_file.read_text(file), str(file)), changes)
+
+    def part(key: str, default: str) -> str:
+        name = str(root[key].value or default).strip().rpartition(":")[2]  # the class of `file.py:Class`
+        return "".join(each if each.isascii() else "_" for each in name)
+
+    parts = {
+        "scenario": part("name", file.stem),
+        "system": system or part("system", "reference"),
+        "mode": part("mode", ""),
+        "machines": part("machines", "local"),
+    }
+    return NightCell(name=".".join(parts.values()), **parts)
+
+
+def _files(node: YamlNode, validator: Validator) -> list[Path]:
+    """Return the scenario files that a pattern matches. A pattern without a suffix means Acked's own cases."""
+    if (pattern := validator.read(node, fields.text)) is None:
+        return []
+    if "/" in pattern or pattern.endswith((".yaml", ".yml")):
+        names = glob.glob(pattern, root_dir=validator.base, recursive=True)  # noqa: PTH207 - it may be absolute
+        found = [validator.base / name for name in names]
+        advice = f"no file; paths start at {validator.base.resolve()}"
+    else:
+        textbook = Path(scenario_file.__file__).parent.glob("textbook/*.yaml")
+        cases = (*textbook, *(path for path, _ in calibration.index() if path.exists()))
+        found = [path for path in cases if pattern == path.parent.name or fnmatchcase(path.stem, pattern)]
+        advice = "no case that `acked cases` lists; the name of a file ends in .yaml"
+    if not found:
+        validator.reject(node, f"{node} matches {advice}")
+    return sorted(found)
+
+
+def _system(node: YamlNode, validator: Validator) -> _System:
+    if isinstance(node.value, str):
+        node = YamlNode({"system": node}, node.where, path=node.path)
+    values = _table(node, _SYSTEM, validator)
+    changes, commit = _changes(node["settings"], "settings."), ""
+    if "system" in values:
+        rooted = YamlNode(plugins.rooted(values["system"], validator.base), node["system"].where)
+        changes += (_change("system", rooted),)
+    if "source" in values and not (commit := commits.of_checkout(validator.base / values["source"])):
+        validator.reject(node["source"], f"`git status` finds no commit in {node['source']}")
+    return _System(values.get("name", ""), changes, commit)
+
+
+def _changes(table: YamlNode, prefix: str = "") -> tuple[Override, ...]:
+    return tuple(_change(prefix + key, table[key]) for key in table.keys)
+
+
+def _change(path: str, node: YamlNode) -> Override:
+    return Override(label=node.where, path=tuple(path.split(".")), node=node)

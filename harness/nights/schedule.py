@@ -1,0 +1,92 @@
+"""Chooses the next run of a night. The choice depends only on the records, so a resumed night simply goes on.
+
+Every cell gets one run first, beginning with the cell that has been untested longest. The other seeds that are due
+come next, and new seeds last. In both of these phases, the turn goes to the cell that has used the least time for
+its share.
+"""
+
+import itertools
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
+
+from harness.nights.past import Past
+from harness.nights.plan import PlannedCell
+from harness.nights.records import NightRun
+from harness.scenario.scenario import SIMULATED
+from harness.verdict import Verdict
+from harness.verify.matrix import seed_of
+
+MOST_ERRORS = 3
+"""After this many errors, a cell leaves the rest of its time to the other cells."""
+
+
+class Turn(NamedTuple):
+    """A run to make. A seed is `due` if it is fixed, or if it showed a finding that is still open."""
+
+    cell: PlannedCell
+    seed: int
+    due: bool
+
+
+class _Account:
+    """What a cell has used tonight."""
+
+    def __init__(self, cell: PlannedCell, night: str, past: Past) -> None:
+        self.cell = cell
+        self.due = (*cell.fixed_seeds, *past.open_seeds(cell.name))
+        numbers = itertools.islice(itertools.count(), cell.new_seeds)
+        new = (seed_of(number, f"{night}/{cell.name}") % 2**31 for number in numbers)
+        self._seeds = itertools.chain(self.due, new)
+        self._next = next(self._seeds, None)
+        self.taken: set[int] = set()
+        self.finished = self.errors = 0
+        self.spent_s = 0.0
+        self.retired = False
+
+    def next_seed(self) -> int | None:
+        while self._next in self.taken:
+            self._next = next(self._seeds, None)
+        return None if self.retired else self._next
+
+    def run_s(self) -> float:
+        """Estimate the duration of a run."""
+        if self.finished:
+            return self.spent_s / self.finished
+        return 1.0 if self.cell.scenario.machines == SIMULATED else self.cell.scenario.time_limit_s
+
+    def rank(self) -> tuple[bool, bool, float]:
+        used_s = len(self.taken) * self.run_s()  # this includes the runs in progress
+        return (
+            bool(self.taken),
+            bool(self.taken) and self.next_seed() not in self.due,
+            used_s / self.cell.share,
+        )
+
+
+class NightSchedule:
+    """Hands out the runs of some cells. The new seeds derive from the name of the `night`."""
+
+    def __init__(self, cells: Iterable[PlannedCell], night: str, past: Past) -> None:
+        ordered = sorted(cells, key=lambda cell: past.tested_at.get(cell.name, 0.0))
+        self._accounts = {cell.name: _Account(cell, night, past) for cell in ordered}
+
+    def next(self, left_s: float, busy: Collection[str] = ()) -> Turn | None:
+        """Return the next run that fits into the time left and needs none of the `busy` kinds of machines."""
+        for account in sorted(self._accounts.values(), key=_Account.rank):
+            seed = account.next_seed()
+            if seed is not None and account.run_s() < left_s and account.cell.scenario.machines not in busy:
+                return Turn(account.cell, seed, due=seed in account.due or not account.taken)
+        return None
+
+    def start(self, turn: Turn) -> None:
+        """Note that a run has started."""
+        self._accounts[turn.cell.name].taken.add(turn.seed)
+
+    def finish(self, run: NightRun) -> None:
+        """Charge a run to its cell. A cell that hung or was skipped gets no further run."""
+        account = self._accounts[run.cell]
+        account.taken.add(run.summary.seed)
+        account.finished += 1
+        account.spent_s += run.seconds
+        account.errors += run.summary.verdict is Verdict.ERROR
+        account.retired |= run.hung or bool(run.summary.skipped) or account.errors >= MOST_ERRORS

@@ -1,0 +1,31 @@
+"""Finds the commit of Acked, and of the source of a system."""
+
+import functools
+import json
+import re
+import subprocess
+from importlib import metadata
+from pathlib import Path
+
+_STATUS = ("git", "--no-optional-locks", "status", "--porcelain=v2", "--branch", "--untracked-files=no")
+
+
+def of_checkout(folder: Path) -> str:
+    """Return the commit of the Git checkout around `folder`, or "". Uncommitted changes add "-dirty"."""
+    try:
+        status = subprocess.run(_STATUS, cwd=folder, capture_output=True, timeout=30, check=True).stdout
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    commit = re.search(rb"^# branch\.oid ([0-9a-f]{12})", status, re.MULTILINE)
+    dirty = any(not line.startswith(b"#") for line in status.splitlines())
+    return f"{commit[1].decode()}{'-dirty' if dirty else ''}" if commit else ""
+
+
+@functools.cache
+def of_acked() -> str:
+    """Return the commit that Acked runs from or was installed from, or "" for a release."""
+    top = Path(__file__).parents[2]
+    if (top / ".git").exists():
+        return of_checkout(top)
+    origin = json.loads(metadata.distribution("acked").read_text("direct_url.json") or "{}")
+    return str(origin.get("vcs_info", {}).get("commit_id", ""))[:12]

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from harness.scenario import fields, scenario_file, yaml_document
 from harness.scenario.fields import Validator
+from harness.scenario.yaml_document import YamlNode
 
 _REQUIRED = {
     "finding": "copy the finding's key from the summary of a night",
@@ -21,7 +22,10 @@ _REQUIRED = {
 
 
 class KnownFinding(Struct, frozen=True, kw_only=True):
-    """A finding that does not fail a night. `finding` is the key of a cause, and `cells` holds name patterns."""
+    """A finding that does not fail a night.
+
+    `finding` is the key of a cause, or its beginning up to a slash. `cells` holds patterns of names.
+    """
 
     finding: str
     issue: str
@@ -35,7 +39,8 @@ class KnownFinding(Struct, frozen=True, kw_only=True):
 
 def entry_for(known: Iterable[KnownFinding], key: str, cell: str) -> KnownFinding | None:
     """Return the entry that makes a finding known in a cell, if there is one."""
-    return next((entry for entry in known if entry.finding == key and entry.covers(cell)), None)
+    matching = (entry for entry in known if f"{key}/".startswith(f"{entry.finding}/"))
+    return next((entry for entry in matching if entry.covers(cell)), None)
 
 
 def load(path: Path) -> tuple[KnownFinding, ...]:
@@ -50,9 +55,13 @@ def load(path: Path) -> tuple[KnownFinding, ...]:
         validator.reject_unknown(node, (*_REQUIRED, "cells"))
         for key, advice in _REQUIRED.items():
             validator.require(node, key, advice)
-        values = validator.read_all(node, dict.fromkeys(_REQUIRED, fields.text))
+        values = validator.read_all(node, dict.fromkeys(_REQUIRED, fields.text) | {"issue": _issue})
         if "cells" in node.keys:
             values["cells"] = tuple(validator.read(each, fields.text) for each in node["cells"].elements)
         entries.append(values)
     validator.finish()
     return tuple(KnownFinding(**values) for values in entries)
+
+
+def _issue(node: YamlNode) -> str:
+    return f"#{node.value}" if type(node.value) is int else fields.text(node)

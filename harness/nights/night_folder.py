@@ -85,8 +85,11 @@ def shortest_file(cell: str, key: str) -> Path:
 
 
 def save_shortest(folder: Path, shortest: Shortest) -> None:
-    """Save a shortest scenario and its record."""
+    """Save a shortest scenario and its record, unless the night has a shorter one from before a crash."""
     path = folder / shortest_file(shortest.cell, shortest.key)
+    for old in _records(path.parent, f"{path.stem}.json", Shortest, []):
+        if old.size < shortest.size:
+            shortest = msgspec.structs.replace(old, complete=shortest.complete)
     with files.storing(path):
         path.parent.mkdir(exist_ok=True)
     files.write(path, shortest.scenario.encode())

@@ -1,5 +1,6 @@
 """What a night records. These small records stay after the folders of the runs have been pruned."""
 
+import math
 from datetime import datetime
 from typing import Annotated
 
@@ -10,7 +11,7 @@ from harness.record.summary import RunSummary
 
 Moment = Annotated[datetime, Meta(tz=True)]
 
-FileName = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]*$", max_length=220)]
+FileName = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]*$")]
 """A name that can't lead out of its folder, even if the record comes from elsewhere."""
 
 
@@ -28,20 +29,24 @@ class NightCell(Struct, frozen=True, kw_only=True):
     machines: str
 
 
+class CellList(Struct, frozen=True, forbid_unknown_fields=True):
+    """The output of `acked nightly --list --json`."""
+
+    cells: tuple[NightCell, ...]
+
+
 class NightRun(Struct, frozen=True, kw_only=True):
     """A finished run. The folders in `summary` are relative to the night's folder, and may have been pruned.
 
-    `fixed` says that every night uses this seed. `version` is what the server reported, and `commit` describes the
-    system's source; both may be empty. `seconds` is real time, including a second try.
+    `fixed` says that every night uses this seed. `commit` is that of the system's source, if the plan names the
+    source. `seconds` is real time, including a second try. A run that `hung` was stopped at its time limit.
     """
 
     cell: FileName
     fixed: bool
     started: Moment
     seconds: float
-    version: str = ""
     commit: str = ""
-    size_bytes: int = 0
     hung: bool = False
     summary: RunSummary
 
@@ -85,6 +90,11 @@ class Shortest(Struct, frozen=True, kw_only=True):
     time_limit_s: float
     complete: bool
     scenario: str
+
+    @property
+    def size(self) -> tuple[float, ...]:
+        """What orders scenarios from the shortest to the longest."""
+        return self.faults, math.inf if self.operations is None else self.operations, self.time_limit_s
 
 
 class Night(Struct, frozen=True, kw_only=True):

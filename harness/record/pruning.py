@@ -56,13 +56,18 @@ def _kept_in(root: Path) -> Iterator[KeptRun]:
     for folder in root.iterdir():
         started = _started(folder.name)
         if started is not None and not folder.is_symlink() and run_folder.info_of(folder) is not None:
-            yield KeptRun(
-                folder=folder.name,
-                started=started,
-                verdict=_verdict(folder),
-                size_bytes=sum(status.st_blocks * 512 for _, status in run_folder.contents(folder)),
-                spared=_spared(folder),
-            )
+            yield describe(folder, started)
+
+
+def describe(folder: Path, started: datetime) -> KeptRun:
+    """Measure a folder that Acked created."""
+    return KeptRun(
+        folder=folder.name,
+        started=started,
+        verdict=_verdict(folder),
+        size_bytes=sum(status.st_blocks * 512 for _, status in run_folder.contents(folder)),
+        spared=_spared(folder),
+    )
 
 
 def _started(name: str) -> datetime | None:
@@ -85,9 +90,12 @@ def _verdict_in(file: Path) -> Verdict:
         return Verdict.INCONCLUSIVE
 
 
+def _foreign(folder: Path) -> list[str]:
+    return [path.name for path in folder.iterdir() if not any(fnmatch(path.name, made) for made in _MADE)]
+
+
 def _spared(folder: Path) -> str | None:
-    others = [path.name for path in folder.iterdir() if not any(fnmatch(path.name, made) for made in _MADE)]
-    if others:
+    if others := _foreign(folder):
         return f"holds {', '.join(sorted(others))}, which Acked did not make"
     with unheld(folder) as free:
         return None if free else "in use"
@@ -119,11 +127,10 @@ def chosen(
     return found[:count]
 
 
-def remove(root: Path, run: KeptRun) -> None:
-    """Remove a run's folder unless it is in use by now. Raises UsageError on failure."""
-    folder = root / run.folder
+def remove(folder: Path) -> None:
+    """Remove a run's folder unless it is in use or holds foreign files. Raises UsageError on failure."""
     with files.storing(folder), unheld(folder) as free:
-        if not free:
+        if not free or _foreign(folder):
             return
         info = folder / "run.json"  # removed last, so that an interrupted removal can be repeated
         for path in [path for path in folder.iterdir() if path != info]:
@@ -131,7 +138,7 @@ def remove(root: Path, run: KeptRun) -> None:
                 shutil.rmtree(path)
             else:
                 path.unlink()
-        info.unlink()
+        info.unlink(missing_ok=True)
         folder.rmdir()
 
 

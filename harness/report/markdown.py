@@ -112,7 +112,7 @@ def _verification(result: VerifyResult) -> Iterator[str]:
         ),
     )
     rows = ((cell.name, _outcome(cell), *_figures(cell)) for cell in result.cells)
-    yield from _folded("All cells", table(("Cell", "Verdict", *_FIGURES), rows))
+    yield from folded("All cells", table(("Cell", "Verdict", *_FIGURES), rows))
 
 
 def _comparison(comparison: Comparison) -> Iterator[str]:
@@ -141,10 +141,11 @@ def _checks(result: RunSummary | HistorySummary) -> Sequence[str]:
         (check.checker, f"{SYMBOLS[check.verdict] if check.verdict else ''} {check.outcome}", check.reason)
         for check in result.checks
     ]
-    return _folded("Checks", table(("Check", "Verdict", "Summary"), rows)) if rows else ()
+    return folded("Checks", table(("Check", "Verdict", "Summary"), rows)) if rows else ()
 
 
-def _folded(label: str, block: str) -> Sequence[str]:
+def folded(label: str, block: str) -> Sequence[str]:
+    """Return blocks that show only the label until the reader opens them."""
     return f"<details><summary>{label}</summary>", block, "</details>"
 
 

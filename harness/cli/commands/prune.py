@@ -49,7 +49,7 @@ def command(
     spared = [run for run in runs if run.spared is not None]
     if yes:
         for run in chosen:
-            pruning.remove(results, run)
+            pruning.remove(results / run.folder)
         pruning.point_latest(results)
     size_bytes = sum(run.size_bytes for run in chosen)
     total = f"{plural(len(chosen), 'run')}, {_size(size_bytes)}"

@@ -10,6 +10,8 @@ import click
 import msgspec
 
 from harness.cli.display import say
+from harness.nights.outcome import NightResult
+from harness.nights.records import CellList
 from harness.record.summary import CommandFailure, HistorySummary, RepeatedRuns, RunSummary, VerifyResult
 from harness.verdict import ExitCode
 
@@ -17,6 +19,7 @@ RECORDS: Mapping[str, tuple[str, tuple[type, ...]]] = {
     "run": ("The output of acked run --json", (RunSummary, RepeatedRuns)),
     "verify": ("The output of acked verify --json, and verify.json", (VerifyResult,)),
     "check": ("The output of acked check --json", (HistorySummary, RunSummary)),
+    "nightly": ("The output of acked nightly --json, and night.json", (NightResult, CellList)),
 }
 """The title of each schema, and the records that its command may print."""
 

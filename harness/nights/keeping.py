@@ -1,0 +1,114 @@
+"""Prunes the folders of runs by the plan's policy, and removes whole nights in the end.
+
+When room is short, runs that passed go first. Repetitions of a failure go next, and its best example goes last.
+"""
+
+import contextlib
+from collections.abc import Hashable, Iterator
+from datetime import datetime
+from pathlib import Path
+
+from harness import files
+from harness.nights import night_folder, reports
+from harness.nights.night_folder import CELLS
+from harness.nights.plan import KeepPolicy
+from harness.nights.records import Night, NightRun
+from harness.nights.states import violations
+from harness.record import pruning, run_folder
+from harness.record.pruning import KeptRun
+from harness.record.summary import AGAIN
+from harness.scratch import unheld
+from harness.verdict import Verdict
+
+
+def run_name(cell: str, seed: int) -> str:
+    """Return the name of a run's folder."""
+    return f"{cell}-s{seed}"
+
+
+def tries_of(night: Path, cell: str, seed: int) -> Iterator[Path]:
+    """Yield the folders that the first and the second try of a run use."""
+    for suffix in ("", AGAIN):
+        yield night / CELLS / (run_name(cell, seed) + suffix)
+
+
+def discard(folder: Path) -> None:
+    """Remove the folder of a try and the files beside it, unless the folder is in use or holds foreign files."""
+    if folder.is_symlink() or folder.parent.is_symlink():
+        return
+    if folder.is_dir():
+        pruning.remove(folder)
+    if not folder.exists():
+        with files.storing(folder):
+            for suffix in (".yaml", ".stdout", ".stderr"):
+                folder.with_name(folder.name + suffix).unlink(missing_ok=True)
+
+
+class Keeper:
+    """Knows the folders of the runs of all nights, and removes those that the policy does not keep."""
+
+    def __init__(self, policy: KeepPolicy) -> None:
+        self._policy = policy
+        self._kept: dict[Path, tuple[KeptRun, Hashable]] = {}
+        """Each folder, with what identifies its failure."""
+
+    def add_night(self, folder: Path, night: Night) -> None:
+        """Take in the folders of a night. If the night is over, that includes what a crash left behind."""
+        for run in night.runs:
+            self.add_run(folder, run)
+        with unheld(folder) as over:
+            if over and (folder / CELLS).is_dir() and not (folder / CELLS).is_symlink():
+                run_folder.remove_leftovers(folder / CELLS)
+                for path in (folder / CELLS).glob("*-s[0-9]*"):
+                    if path not in self._kept and run_folder.info_of(path):
+                        self._kept[path] = pruning.describe(path, night.started), None
+
+    def add_run(self, night: Path, run: NightRun) -> None:
+        """Take in the folders of a run."""
+        for path in tries_of(night, run.cell, run.summary.seed):
+            if path.is_dir():
+                failure = run.cell, frozenset(cause.key for cause in violations(run))
+                self._kept[path] = pruning.describe(path, run.started), failure
+
+    def prune(self, now: datetime) -> None:
+        """Remove the runs that are too old, and then as many more as the size limit demands."""
+        kept = sorted(self._kept.items(), key=lambda item: item[1][0].started)
+        examples = {failure: path for path, (run, failure) in kept if run.verdict is not Verdict.HOLDS}
+
+        def worth(path: Path) -> tuple[bool, bool, bool, bool]:
+            run, failure = self._kept[path]
+            failed = run.verdict is not Verdict.HOLDS
+            limit_s = self._policy.failed_s if failed else self._policy.passed_s
+            young = (now - run.started).total_seconds() < limit_s
+            wanted = young and run.size_bytes <= self._policy.size_bytes  # else it would push out all others
+            return wanted, failed, examples.get(failure) == path, run.verdict is Verdict.VIOLATED
+
+        excess = sum(run.size_bytes for run, _ in self._kept.values()) - self._policy.size_bytes
+        for path in sorted((path for path, _ in kept), key=worth):
+            if excess <= 0 and worth(path)[0]:
+                break
+            discard(path)
+            excess -= self._kept.pop(path)[0].size_bytes
+
+    def forget(self, folder: Path, now: datetime) -> None:
+        """Remove a night if it is too old and not in use. Files that Acked did not make stay."""
+        shards = night_folder.shards_in(folder)
+        if not shards or any((now - each.updated).total_seconds() < self._policy.nights_s for each in shards):
+            return
+        with files.storing(folder), unheld(folder) as over:
+            if not over or (folder / night_folder.SHORTEST).is_symlink():
+                return
+            night = night_folder.read(folder)
+            tries = [path for run in night.runs for path in tries_of(folder, run.cell, run.summary.seed)]
+            for path in (*tries, *(path for path in self._kept if folder in path.parents)):
+                discard(path)
+                self._kept.pop(path, None)
+            made = [folder / night_folder.shortest_file(each.cell, each.key) for each in night.shortest]
+            made += [path.with_suffix(".json") for path in made]
+            for pattern in (*reports.FILES, night_folder.JOURNALS, night_folder.SHARDS):
+                made += folder.glob(pattern)
+            for path in made:
+                path.unlink(missing_ok=True)
+            for path in (folder / CELLS, folder / night_folder.SHORTEST, folder):
+                with contextlib.suppress(OSError):
+                    path.rmdir()

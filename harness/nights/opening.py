@@ -1,0 +1,117 @@
+"""Decides whether a start of `acked nightly` begins a night or resumes one, and merges the shards of a night."""
+
+import contextlib
+import fcntl
+import hashlib
+import itertools
+import os
+import shutil
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+from importlib import metadata
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from harness import files
+from harness.errors import UsageError
+from harness.nights import night_folder
+from harness.nights.plan import NightPlan
+from harness.nights.records import Shard
+from harness.record import commits, run_folder
+
+RESUME_WITHIN = timedelta(hours=12)
+"""An unnamed night that stopped longer ago stays unfinished. Its few last minutes must not replace tonight."""
+
+
+@contextlib.contextmanager
+def locked(root: Path, name: str, *, wait: bool = False) -> Iterator[bool]:
+    """Yield whether this process got the lock `name`. The kernel releases the lock if the process is killed."""
+    with files.storing(root, "; name another place with --results"):
+        root.mkdir(parents=True, exist_ok=True)
+        descriptor = os.open(root / f".{name}.lock", os.O_CREAT | os.O_RDWR | os.O_NOFOLLOW, 0o644)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
+        except BlockingIOError:
+            yield False
+        else:
+            yield True
+    finally:
+        os.close(descriptor)
+
+
+def open_shard(
+    root: Path, plan: NightPlan, name: str | None, part: tuple[int, int], now: datetime
+) -> tuple[Path, Shard]:
+    """Return the night's folder and the saved record of the shard `part`. The caller must hold the shard's lock."""
+    harness = metadata.version("acked") + (f" at {commit}" if (commit := commits.of_acked()) else "")
+    shard = Shard(
+        number=part[0],
+        of=part[1],
+        plan=plan.name,
+        digest=hashlib.sha256(msgspec.json.encode((plan.cells, harness))).hexdigest()[:16],
+        harness=harness,
+        cells=tuple(each.cell for each in plan.cells),
+        known=plan.known,
+        started=now,
+        updated=now,
+        budget_s=plan.budget_s,
+    )
+    with locked(root, "shared", wait=True):
+        folder = root / (name or _unfinished(root, shard) or _new_name(root, now))
+        for old in _make_room(folder, shard):
+            if old.number == shard.number:
+                if old.digest != shard.digest:
+                    raise UsageError(
+                        f"{folder}: the plan or a commit has changed since; name another --night"
+                    )
+                shard = replace(old, known=plan.known, updated=now)
+                if not old.finished:
+                    shard = replace(shard, starts=old.starts + 1, budget_s=plan.budget_s)
+        night_folder.save_shard(folder, shard)
+        run_folder.point_latest(root, night_folder.nights_in(root)[-1])
+    return folder, shard
+
+
+def merge(source: Path, folder: Path) -> None:
+    """Copy the shards in the night's folder `source` into `folder`, unless `folder` has them in a later state."""
+    if not (shards := night_folder.shards_in(source)):
+        raise UsageError(f"{source}: holds no shard of this night")
+    run_folder.find(source)  # refuses links and devices
+    with locked(folder.parent, "shared", wait=True):
+        present = {each.number: each.updated for each in _make_room(folder, shards[0])}
+        old = [each for each in shards if each.number in present and each.updated <= present[each.number]]
+        if len(old) < len(shards):
+            ignored = shutil.ignore_patterns(run_folder.MACHINES, *(f"shard-{each.number}-*" for each in old))
+            with files.storing(folder):
+                shutil.copytree(source, folder, ignore=ignored, dirs_exist_ok=True)
+        run_folder.point_latest(folder.parent, night_folder.nights_in(folder.parent)[-1])
+
+
+def _make_room(folder: Path, shard: Shard) -> tuple[Shard, ...]:
+    """Create a night's folder if needed, and return its shards. Raises UsageError if `shard` does not fit in."""
+    shards = night_folder.shards_in(folder)
+    if folder.name == run_folder.LATEST or folder.is_symlink() or (not shards and any(folder.glob("[!.]*"))):
+        raise UsageError(f"{folder}: not the folder of a night, or damaged; name another --night")
+    if others := {each.of for each in shards} - {shard.of}:
+        raise UsageError(f"{folder}: the number of shards of this night is {min(others)}, not {shard.of}")
+    with files.storing(folder):
+        folder.mkdir(exist_ok=True)
+    return shards
+
+
+def _unfinished(root: Path, new: Shard) -> str | None:
+    for folder in night_folder.nights_in(root)[-1:]:
+        for old in night_folder.shards_in(folder):
+            same = (old.of, old.digest) == (new.of, new.digest)
+            if same and not old.finished and new.started - old.updated < RESUME_WITHIN:
+                return folder.name
+    return None
+
+
+def _new_name(root: Path, now: datetime) -> str:
+    """Return the time as a name. The date alone would give the same new seeds to two nights."""
+    names = (f"{now + timedelta(seconds=later):%Y%m%dT%H%M%SZ}" for later in itertools.count())
+    return next(name for name in names if not (root / name).exists())

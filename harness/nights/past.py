@@ -1,0 +1,80 @@
+"""What a night needs to know about the nights before it."""
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from msgspec import Struct
+
+from harness.nights import night_folder
+from harness.nights.records import Night, NightRun, Shortest
+from harness.nights.states import CellState, judged, state_of, violations
+
+
+class OpenFinding(Struct, frozen=True, kw_only=True):
+    """A finding in one cell. It stays open until its `seed` is judged again in a night that does not show it."""
+
+    seed: int
+    since: str
+
+
+class Past:
+    """Folds nights, oldest first. Each mapping has the name of a cell as its key, unless it says otherwise."""
+
+    def __init__(self) -> None:
+        self.nights: list[str] = []
+        self.harness = ""
+        self.planned: tuple[str, ...] = ()
+        self.tested_at: dict[str, float] = {}
+        self.states: dict[str, CellState] = {}
+        self.builds: dict[str, str] = {}
+        self.open: dict[tuple[str, str], OpenFinding] = {}
+        """By cell and key."""
+        self.shortest: dict[tuple[str, str], tuple[str, Shortest]] = {}
+        """By system and key, each with the name of its night."""
+
+    def add(self, night: Night) -> None:
+        """Take in the next night."""
+        self.nights.append(night.name)
+        self.harness = night.harness
+        self.planned = tuple(cell.name for cell in night.cells)
+        for cell, runs in by_cell(night.runs).items():
+            self.tested_at[cell] = runs[0].started.timestamp()
+            self.states[cell] = state_of(runs, night.known)
+            self.builds.update((cell, _build(run)) for run in runs if judged(run) or violations(run))
+        repeated = {(run.cell, run.summary.seed) for run in night.runs if judged(run)}
+        before = self.open
+        self.open = {at: each for at, each in before.items() if (at[0], each.seed) not in repeated}
+        for run in night.runs:
+            for at in ((run.cell, cause.key) for cause in violations(run)):
+                since = before[at].since if at in before else night.name
+                self.open.setdefault(at, OpenFinding(seed=run.summary.seed, since=since))
+        for new in night.shortest:
+            _, old = self.shortest.get((new.system, new.key), ("", new))
+            if new.complete or new.size <= old.size:
+                self.shortest[new.system, new.key] = night.name, new
+        systems = {cell.name: cell.system for cell in night.cells}
+        for gone in self.shortest.keys() - {(systems.get(cell), key) for cell, key in self.open}:
+            del self.shortest[gone]  # if the finding returns, another bug may be behind it
+
+    def shortest_file(self, system: str, key: str) -> str | None:
+        """Return the path of an open finding's shortest scenario, below the folder of all nights."""
+        night, shortest = self.shortest.get((system, key), ("", None))
+        return str(night / night_folder.shortest_file(shortest.cell, key)) if shortest else None
+
+    def open_seeds(self, cell: str) -> list[int]:
+        """Return the seeds that showed the open findings of a cell."""
+        return [each.seed for (name, _), each in self.open.items() if name == cell]
+
+
+def by_cell(runs: Iterable[NightRun]) -> defaultdict[str, list[NightRun]]:
+    """Group runs by the name of their cell."""
+    grouped = defaultdict(list)
+    for run in runs:
+        grouped[run.cell].append(run)
+    return grouped
+
+
+def _build(run: NightRun) -> str:
+    return " ".join(
+        filter(None, (run.summary.system, run.summary.version, run.commit and f"at {run.commit}"))
+    )

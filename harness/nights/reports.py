@@ -1,0 +1,104 @@
+"""The result of a night as JSON, JUnit and Markdown, and as lines for the terminal."""
+
+from collections.abc import Iterator
+from datetime import timedelta
+from pathlib import Path
+from xml.etree import ElementTree as ET
+
+from msgspec.structs import replace
+
+from harness import files
+from harness.nights.outcome import CellOutcome, NightFinding, NightResult
+from harness.nights.states import CellState
+from harness.report import junit, markdown, overview, summary_text
+from harness.text import plural
+
+JSON_FILE = "night.json"
+FILES = (JSON_FILE, junit.FILE, markdown.FILE)
+
+_NOT_REACHED = "the night ended before this cell had a run"
+
+
+def write(folder: Path, result: NightResult) -> None:
+    """Write all three reports into the night's folder."""
+    files.write_json(folder / JSON_FILE, result)
+    suites = {
+        f"acked nightly: {result.plan}": [_case(cell, result) for cell in result.cells],
+        "acked nightly: gaps": [junit.without_run("night", gap, gap, fails=True) for gap in result.gaps],
+    }
+    files.write(folder / junit.FILE, junit.document(suites))
+    files.write(folder / markdown.FILE, markdown.document(_markdown(result)))
+
+
+def lines(result: NightResult, root: Path) -> Iterator[str]:
+    """Yield the end of a night for the terminal, with the changes last. `root` is the folder of all nights."""
+    changes, *others = _sections(result, root)
+    for title, items in (*others, changes):
+        if items:
+            yield from ("", title, *(f"  {item}" for item in items))
+    yield from ("", _about(result))
+
+
+def clock(seconds: float) -> str:
+    """Return a duration like 0:29:58."""
+    return str(timedelta(seconds=round(max(0, seconds))))
+
+
+def _case(cell: CellOutcome, result: NightResult) -> ET.Element:
+    if cell.example is None:
+        return junit.without_run(cell.system, cell.name, f"not reached: {_NOT_REACHED}", fails=True)
+    entries = (each.known for each in result.findings if each.known and cell.name in each.cells)
+    known = "; ".join(dict.fromkeys(f"known as {entry.issue}: {entry.reason}" for entry in entries))
+    return junit.case(
+        replace(cell.example, seconds=cell.seconds),
+        classname=cell.system,
+        name=cell.name,
+        skipped=known if cell.state is CellState.KNOWN else None,
+    )
+
+
+def _markdown(result: NightResult) -> Iterator[str]:
+    yield markdown.title(result.verdict, result.headline)
+    yield markdown.text(_about(result))
+    for title, items in _sections(result, Path()):
+        if items:
+            yield from (f"### {markdown.text(title)}", markdown.bullets(items))
+    rows = ((cell.name, cell.state, cell.runs, clock(cell.seconds), cell.build) for cell in result.cells)
+    yield from markdown.folded("All cells", markdown.table(("Cell", "State", "Runs", "Time", "System"), rows))
+
+
+def _about(result: NightResult) -> str:
+    resumed = f", resumed {plural(result.resumed, 'time')}" if result.resumed else ""
+    time = f"{clock(result.seconds)} of {clock(result.budget_s)}"
+    return f"Night {result.night}: {plural(result.runs, 'run')} in {time}{resumed}, Acked {result.harness}"
+
+
+def _sections(result: NightResult, root: Path) -> Iterator[tuple[str, list[str]]]:
+    if result.previous:
+        yield f"Changes since {result.previous}", [each.sentence for each in result.changes] or ["None."]
+    else:
+        yield "Changes", ["This is the first night in this folder, so there is nothing to compare."]
+    for each in result.findings:
+        yield f"{'Known finding' if each.known else 'Finding'} {each.key}", list(_finding(each, root))
+    absent = (each for each in result.known if each.state != "still occurs")
+    yield "Known findings that did not show", [f"{k.finding} ({k.issue}) {k.state}." for k in absent]
+    quiet = (CellState.PASSING, CellState.KNOWN)
+    yield "Cells to look at", [_trouble(cell) for cell in result.cells if cell.state not in quiet]
+    yield "Gaps in the record", list(result.gaps)
+
+
+def _finding(finding: NightFinding, root: Path) -> Iterator[str]:
+    yield f"{finding.title}. {finding.sentence}".strip()
+    where = f"{plural(finding.runs, 'run')} in {plural(len(finding.cells), 'cell')} of {finding.system}"
+    yield f"{where}, since the night {finding.since}."
+    if finding.known:
+        yield f"{finding.known.issue}: {finding.known.reason}"
+    if finding.shortest:
+        yield f"Shortest scenario: {root / finding.shortest}"
+
+
+def _trouble(cell: CellOutcome) -> str:
+    if (run := cell.example) is None:
+        return f"{cell.name}: {cell.state}: {_NOT_REACHED}"
+    why = summary_text.first_try(run.first_try) if run.flaky and run.first_try else overview.headline(run)
+    return f"{cell.name}, seed {run.seed}: {cell.state}: {why}"

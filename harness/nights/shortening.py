@@ -1,0 +1,102 @@
+"""Looks for the shortest scenario that shows a finding. It runs as a process, which the night can kill at any time.
+
+A finding that recurs in simulation is shrunk there, down to single operations. Any other finding needs a real run
+for each step, so only faults and time are removed. Every saved scenario has shown the finding's key.
+"""
+
+import asyncio
+import sys
+from functools import partial
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness.nights import night_folder
+from harness.nights.records import NightCell, Shortest
+from harness.run.interrupts import Interrupts
+from harness.scenario import scenario_file
+from harness.scenario.scenario import SIMULATED, Scenario
+from harness.scratch import Scratch
+from harness.search import attempts, shrink
+from harness.search.attempts import Try
+from harness.verify import verification
+from harness.verify.matrix import Cell
+
+SIMULATED_SEEDS = 3
+"""A real run's seed means nothing in simulation, so several seeds get a chance."""
+
+
+class ShrinkOrder(Struct, frozen=True, kw_only=True):
+    """A finding to shrink. `night` is the folder of the night, and `options` go to `acked run`."""
+
+    night: str
+    cell: NightCell
+    key: str
+    scenario: Scenario
+    options: tuple[str, ...] = ()
+
+    def save(self, scenario: Scenario, *, complete: bool = False) -> None:
+        """Save a scenario as the shortest so far."""
+        calls = scenario.workload_options["calls"] if scenario.workload == shrink.SCRIPT else None
+        shortest = Shortest(
+            key=self.key,
+            system=self.cell.system,
+            cell=self.cell.name,
+            machines=scenario.machines,
+            faults=len(scenario.faults),
+            operations=None if calls is None else len(calls),
+            time_limit_s=scenario.time_limit_s,
+            complete=complete,
+            scenario=scenario_file.dump(scenario),
+        )
+        night_folder.save_shortest(Path(self.night), shortest)
+
+
+def shorten(order: ShrinkOrder) -> None:
+    """Shrink a finding, and save each improvement."""
+    order.save(_in_simulation(order) or _with_real_runs(order), complete=True)
+
+
+def _in_simulation(order: ShrinkOrder) -> Scenario | None:
+    if order.scenario.machines != SIMULATED and order.scenario.system != "reference":
+        return None
+    for seed in (order.scenario.seed, *range(1, SIMULATED_SEEDS)):
+        result = attempts.attempt(
+            Try(seed=seed, scenario=replace(order.scenario, machines=SIMULATED, seed=seed))
+        )
+        if order.key in dict(result.violations):
+            return shrink.shrink(result, key=order.key, on_smaller=order.save).scenario
+    return None
+
+
+def _with_real_runs(order: ShrinkOrder) -> Scenario:
+    best = order.scenario
+
+    def shows(scenario: Scenario) -> bool:
+        nonlocal best
+        with Scratch(order.night) as folder:
+            running = verification.run_cells(
+                [Cell(name="shorter", fault=None, scenario=scenario)],
+                folder,
+                jobs=1,
+                watcher=verification.CellWatcher(),
+                interrupts=Interrupts(),
+                command=partial(verification.worker, options=order.options),
+            )
+            (done,), _ = asyncio.run(running)
+        if found := order.key in dict(attempts.violations(done.result)):
+            order.save(best := scenario)
+        return found
+
+    shrink.minimized(best.faults, lambda few: shows(replace(best, faults=few)), lambda: True)
+    last_s = max((step.at_s for step in best.faults), default=0.0)
+    while best.time_limit_s - last_s > 1:
+        if not shows(replace(best, time_limit_s=round((last_s + best.time_limit_s) / 2, 1))):
+            break
+    return best
+
+
+if __name__ == "__main__":
+    shorten(msgspec.json.decode(Path(sys.argv[1]).read_bytes(), type=ShrinkOrder))

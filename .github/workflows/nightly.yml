@@ -1,4 +1,4 @@
-# The long verification: every shape and target, with a new seed each night.
+# Every night: Acked's own plan with its site, every shape and target of the matrix, and the real databases.
 name: nightly
 
 on:
@@ -9,28 +9,102 @@ on:
 permissions:
   contents: read
 
+concurrency: acked # a night must see the night before it
+
 jobs:
+  night:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360 # keep the plan's budget well below this
+    env:
+      NIGHT: ${{ github.run_number }}.${{ github.run_attempt }}
+    outputs:
+      site: ${{ steps.site.outcome == 'success' && format('site-{0}', env.NIGHT) || '' }}
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - name: Install Acked
+        run: sudo .ci/host run && sudo make .venv/ready
+      - name: Restore the earlier nights
+        uses: actions/cache/restore@v6
+        with:
+          path: nights
+          key: nights-${{ env.NIGHT }}
+          restore-keys: nights-
+      - name: Run the night
+        run: sudo .venv/bin/acked nightly .ci/nightly.yaml --night "$NIGHT"
+      - name: Write the job summary
+        if: always()
+        run: |
+          sudo chown -R "$(id -u)" nights
+          cat "nights/$NIGHT/summary.md" >> "$GITHUB_STEP_SUMMARY"
+      - name: Save the nights
+        if: always()
+        uses: actions/cache/save@v6
+        with:
+          path: nights
+          key: nights-${{ env.NIGHT }}
+      - name: Upload JUnit and JSON # the runs are uploaded once, as part of the site
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v7
+        with:
+          name: night-${{ env.NIGHT }}
+          path: |
+            nights/${{ env.NIGHT }}/junit.xml
+            nights/${{ env.NIGHT }}/night.json
+      - name: Build the site
+        if: ${{ !cancelled() }}
+        run: .venv/bin/acked site --results nights --out public
+      - name: Upload the site
+        id: site
+        if: ${{ !cancelled() }}
+        uses: actions/upload-pages-artifact@v5
+        with:
+          name: site-${{ env.NIGHT }}
+          path: public
+          retention-days: 7
+
+  pages:
+    needs: night
+    if: ${{ !cancelled() && needs.night.outputs.site }} # a red night is published too
+    runs-on: ubuntu-24.04
+    permissions:
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.deploy.outputs.page_url }}
+    steps:
+      - id: deploy
+        uses: actions/deploy-pages@v5
+        with:
+          artifact_name: ${{ needs.night.outputs.site }}
+
   verify:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Test
         run: sudo .ci/run
       - name: Verify every mode against every fault
         if: ${{ !cancelled() }}
-        run: sudo make verify ARGS="--full --seed ${{ github.run_number }}"
+        run: sudo .venv/bin/acked verify --full --seed "$GITHUB_RUN_NUMBER"
       - name: Kill the harness at any moment
         if: ${{ !cancelled() }}
         run: sudo make kills KILLS=50 ACKED_SEED=${{ github.run_number }}
-      - name: Let the report be read
+      - name: Write the job summary
         if: always()
-        run: sudo chown -R "$USER" runs
-      - uses: actions/upload-artifact@v4
+        run: |
+          sudo chown -R "$(id -u)" runs
+          cat runs/latest/summary.md >> "$GITHUB_STEP_SUMMARY"
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: report
-          path: runs/
+          path: | # the link would upload the last run twice
+            runs/
+            !runs/latest
           if-no-files-found: error
 
   databases:
@@ -45,15 +119,18 @@ jobs:
         system: [postgresql, mariadb, redis, valkey, nats, etcd, zookeeper, litestream]
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
-      - uses: actions/checkout@v4
-      - name: Run each case ten times
-        run: make databases ARGS="${{ matrix.system }} --repeat 10 --table runs/track-record.md"
+      - uses: actions/checkout@v7
+      - run: .ci/host databases && make .venv/ready
+      - name: Run each case ten times # not through make, which turns every exit code into 2
+        run: .venv/bin/acked calibrate --install ${{ matrix.system }} --resume runs/databases.jsonl --repeat 10 --table runs/track-record.md
       - name: Run each safe configuration for 20 minutes
         if: ${{ !cancelled() }}
-        run: make databases ARGS="${{ matrix.system }} --soak 1200"
-      - uses: actions/upload-artifact@v4
+        run: .venv/bin/acked calibrate --install ${{ matrix.system }} --resume runs/databases.jsonl --soak 1200
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: track-record-${{ matrix.system }}
-          path: runs/
+          path: | # the link would upload the last run twice
+            runs/
+            !runs/latest
           if-no-files-found: error

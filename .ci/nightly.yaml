@@ -1,0 +1,8 @@
+# Acked's own night: the textbook cases, with real processes and in simulation.
+name: acked
+budget: 60m
+jobs: 2
+keep: {size: 300M}
+matrix:
+  - {scenarios: [textbook], machines: [local], share: 3}
+  - {scenarios: [textbook], machines: [sim], seeds: {fixed: [1, 2, 3], new: 20}}

@@ -1,0 +1,46 @@
+# Acked every night. Include this file in .gitlab-ci.yml, and add a pipeline schedule.
+# It needs acked/nightly.yaml, acked/requirements.txt, GitLab 17.6, and for local machines a privileged runner.
+
+.acked:
+  image: debian:12
+  rules:
+    - if: $CI_PIPELINE_SOURCE == "schedule" || $CI_PIPELINE_SOURCE == "web"
+
+# GitLab publishes Pages only from a job that succeeds, so this job hands its exit code to the next.
+acked-night:
+  extends: .acked
+  timeout: 3h # keep the plan's budget well below this
+  resource_group: acked # a night must see the night before it
+  cache:
+    key: acked-nights
+    paths: [nights]
+    when: always
+  before_script: # add the packages of your system here
+    - apt-get update
+    - apt-get install -y --no-install-recommends ca-certificates e2fsprogs git iproute2 nftables procps python3-venv
+    - python3 -m venv .venv
+    - .venv/bin/pip install -r acked/requirements.txt
+  script:
+    - code=0
+    - .venv/bin/acked nightly acked/nightly.yaml --night "$CI_PIPELINE_IID" || code=$?
+    - echo "ACKED_EXIT_CODE=$code" > acked.env
+    - .venv/bin/acked site --results nights --out public || exit "$((code?code:$?))"
+  pages: true
+  artifacts:
+    when: always
+    expire_in: 1 week
+    paths:
+      - public
+      - nights/$CI_PIPELINE_IID/night.json
+      - nights/$CI_PIPELINE_IID/summary.md
+    reports:
+      junit: nights/$CI_PIPELINE_IID/junit.xml
+      dotenv: acked.env
+
+acked-verdict:
+  extends: .acked
+  needs: [acked-night]
+  variables:
+    GIT_STRATEGY: none
+  script:
+    - exit "$ACKED_EXIT_CODE"

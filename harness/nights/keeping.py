@@ -60,13 +60,13 @@ class Keeper:
             if over and (folder / CELLS).is_dir() and not (folder / CELLS).is_symlink():
                 run_folder.remove_leftovers(folder / CELLS)
                 for path in (folder / CELLS).glob("*-s[0-9]*"):
-                    if path not in self._kept and run_folder.info_of(path):
+                    if path not in self._kept and not path.is_symlink() and run_folder.info_of(path):
                         self._kept[path] = pruning.describe(path, night.started), None
 
     def add_run(self, night: Path, run: NightRun) -> None:
         """Take in the folders of a run."""
         for path in tries_of(night, run.cell, run.summary.seed):
-            if path.is_dir():
+            if path.is_dir() and not path.is_symlink():
                 failure = run.cell, frozenset(cause.key for cause in violations(run))
                 self._kept[path] = pruning.describe(path, run.started), failure
 

@@ -45,7 +45,7 @@ def locked(root: Path, name: str, *, wait: bool = False) -> Iterator[bool]:
 def open_shard(
     root: Path, plan: NightPlan, name: str | None, part: tuple[int, int], now: datetime
 ) -> tuple[Path, Shard]:
-    """Return the night's folder and the saved record of the shard `part`. The caller must hold the shard's lock."""
+    """Return the night's folder and the saved record of the shard `part`. The caller holds the shard's lock."""
     harness = metadata.version("acked") + (f" at {commit}" if (commit := commits.of_acked()) else "")
     shard = Shard(
         number=part[0],

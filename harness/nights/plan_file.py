@@ -86,7 +86,7 @@ def load(path: Path, changes: Sequence[Override] = ()) -> NightPlan:
     """Read a plan and apply overrides to it. Raises UsageError. Paths in the plan are relative to the file."""
     root = overrides.applied(yaml_document.read(scenario_file.read_text(path), str(path)), changes)
     validator = Validator(root, "a plan", path.parent)
-    values = {"name": path.stem} | _table(root, _PLAN, validator)
+    values: dict[str, Any] = {"name": path.stem} | _table(root, _PLAN, validator)
     validator.require(root, "budget", "say how long the night may take, such as 30m or 6h")
     if "known" in values:
         values["known"] = known.load(path.parent / values["known"])
@@ -121,8 +121,8 @@ def _cells(entry: YamlNode, seeds: Mapping[str, Any], validator: Validator) -> I
     for file, system, mode, machines in itertools.product(
         dict.fromkeys(file for node in entry["scenarios"].elements for file in _files(node, validator)),
         [_system(node, validator) for node in entry["systems"].elements] or [_System()],
-        [(_change("mode", node),) for node in entry["modes"].elements] or [()],
-        [(_change("machines", node),) for node in entry["machines"].elements] or [()],
+        [[_change("mode", node)] for node in entry["modes"].elements] or [[]],
+        [[_change("machines", node)] for node in entry["machines"].elements] or [[]],
     ):
         changes = (*_changes(entry["set"]), *system.changes, *mode, *machines)
         cell = _identity(file, changes, system.name)
@@ -169,7 +169,7 @@ def _files(node: YamlNode, validator: Validator) -> list[Path]:
         advice = f"no file; paths start at {validator.base.resolve()}"
     else:
         textbook = Path(scenario_file.__file__).parent.glob("textbook/*.yaml")
-        cases = (*textbook, *(path for path, _ in calibration.index() if path.exists()))
+        cases = (*textbook, *(path for path, _ in calibration.catalogue() if path.exists()))
         found = [path for path in cases if pattern == path.parent.name or fnmatchcase(path.stem, pattern)]
         advice = "no case that `acked cases` lists; the name of a file ends in .yaml"
     if not found:

@@ -1,4 +1,4 @@
-"""Looks for the shortest scenario that shows a finding. It runs as a process, which the night can kill at any time.
+"""Looks for the shortest scenario that shows a finding. This runs as a process that the night can kill.
 
 A finding that recurs in simulation is shrunk there, down to single operations. Any other finding needs a real run
 for each step, so only faults and time are removed. Every saved scenario has shown the finding's key.

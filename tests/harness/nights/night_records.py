@@ -1,0 +1,42 @@
+"""Makes the records of nights in a few words."""
+
+from datetime import UTC, datetime, timedelta
+
+from harness.nights.past import Past
+from harness.nights.records import Night, NightCell, NightRun, Shard
+from harness.record.causes import RootCause
+from harness.record.result import RunResult
+from harness.record.summary import summarise
+from harness.verdict import Verdict
+
+
+def day(number):
+    return datetime(2026, 1, 1, tzinfo=UTC) + timedelta(days=number)
+
+
+def cell(name):
+    return NightCell(name=name, scenario=name, system="db", mode="sync", machines="sim")
+
+
+def run(name, *keys, seed=1, on=0, seconds=1.0, hung=False, doubt=False, **more):
+    """Return a run with a violation for each key. `doubt` adds an inconclusive cause."""
+    found = [*((Verdict.VIOLATED, key) for key in keys), *[(Verdict.INCONCLUSIVE, "doubt")] * doubt]
+    causes = tuple(RootCause(verdict=v, checker="c", key=key, title=f"title of {key}") for v, key in found)
+    more.setdefault("verdict", found[0][0] if found else Verdict.HOLDS)
+    summary = summarise(
+        RunResult(name=name, mode="sync", system="db", seed=seed, causes=causes, **more), folder=None
+    )
+    return NightRun(cell=name, fixed=seed == 1, started=day(on), seconds=seconds, hung=hung, summary=summary)
+
+
+def night(name, *runs, cells="", **more):
+    planned = tuple(map(cell, cells or dict.fromkeys(each.cell for each in runs)))
+    usual = {"plan": "plan", "harness": "1.0", "started": day(0), "updated": day(0), "finished": True}
+    return Night(name=name, shards=(Shard(cells=planned, budget_s=60, **usual | more),), runs=runs)
+
+
+def past(*nights):
+    folded = Past()
+    for each in nights:
+        folded.add(each)
+    return folded

@@ -1,0 +1,114 @@
+import os
+
+import pytest
+from msgspec.structs import replace
+from night_records import day, night, run
+
+from harness import files
+from harness.errors import UsageError
+from harness.nights import keeping, night_folder, opening
+from harness.nights.plan import KeepPolicy, NightPlan
+
+PLAN = NightPlan(name="plan", budget_s=60, cells=())
+RUNS = (
+    run("a", "rare", seed=1),
+    run("a", "often", seed=2),
+    run("a", "often", seed=3, on=1),
+    run("a", seed=4, on=1),
+)
+
+
+@pytest.fixture
+def folder(tmp_path):
+    """A night with four runs of a little over 100 kB."""
+    (shard,), folder = night("1", *RUNS).shards, tmp_path / "1"
+    for each in RUNS:
+        home = next(keeping.tries_of(folder, each.cell, each.summary.seed))
+        home.mkdir(parents=True)
+        home.with_suffix(".stdout").touch()
+        files.write_json(home / "results.json", each.summary)
+        files.write(home / "history.jsonl", os.urandom(100_000))
+        night_folder.add_run(folder, shard, each)
+    night_folder.save_shard(folder, shard)
+    return folder
+
+
+@pytest.mark.parametrize(
+    ("size_bytes", "today", "seeds"),
+    [
+        (10**6, 2, "1234"),
+        (390_000, 2, "123"),
+        (290_000, 2, "13"),
+        (0, 2, ""),
+        (10**6, 4, "123"),
+        (10**6, 30.5, "3"),
+    ],
+)
+def test_pruning_keeps_an_example_of_each_failure_longest(folder, size_bytes, today, seeds):
+    keeper = keeping.Keeper(KeepPolicy(size_bytes=size_bytes))
+    keeper.add_night(folder, night_folder.read(folder))
+    keeper.prune(day(today))
+    assert {path.stem[-1] for path in folder.glob("cells/*")} == set(seeds)
+    assert night_folder.read(folder).runs == RUNS
+
+
+def test_an_old_night_goes_entirely(folder):
+    keeping.Keeper(KeepPolicy()).forget(folder, day(179))
+    assert night_folder.read(folder).runs == RUNS
+    keeping.Keeper(KeepPolicy()).forget(folder, day(181))
+    assert not folder.exists()
+
+
+def test_foreign_files_and_linked_folders_stay(folder, tmp_path):
+    for name in ("notes.txt", "cells/a-s1/KEEP"):
+        (folder / name).touch()
+    (folder / "cells/a-s2").symlink_to((folder / "cells/a-s2").rename(tmp_path / "moved"))
+    keeper = keeping.Keeper(KeepPolicy(size_bytes=0))
+    keeper.add_night(folder, night_folder.read(folder))
+    keeper.prune(day(999))
+    keeper.forget(folder, day(999))
+    assert (folder / "notes.txt").exists()
+    assert {path.parent.name for path in tmp_path.rglob("history.jsonl")} == {"a-s1", "moved"}
+
+
+def test_a_damaged_line_costs_only_itself_and_a_torn_end_costs_nothing(folder):
+    journal = folder / "shard-1-of-1.jsonl"
+    journal.write_bytes(journal.read_bytes().replace(b'"cell":"a"', b'"cell":"../a"', 1) + b'{"cell":')
+    night_folder.add_run(folder, night_folder.shards_in(folder)[0], added := run("a", seed=5, on=2))
+    read = night_folder.read(folder)
+    assert read.runs == (*RUNS[1:], added)
+    assert ["jsonl:1: damaged line" in each for each in read.damaged] == [True]
+
+
+@pytest.mark.parametrize(
+    ("change", "today", "resumes"),
+    [({}, 0.1, True), ({}, 1, False), ({"finished": True}, 0, False), ({"digest": "other"}, 0.1, False)],
+)
+def test_only_a_recent_unfinished_night_of_the_same_plan_resumes(tmp_path, change, today, resumes):
+    first, shard = opening.open_shard(tmp_path, PLAN, None, (1, 1), day(0))
+    night_folder.save_shard(first, replace(shard, spent_s=40, **change))
+    second, shard = opening.open_shard(tmp_path, PLAN, None, (1, 1), day(today))
+    assert (second == first, shard.spent_s) == (resumes, 40 * resumes)
+    assert (tmp_path / "latest").resolve() == second
+
+
+@pytest.mark.parametrize(
+    ("name", "part", "message"),
+    [
+        ("1", (1, 1), "has changed"),
+        ("1", (2, 2), "is 1, not 2"),
+        ("mine", (1, 1), "not the folder of a night"),
+    ],
+)
+def test_a_shard_joins_only_a_night_that_it_fits(folder, tmp_path, name, part, message):
+    (tmp_path / "mine/photos").mkdir(parents=True)
+    with pytest.raises(UsageError, match=message):
+        opening.open_shard(tmp_path, PLAN, name, part, day(0))
+
+
+def test_merging_never_replaces_a_shard_with_its_earlier_state(folder, tmp_path):
+    opening.merge(folder, merged := tmp_path / "all/1")
+    later = replace(night_folder.shards_in(merged)[0], updated=day(1))
+    night_folder.save_shard(merged, later)
+    opening.merge(folder, merged)
+    assert night_folder.read(merged) == replace(night_folder.read(folder), shards=(later,))

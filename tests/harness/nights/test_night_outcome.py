@@ -1,0 +1,100 @@
+from xml.etree import ElementTree as ET
+
+import pytest
+from msgspec.structs import replace
+from night_records import night, past, run
+
+from harness.nights import reports
+from harness.nights.known import KnownFinding
+from harness.nights.outcome import conclude
+from harness.verdict import Verdict
+
+KNOWN = (KnownFinding(finding="lost/async", issue="DB-1", reason="by design", cells=("a",)),)
+
+
+@pytest.mark.parametrize(
+    ("one", "verdict", "tag", "message"),
+    [
+        (run("a", "lost/async"), "holds", "skipped", "DB-1: by design"),
+        (run("a", "lost/async/kill"), "holds", "skipped", "DB-1"),
+        (run("a", "lost/asynchronous"), "violated", "failure", "lost/asynchronous"),
+        (run("b", "lost/async"), "violated", "failure", "lost/async"),
+        (run("a", "lost/async", "stale"), "violated", "failure", "of stale"),
+        (run("a", "lost/async", doubt=True), "inconclusive", "failure", "of doubt"),
+        (run("a", "lost/async", error="n2 crashed"), "error", "error", "2 crashed"),
+        (run("a", verdict=Verdict.VIOLATED), "violated", "failure", "cause was recorded"),
+    ],
+)
+def test_a_known_finding_excuses_only_itself(tmp_path, one, verdict, tag, message):
+    result = conclude(night("1", one, known=KNOWN), past())
+    reports.write(tmp_path, result)
+    assert result.verdict == verdict
+    assert message in ET.parse(tmp_path / "junit.xml").find(f".//{tag}").get("message")
+
+
+@pytest.mark.parametrize(
+    ("runs", "state"),
+    [
+        ([run("a", seed=7)], "no longer occurs"),
+        ([run("a", seed=7), run("a", "lost/async", seed=8)], "still occurs"),
+        ([run("a", seed=1)], "was not tested"),
+        ([run("a", seed=7, doubt=True)], "was not tested"),
+        ([], "was not tested"),
+    ],
+)
+def test_a_finding_is_gone_only_after_its_seed_was_judged(runs, state):
+    before = past(night("1", run("a", "lost/async", seed=7), known=KNOWN))
+    result = conclude(night("2", *runs, cells="a", known=KNOWN), before)
+    assert result.known[0].state == state
+    assert any(each.kind == "finding gone" for each in result.changes) == (state == "no longer occurs")
+
+
+@pytest.mark.parametrize(
+    ("tonight", "words"),
+    [
+        (night("1", run("a"), cells="ab"), "b: not reached"),
+        (night("1", run("a"), finished=False), "the night has not finished"),
+        (night("1", run("a"), of=2), "shard 2 of 2 is missing"),
+        (replace(night("1", run("a")), damaged=("line 3 is damaged",)), "line 3 is damaged"),
+    ],
+)
+def test_what_is_missing_is_named_and_is_no_pass(tmp_path, tonight, words):
+    result = conclude(tonight, past(), allow_skipped=True)
+    reports.write(tmp_path, result)
+    assert result.verdict == "inconclusive"
+    assert words in (tmp_path / "summary.md").read_text()
+    assert ET.parse(tmp_path / "junit.xml").getroot().get("failures") == "1"
+
+
+def test_skipped_cells_pass_only_if_allowed_and_not_alone():
+    skipped = run("b", skipped="no root", verdict=Verdict.INCONCLUSIVE)
+    assert conclude(night("1", run("a"), skipped), past()).verdict == "inconclusive"
+    assert conclude(night("1", run("a"), skipped), past(), allow_skipped=True).verdict == "holds"
+    assert conclude(night("1", skipped), past(), allow_skipped=True).verdict == "inconclusive"
+
+
+def test_a_night_says_what_changed():
+    first = night("9", run("a", version="1"), run("b", "old"), run("c", "stays"), run("d", "unplanned"))
+    second = night(
+        "10", run("a", "new", "stays", version="2"), run("b"), run("c", "stays"), run("e"), harness="2"
+    )
+    result = conclude(second, past(first))
+    assert [(each.kind, each.subject) for each in result.changes] == [
+        ("new finding", "stays"), ("new finding", "new"), ("finding gone", "old"), ("version", "db"),
+        ("version", "acked"), ("worse", "a"), ("better", "b"), ("cell added", "e"), ("cell removed", "d"),
+    ]  # fmt: skip
+    assert [(each.key, each.since, each.runs) for each in result.findings] == [
+        ("stays", "9", 2),
+        ("new", "10", 1),
+    ]
+    assert conclude(replace(second, name="11"), past(first, second)).changes == ()
+
+
+def test_hostile_text_stays_text(tmp_path):
+    hostile = "<img src=x>\x1b[2J\u202e\n# [a](b)"
+    known = (KnownFinding(finding=hostile, issue=hostile, reason=hostile),)
+    tonight = night("2", run("a", hostile, version=hostile), known=known, plan=hostile, harness=hostile)
+    reports.write(tmp_path, conclude(tonight, past(night(hostile, run("a")))))
+    ET.parse(tmp_path / "junit.xml")
+    text = (tmp_path / "summary.md").read_text()
+    assert not any(each in text for each in ("<img src=x>", "\x1b", "\u202e", "\n# ", "[a](b)"))

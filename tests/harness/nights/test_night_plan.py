@@ -1,0 +1,82 @@
+import subprocess
+
+import pytest
+
+from harness.errors import UsageError
+from harness.nights import known, plan_file
+
+
+@pytest.fixture
+def load(tmp_path):
+    def load(entry="", top="budget: 1h"):
+        (tmp_path / "s.yaml").write_text("name: s\nmode: async\n")
+        (tmp_path / "plan.yaml").write_text(f"{top}\nmatrix:\n- {{scenarios: s*.yaml, {entry}}}\n")
+        return plan_file.load(tmp_path / "plan.yaml")
+
+    return load
+
+
+def test_the_matrix_has_every_combination_that_is_not_excluded(load):
+    plan = load(
+        "systems: [reference, redis], modes: [async, hybrid], machines: [sim, local], set: {workload.rate: 7},"
+        "exclude: ['*.redis.*.sim', '*.hybrid.local']"
+    )
+    assert [each.name for each in plan.cells] == [
+        "s.reference.async.sim", "s.reference.async.local", "s.reference.hybrid.sim", "s.redis.async.local",
+    ]  # fmt: skip
+    assert {each.scenario.rate for each in plan.cells} == {7}
+
+
+def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, tmp_path):
+    def git(*args):
+        argv = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org", *args]
+        return subprocess.check_output(argv, cwd=tmp_path, text=True)
+
+    (plain,) = load().cells
+    for args in (["init", "-q"], ["add", "."], ["commit", "-m", "first"]):
+        git(*args)
+    (planted,) = load("systems: {settings: {bug: promote-the-shortest-log}, source: .}").cells
+    assert planted.cell == plain.cell
+    assert planted.scenario.settings == {"bug": "promote-the-shortest-log"}
+    assert planted.commit == git("rev-parse", "HEAD")[:12] + "-dirty"
+
+
+@pytest.mark.parametrize(
+    ("entry", "top", "message"),
+    [
+        ("", "budget: 30", "plan.yaml:1:9: budget: '30' needs a number and a unit"),
+        ("", "budget: 0s", "allowed: more than 0"),
+        ("", "jobs: 2", "budget: missing"),
+        ("", "budget: 1h\nkeep: 5G", "keep: '5G' is not a mapping; allowed fields: size"),
+        ("", "budget: 1h\nknown: absent.yaml", "absent.yaml: can't be read"),
+        ("machine: sim", "budget: 1h", "did you mean 'machines'"),
+        (
+            "modes: snyc, machines: [sim, local]",
+            "budget: 1h",
+            r"plan.yaml:3:\d+: mode: .*did you mean 'sync'",
+        ),
+        (
+            "systems: {settings: {bug: x}}",
+            "budget: 1h",
+            r"plan.yaml:3:.*\(in the cell s.reference.async.local",
+        ),
+        ("systems: [reference, {settings: {k: 1}}]", "budget: 1h", "two cells are called"),
+        ("systems: {source: absent}", "budget: 1h", "finds no commit"),
+        ("seeds: {fixed: [], new: 0}", "budget: 1h", "leaves no seed"),
+        ("exclude: '*'", "budget: 1h", "matrix: has no cell"),
+        ("}\n- {scenarios: absent.yaml", "budget: 1h", "plan.yaml:4:.* matches no file"),
+    ],
+)
+def test_a_mistake_gets_one_line(load, entry, top, message):
+    with pytest.raises(UsageError, match=message) as caught:
+        load(entry, top)
+    assert "\n" not in str(caught.value)
+
+
+def test_a_known_finding_needs_an_issue_and_a_reason(tmp_path):
+    path = tmp_path / "known.yaml"
+    path.write_text("known:\n- {finding: lost, issue: 12}\n")
+    with pytest.raises(UsageError, match=r"known.yaml:2:3: known.0.reason: missing"):
+        known.load(path)
+    path.write_text("known:\n- {finding: lost, issue: 12, reason: why, cells: a*}\n")
+    assert known.load(path) == (known.KnownFinding(finding="lost", issue="#12", reason="why", cells=("a*",)),)

@@ -1,0 +1,101 @@
+"""`acked nightly` as a process, with simulated machines."""
+
+import json
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import jsonschema
+import pytest
+
+from harness.nights import night_folder
+from harness.scenario import scenario_file
+from harness.search.attempts import Try, attempt
+
+NIGHTLY = (sys.executable, "-m", "harness", "nightly", "plan.yaml", "--json")
+SCHEMA = json.loads((Path(__file__).parents[3] / "docs/schemas/nightly.json").read_text())
+
+HANGING = """
+import pathlib, time
+from nodes.systems.reference import ReferenceSystem
+
+class Hanging(ReferenceSystem):
+    def client(self, **options):
+        while pathlib.Path("hang").exists():
+            pathlib.Path("hangs").touch()
+            time.sleep(0.1)
+        return super().client(**options)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _workplace(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("s.yaml").write_text(
+        "{name: s, mode: semi_sync, machines: sim, time_limit_s: 1, workload: {rate: 20}}"
+    )
+    Path("hanging.py").write_text(HANGING)
+    Path("hang").touch()
+
+
+def plan(systems, **more):
+    matrix = [{"scenarios": "s.yaml", "systems": systems}]
+    Path("plan.yaml").write_text(json.dumps({"budget": "1h", "seeds": {"new": 0}, "matrix": matrix, **more}))
+
+
+def nightly(*options, code):
+    done = subprocess.run([*NIGHTLY, *options], capture_output=True, text=True, timeout=600, check=False)
+    assert done.returncode == code, done.stderr
+    jsonschema.validate(result := json.loads(done.stdout), SCHEMA)
+    return result
+
+
+def test_a_killed_night_resumes_and_the_next_night_finds_a_planted_bug():
+    plan(["reference", "hanging.py:Hanging"])
+    with subprocess.Popen(NIGHTLY) as first:
+        try:
+            while not Path("hangs").exists():
+                assert first.poll() is None
+                time.sleep(0.05)
+            assert "already running" in nightly(code=2)["error"]
+        finally:
+            first.kill()
+    (finished,) = night_folder.read(Path("nights/latest")).runs
+    Path("hang").unlink()
+    good = nightly(code=0)
+    assert (good["resumed"], good["runs"], good["headline"]) == (1, 2, "2 cells: 2 passing")
+    assert night_folder.read(Path("nights/latest")).runs[0] == finished
+
+    planted = {"settings": {"bug": "ack-before-replica-flush"}}
+    plan(planted, keep={"passed": "0s"})
+    bad = nightly(code=1)
+    assert bad["previous"] == good["night"]
+    assert {each["kind"] for each in bad["changes"]} == {"new finding", "version", "worse", "cell removed"}
+    assert list(Path("nights", good["night"], "cells").iterdir()) == []
+    assert Path("nights/latest", bad["cells"][0]["example"]["folder"], "report.html").exists()
+    (finding,) = bad["findings"]
+    shortest = scenario_file.load(Path("nights", finding["shortest"]))
+    assert len(shortest.workload_options["calls"]) <= 2
+    assert finding["key"] in dict(attempt(Try(seed=shortest.seed, scenario=shortest)).violations)
+
+    Path("known.yaml").write_text(f"known: [{{finding: {finding['key']}, issue: 1, reason: planted}}]")
+    plan(planted, known="known.yaml")
+    assert nightly("--night", bad["night"], code=0)["headline"] == "1 cell: 1 with a known finding"
+
+
+def test_shards_merge_and_a_hanging_run_is_an_error_of_its_cell():
+    plan(["hanging.py:Hanging", "reference"])
+    assert nightly("--night", "7", "--shard", "2/2", "--results", "b", code=0)["runs"] == 1
+    assert json.loads(Path("b/7/night.json").read_text())["gaps"] == ["shard 1 of 2 is missing"]
+    plan(["hanging.py:Hanging", "reference"], run_limit="3s", seeds={})
+    assert nightly("--night", "7", "--shard", "1/2", "--results", "a", code=3)["runs"] == 1
+    merged = nightly("--night", "7", "--merge", "a", "--merge", "b", code=3)
+    assert merged["headline"] == "2 cells: 1 with an error, 1 passing"
+    assert "had not ended after 3 s" in merged["cells"][0]["example"]["error"]
+
+
+def test_the_budget_ends_the_night_and_leaves_no_pass():
+    plan(["hanging.py:Hanging", "reference"], run_limit="4s")
+    assert nightly("--budget", "3s", code=2)["headline"] == "2 cells: 2 not reached"
+    assert list(Path("nights/latest").glob("cells/*")) == []

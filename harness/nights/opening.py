@@ -55,6 +55,7 @@ def open_shard(
         harness=harness,
         cells=tuple(each.cell for each in plan.cells),
         known=plan.known,
+        allow_skipped=plan.allow_skipped,
         started=now,
         updated=now,
         budget_s=plan.budget_s,
@@ -67,7 +68,7 @@ def open_shard(
                     raise UsageError(
                         f"{folder}: the plan or a commit has changed since; name another --night"
                     )
-                shard = replace(old, known=plan.known, updated=now)
+                shard = replace(old, known=plan.known, allow_skipped=plan.allow_skipped, updated=now)
                 if not old.finished:
                     shard = replace(shard, starts=old.starts + 1, budget_s=plan.budget_s)
         night_folder.save_shard(folder, shard)

@@ -84,9 +84,7 @@ class NightResult(Struct, frozen=True, kw_only=True):
     gaps: tuple[str, ...]
 
 
-def conclude(
-    night: Night, before: Past, *, allow_skipped: bool = False, shard: tuple[int, Sequence[str]] | None = None
-) -> NightResult:
+def conclude(night: Night, before: Past, *, shard: tuple[int, Sequence[str]] | None = None) -> NightResult:
     """Conclude a whole night, or only one `shard` of it, given as its number and its cells."""
     names = set(shard[1] if shard else (cell.name for cell in night.cells))
     night = replace(night, runs=tuple(run for run in night.runs if run.cell in names))
@@ -95,6 +93,7 @@ def conclude(
     runs = by_cell(night.runs)
     cells = [_cell(cell, runs[cell.name], night.known, after) for cell in night.cells if cell.name in names]
     gaps = tuple(_gaps(night, shard[0] if shard else None))
+    allow_skipped = any(each.allow_skipped for each in night.shards)
     verdicts = [
         cell.state.verdict for cell in cells if not (allow_skipped and cell.state is CellState.SKIPPED)
     ]

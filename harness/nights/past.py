@@ -17,20 +17,19 @@ class OpenFinding(Struct, frozen=True, kw_only=True):
     since: str
 
 
-class Past:
+class Past(Struct, kw_only=True):
     """Folds nights, oldest first. Each mapping has the name of a cell as its key, unless it says otherwise."""
 
-    def __init__(self) -> None:
-        self.nights: list[str] = []
-        self.harness = ""
-        self.planned: tuple[str, ...] = ()
-        self.tested_at: dict[str, float] = {}
-        self.states: dict[str, CellState] = {}
-        self.builds: dict[str, str] = {}
-        self.open: dict[tuple[str, str], OpenFinding] = {}
-        """By cell and key."""
-        self.shortest: dict[tuple[str, str], tuple[str, Shortest]] = {}
-        """By system and key, each with the name of its night."""
+    nights: list[str] = []
+    harness: str = ""
+    planned: tuple[str, ...] = ()
+    tested_at: dict[str, float] = {}
+    states: dict[str, CellState] = {}
+    builds: dict[str, str] = {}
+    open: dict[tuple[str, str], OpenFinding] = {}
+    """By cell and key."""
+    shortest: dict[tuple[str, str], tuple[str, Shortest]] = {}
+    """By system and key, each with the name of its night."""
 
     def add(self, night: Night) -> None:
         """Take in the next night."""

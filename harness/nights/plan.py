@@ -42,6 +42,7 @@ class NightPlan(Struct, frozen=True, kw_only=True):
     jobs: int = 1
     run_limit_s: float | None = None
     shrink: float = 0.2
+    allow_skipped: bool = False
     keep: KeepPolicy = KeepPolicy()
     known: tuple[KnownFinding, ...] = ()
     cells: tuple[PlannedCell, ...]

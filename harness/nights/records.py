@@ -66,6 +66,7 @@ class Shard(Struct, frozen=True, kw_only=True):
     harness: str
     cells: tuple[NightCell, ...]
     known: tuple[KnownFinding, ...] = ()
+    allow_skipped: bool = False
     started: Moment
     updated: Moment
     finished: bool = False

@@ -44,14 +44,21 @@ class Shrunk(Struct, frozen=True, kw_only=True):
     tries: int
 
 
-def shrink(result: TryResult, *, key: str | None = None, tries: int = 400) -> Shrunk:
+def shrink(
+    result: TryResult,
+    *,
+    key: str | None = None,
+    tries: int = 400,
+    on_smaller: Callable[[Scenario], None] = lambda _: None,
+) -> Shrunk:
     """Shrink a violated run within a budget of `tries` runs; raises UsageError if the run is not violated.
 
-    The shrunk run keeps the cause with this `key`, or by default the gravest cause.
+    The shrunk run keeps the cause with this `key`, or by default the gravest cause. `on_smaller` receives each
+    scenario that becomes the best so far.
     """
     if not result.violations:
         raise UsageError(f"{result.scenario.name}: {result.verdict}; only a violated run can be shrunk")
-    return _Shrinker(result, key or result.violations[0][0], tries).shrunk()
+    return _Shrinker(result, key or result.violations[0][0], tries, on_smaller).shrunk()
 
 
 def describe_size(faults: int | None, operations: int | None) -> str:
@@ -89,8 +96,10 @@ def minimized(
 
 
 class _Shrinker:
-    def __init__(self, result: TryResult, key: str, budget: int) -> None:
-        self._key = key
+    def __init__(
+        self, result: TryResult, key: str, budget: int, on_smaller: Callable[[Scenario], None]
+    ) -> None:
+        self._key, self._on_smaller = key, on_smaller
         self._budget, self._spent = budget, 0
         self._result, self._best = result, result.scenario
 
@@ -126,6 +135,7 @@ class _Shrinker:
         result = attempt(Try(seed=scenario.seed, scenario=scenario))
         if violated := self._key in dict(result.violations):
             self._result, self._best = result, scenario
+            self._on_smaller(scenario)
         return violated
 
     def _drop_faults(self) -> None:

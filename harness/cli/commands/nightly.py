@@ -84,6 +84,9 @@ def command(
     **changes: str | int | None,
 ) -> int:
     plan = plan_file.load(path, [overrides.of_option(f"--{k}", k, v) for k, v in changes.items() if v])
+    plan = replace(plan, allow_skipped=allow_skipped)
+    if sources and (allow_skipped or part[1] > 1):
+        raise UsageError("--allow-skipped and --shard belong to the commands of the shards, not to --merge")
     if part[1] > len(plan.cells):
         raise UsageError(f"--shard: {path} has only {plural(len(plan.cells), 'cell')} for {part[1]} shards")
     if only_list:
@@ -113,7 +116,7 @@ def command(
         night = _Tonight(plan, folder, Display(stderr=as_json))
         if shard and not shard.finished:
             night.work(shard, hosts.arguments if hosts else ())
-        result = night.end(shard, allow_skipped=allow_skipped)
+        result = night.end(shard)
     if as_json:
         print_json(result)
     flaky = any(cell.state is CellState.FLAKY for cell in result.cells)
@@ -167,15 +170,15 @@ class _Tonight:
         head = f"[{reports.clock(spent_s)}] {run.cell}, seed {summary.seed}: "
         self._display.say(head, Coloured(state, state.verdict), f": {overview.headline(summary)}")
 
-    def end(self, shard: Shard | None, *, allow_skipped: bool) -> NightResult:
+    def end(self, shard: Shard | None) -> NightResult:
         """Write the reports of the whole night. Print and return the result of the shard, if one is given."""
         with opening.locked(self._folder.parent, "shared", wait=True):
             night = night_folder.read(self._folder)
-            result = whole = outcome.conclude(night, self._past, allow_skipped=allow_skipped)
+            result = whole = outcome.conclude(night, self._past)
             unwritten = steps.try_saving("report", lambda: reports.write(self._folder, whole))
         if shard and shard.of > 1:
             own = shard.number, [cell.name for cell in self._plan.cells_of(shard.number, shard.of)]
-            result = outcome.conclude(night, self._past, allow_skipped=allow_skipped, shard=own)
+            result = outcome.conclude(night, self._past, shard=own)
         if unwritten or any(self._failures):  # the journal may lack the last run
             result = replace(result, verdict=merge((result.verdict, Verdict.ERROR, *self._verdicts)))
         for line in reports.lines(result, self._folder.parent):

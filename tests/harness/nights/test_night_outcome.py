@@ -52,14 +52,14 @@ def test_a_finding_is_gone_only_after_its_seed_was_judged(runs, state):
 @pytest.mark.parametrize(
     ("tonight", "words"),
     [
-        (night("1", run("a"), cells="ab"), "b: not reached"),
+        (night("1", run("a"), cells="ab", allow_skipped=True), "b: not reached"),
         (night("1", run("a"), finished=False), "the night has not finished"),
         (night("1", run("a"), of=2), "shard 2 of 2 is missing"),
         (replace(night("1", run("a")), damaged=("line 3 is damaged",)), "line 3 is damaged"),
     ],
 )
 def test_what_is_missing_is_named_and_is_no_pass(tmp_path, tonight, words):
-    result = conclude(tonight, past(), allow_skipped=True)
+    result = conclude(tonight, past())
     reports.write(tmp_path, result)
     assert result.verdict == "inconclusive"
     assert words in (tmp_path / "summary.md").read_text()
@@ -69,8 +69,8 @@ def test_what_is_missing_is_named_and_is_no_pass(tmp_path, tonight, words):
 def test_skipped_cells_pass_only_if_allowed_and_not_alone():
     skipped = run("b", skipped="no root", verdict=Verdict.INCONCLUSIVE)
     assert conclude(night("1", run("a"), skipped), past()).verdict == "inconclusive"
-    assert conclude(night("1", run("a"), skipped), past(), allow_skipped=True).verdict == "holds"
-    assert conclude(night("1", skipped), past(), allow_skipped=True).verdict == "inconclusive"
+    assert conclude(night("1", run("a"), skipped, allow_skipped=True), past()).verdict == "holds"
+    assert conclude(night("1", skipped, allow_skipped=True), past()).verdict == "inconclusive"
 
 
 def test_a_night_says_what_changed():

@@ -1,5 +1,6 @@
 """Formats counts and untrusted text for messages and pages."""
 
+import json
 import re
 from collections.abc import Mapping
 from typing import Final
@@ -39,6 +40,11 @@ def tallied(counts: Mapping[str, int]) -> str:
 def escaped(text: str) -> str:
     """Return text as one line, with Python escapes in place of invisible characters."""
     return _UNSEEN.sub(lambda found: ascii(found[0])[1:-1], text)
+
+
+def escaped_json(text: str) -> str:
+    """Return compact JSON with the same meaning, and with escapes in place of invisible characters."""
+    return _UNSEEN.sub(lambda found: json.dumps(found[0])[1:-1], text)
 
 
 def visible(value: object) -> object:

@@ -4,7 +4,8 @@ from msgspec import Struct
 
 from harness.api.episode import Episode
 from harness.api.system import Role
-from harness.history.operation import Invocation, Outcome, Whole
+from harness.clock import Clock
+from harness.history.operation import Operation, Whole
 
 
 class StatusSample(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -26,19 +27,23 @@ class StatusSample(Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Observer:
     """Override the hooks that you need. They run on the event loop, so they must be fast and must not raise."""
 
+    def on_start(self, clock: Clock, *, simulated: bool) -> None:
+        """The run has its clock. This is the first call."""
+
     def on_phase(self, name: str) -> None:
         """A phase begins, such as "up", "run" or "heal"."""
 
-    def on_return(
-        self, invocation: Invocation, *, process: int, outcome: Outcome, call_ns: int, return_ns: int
-    ) -> None:
+    def on_return(self, operation: Operation) -> None:
         """An operation came back or timed out; it has been recorded."""
 
     def on_episode(self, episode: Episode) -> None:
         """An episode's state has changed; it has been recorded."""
 
-    def on_status(self, sample: StatusSample) -> None:
-        """A node was asked for its status."""
+    def on_status(self, samples: tuple[StatusSample, ...]) -> None:
+        """Nodes were asked for their status. This never happens in a simulation."""
+
+    def on_report(self, node: str, line: bytes) -> None:
+        """A node of a system that `Reports` has printed a line."""
 
     def on_warning(self, text: str) -> None:
         """A problem occurred that does not affect the verdict, such as a nearly full log."""

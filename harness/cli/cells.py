@@ -8,24 +8,14 @@ from harness.verify.verification import CellResult, CellWatcher
 
 
 class CellProgress(CellWatcher):
-    """Prints a line for each finished cell, and shows the running cells beside the progress bar."""
+    """Prints a line for each finished cell. `live.cells_view` shows the running ones."""
 
     def __init__(self, display: Display) -> None:
         self._display = display
-        self._running: dict[str, str] = {}
-        self._share: tuple[int, int | None] = (0, None)
-
-    def started(self, cell: Cell) -> None:
-        """Show the cell as running."""
-        self._running[cell.name] = _title(cell)
-        self._display.status(", ".join(self._running.values()), *self._share)
 
     def ended(self, done: CellResult, number: int, total: int) -> None:
         """Print the cell's line."""
-        self._running.pop(done.cell.name, None)
-        self._share = (number, total)
         self._display.say(Coloured(line(done, number, total), done.result.verdict))
-        self._display.status(", ".join(self._running.values()), *self._share)
 
 
 def line(done: CellResult, number: int, total: int) -> str:

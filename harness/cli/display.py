@@ -4,22 +4,27 @@ Every line is escaped, so text from outside can't end the line or control the te
 only tables and terminals load it.
 """
 
+import contextlib
 import functools
 import math
+import re
 import sys
+import threading
 import time
-from collections.abc import Collection, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, Self
+from collections.abc import Callable, Collection, Iterable, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple, Self, TextIO, cast
 
 import click
 import msgspec
 
-from harness.text import escaped
+from harness.cli import streams
+from harness.cli.streams import GuardedText
+from harness.cli.wrapping import column_widths
+from harness.text import escaped, escaped_json
 from harness.verdict import Verdict
 
 if TYPE_CHECKING:
     from rich.console import Console
-    from rich.progress import Progress
     from rich.text import Text
 
 _STYLES = {
@@ -27,7 +32,14 @@ _STYLES = {
     Verdict.INCONCLUSIVE: "yellow",
     Verdict.ERROR: "magenta",
     Verdict.VIOLATED: "bold red",
+    "not judged": "dim",
 }
+
+_OUTCOME = re.compile(rf"(?:  \S+  +|  )?({'|'.join(_STYLES)})(?=:|  )", re.IGNORECASE)
+"""The outcome at the start of a headline, or in the line of a check."""
+
+LOG_EVERY_S = 5.0
+_LOOK_EVERY_S = 0.5
 
 _WIDTH = 200
 """The width of tables when there is no terminal. No table folds at this width."""
@@ -40,6 +52,14 @@ class Coloured(NamedTuple):
     verdict: Verdict
 
 
+class LiveView(NamedTuple):
+    """The progress of a command: the lines for a terminal and for a log. A new `state` is logged at once."""
+
+    screen: Sequence[str] = ()
+    log: Sequence[str] = ()
+    state: object = None
+
+
 def say(line: str, *, err: bool = False) -> None:
     """Print one line."""
     click.echo(escaped(line), err=err)
@@ -47,7 +67,7 @@ def say(line: str, *, err: bool = False) -> None:
 
 def print_json(result: object) -> None:
     """Print the object that `--json` asks for."""
-    click.echo(msgspec.json.encode(result))
+    click.echo(escaped_json(msgspec.json.encode(result).decode()).encode())
 
 
 def print_result(result: object, lines: Iterable[str], *, as_json: bool) -> None:
@@ -55,63 +75,89 @@ def print_result(result: object, lines: Iterable[str], *, as_json: bool) -> None
     if as_json:
         print_json(result)
     else:
+        display = Display(stderr=False)
         for line in lines:
-            say(line)
+            display.say(line)
 
 
 class Display:
     """Prints lines and tables to one stream. Inside a `with` block it also shows the command's progress.
 
-    A terminal gets a progress bar below the lines, unless `quiet` is set. Any other stream gets the status as a
-    plain line every `log_every_s` seconds.
+    A terminal gets the progress below the lines, and any other stream gets it as plain lines. `quiet` shows none.
     """
 
     def __init__(self, *, stderr: bool, quiet: bool = False, log_every_s: float = math.inf) -> None:
-        self._stderr = stderr
-        self._terminal = not quiet and (sys.stderr if stderr else sys.stdout).isatty()
+        self._stderr, self._quiet = stderr, quiet
+        stream: TextIO | GuardedText = sys.stderr if stderr else sys.stdout
+        self._stream = stream.inner if isinstance(stream, GuardedText) else stream
+        self._terminal = self._stream.isatty()
         self._log_every_s = log_every_s
-        self._logged_s = time.monotonic()
-        self._bar: Progress | None = None
+        self._began_s = self._logged_s = time.monotonic()
+        self._screen: Callable[[], Sequence[str]] = tuple
+        self._animated = False
+        self._exit = contextlib.ExitStack()
 
     def __enter__(self) -> Self:
-        if self._terminal:
-            from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
-            from rich.table import Column
+        self._animated = self._terminal and not self._quiet and not self._console.is_dumb_terminal
+        if self._animated:
+            from rich.file_proxy import FileProxy
+            from rich.live import Live
 
-            status = TextColumn("{task.fields[status]}", markup=False, table_column=Column(overflow="fold"))
-            columns = (BarColumn(bar_width=16), TimeElapsedColumn(), status)
-            self._bar = Progress(*columns, console=self.console, refresh_per_second=4, transient=True)
-            self._bar.add_task("", total=None, status="")
-            self._bar.start()
+            live = Live(
+                console=self._console,
+                get_renderable=lambda: self._wrapped(self._screen(), self._console.height - 1),
+                transient=True,
+                redirect_stdout=False,
+                redirect_stderr=False,
+            )
+            self._exit.enter_context(live)
+            self._console.show_cursor()  # after SIGKILL nobody could restore a hidden cursor
+            for stream in (sys.stdout, sys.stderr):  # what others print appears above the progress
+                if isinstance(stream, GuardedText) and stream.isatty():
+                    self._exit.callback(setattr, stream, "inner", stream.inner)
+                    stream.inner = cast(TextIO, FileProxy(self._console, stream.inner))
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._bar is not None:
-            self._bar.stop()
+        self._exit.close()
 
-    @functools.cached_property
-    def console(self) -> "Console":
-        """The console of rich, which here interprets no markup."""
-        from rich.console import Console
+    @property
+    def width(self) -> int:
+        """The number of columns that a line may take."""
+        return streams.width(self._stream) if self._terminal else _WIDTH
 
-        width = None if self._terminal else _WIDTH
-        return Console(stderr=self._stderr, highlight=False, markup=False, emoji=False, width=width)
-
-    def status(self, text: str, done: int = 0, total: int | None = None) -> None:
-        """Show what the command is doing now. With a `total`, the bar shows the share that is `done`."""
-        if self._bar is not None:
-            task = self._bar.tasks[0]
-            task.completed, task.total, task.fields["status"] = done, total, escaped(text)
-        elif time.monotonic() - self._logged_s >= self._log_every_s:
+    def status(self, text: str) -> None:
+        """Show what the command is doing now. Without a terminal, print it at most every `log_every_s` seconds."""
+        self._screen = lambda: [f"{time.monotonic() - self._began_s:.0f} s  {text}"]
+        if not self._animated and time.monotonic() - self._logged_s >= self._log_every_s:
             self._logged_s = time.monotonic()
             self.say(text)
 
+    def follow(self, view: Callable[[], LiveView], *, err: bool = True) -> None:
+        """Keep a view up to date until the `with` block ends. Plain lines go to standard error if `err` is set."""
+        if self._animated:
+            self._screen = lambda: view().screen
+        elif not self._quiet:
+            stop = threading.Event()
+            thread = threading.Thread(target=_log, args=(view, stop, err), daemon=True)
+            thread.start()
+            self._exit.callback(thread.join)
+            self._exit.callback(stop.set)
+
     def say(self, *parts: str | Coloured) -> None:
         """Print one line that stays on the screen."""
-        if self._terminal:
-            self.console.print(*map(_text, parts), sep="", soft_wrap=True)
-        else:
-            say("".join(part if isinstance(part, str) else part.text for part in parts), err=self._stderr)
+        line = "".join(part if isinstance(part, str) else part.text for part in parts)
+        if not self._terminal:
+            say(line, err=self._stderr)
+            return
+        text = self._wrapped([line])
+        if outcome := _OUTCOME.match(text.plain):
+            text.stylize(_STYLES[outcome[1].lower()], *outcome.span(1))
+        for part in parts:
+            if isinstance(part, Coloured):
+                start = max(0, text.plain.find(part.text))
+                text.stylize(_STYLES[part.verdict], start, start + len(part.text) if parts[1:] else None)
+        self._console.print(text, soft_wrap=True)
 
     def table(
         self,
@@ -121,21 +167,56 @@ class Display:
         *,
         right: Collection[str] = (),
         fold: Collection[str] = (),
+        spare: Sequence[str] = (),
     ) -> None:
-        """Print a table. The columns in `right` are aligned to the right. Only the columns in `fold` may wrap."""
+        """Print a table. The columns in `right` are aligned to the right. Only the columns in `fold` may wrap.
+
+        If the table is too wide, the columns in `spare` are left out, in that order. If that is not enough, each
+        row becomes a paragraph.
+        """
         from rich.table import Table
 
-        table = Table(title=title, title_justify="left", title_style="bold", box=None, pad_edge=False)
-        for name in columns:
-            table.add_column(
-                name,
-                justify="right" if name in right else "left",
-                overflow="fold" if name in fold else "ellipsis",
-                no_wrap=name not in fold,
-            )
-        for row in rows:
-            table.add_row(*map(_text, row))
-        self.console.print(table)
+        cells = [dict(zip(columns, map(_text, row), strict=True)) for row in rows]
+        texts = {name: [row[name].plain for row in cells] for name in columns}
+        widths = column_widths(texts, self.width, fold=fold, spare=spare)
+        self._console.print(self._wrapped([title]), style="bold", soft_wrap=True)
+        if not widths:
+            for first, *others in (row.items() for row in cells):
+                self.say(first[1].plain)
+                self.say("  " + "; ".join(f"{name}: {text}" for name, text in others if text))
+            return
+        table = Table(box=None, padding=(0, 1), pad_edge=False)
+        for name, width in widths.items():
+            table.add_column(_text(name), justify="right" if name in right else "left", width=width)
+        for row in cells:
+            table.add_row(*(row[name] for name in widths))
+        self._console.print(table)
+
+    @functools.cached_property
+    def _console(self) -> "Console":
+        from rich.console import Console
+
+        width = None if self._terminal else _WIDTH
+        return Console(file=self._stream, highlight=False, markup=False, emoji=False, width=width)
+
+    def _wrapped(self, lines: Iterable[str], most: int | None = None) -> "Text":
+        from rich.text import Text
+
+        parts = [part for line in lines for part in streams.fitted(escaped(line), self._stream)]
+        if most is not None and len(parts) > most:
+            parts[most - 1 :] = [f"… {len(parts) - most + 1} more lines"]
+        return Text("\n".join(parts))
+
+
+def _log(view: Callable[[], LiveView], stop: threading.Event, err: bool) -> None:
+    """Print a view's plain lines whenever its state changes, and at least every `LOG_EVERY_S`."""
+    state, logged_s = None, time.monotonic()
+    while not stop.wait(_LOOK_EVERY_S):
+        now = view()
+        if now.state != state or time.monotonic() - logged_s >= LOG_EVERY_S:
+            state, logged_s = now.state, time.monotonic()
+            for line in now.log:
+                say(line, err=err)
 
 
 def _text(value: object) -> "Text":

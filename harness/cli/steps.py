@@ -73,12 +73,18 @@ def with_traceback(error: PluginError, folder: Path) -> PluginError:
 
 def print_run(result: RunResult, run: Recording, *, as_json: bool) -> int:
     """Print the result of one run and return the exit code."""
-    lines = list(summary_text.lines(result))
+    lines = list(summary_text.lines(result, short=sys.stdout.isatty()))
     if result.skipped is None and not result.checks and (run.folder / run_folder.HISTORY_FILE).is_file():
         lines.append(f"  not judged; {check_hint(run)}")
-    lines.append(f"  kept in {run.folder}")
+    lines.append(last_line(run.folder))
     print_result(summary.summarise(result, folder=run.folder), lines, as_json=as_json)
     return exit_code(result.verdict, interrupted=result.interrupted)
+
+
+def last_line(folder: Path) -> str:
+    """Return the line that ends a result: the path of the page, or of the folder if there is no page."""
+    page = folder / "report.html"
+    return f"page: {page}" if page.is_file() else f"kept in {folder}"
 
 
 def check_hint(run: Recording) -> str:

@@ -1,18 +1,22 @@
-"""Standard output and error that never cause a wrong exit code.
+"""Standard output and error that never cause a wrong exit code, and never pass a command to the terminal.
 
 `acked run … | head` closes standard output early, and so does a closed terminal. Python would then print a
 traceback and exit with status 1, which here means *violated*. These streams drop the output instead. Everything
-prints through them: click, rich, argparse and the interpreter.
+prints through them: click, rich, argparse, plug-ins and the interpreter.
 """
 
+import contextlib
 import errno
 import io
 import os
 import select
 import stat
 import sys
-from typing import TextIO
+from pathlib import Path
+from typing import Any, TextIO, cast
 
+from harness.cli.wrapping import wrapped
+from harness.text import escaped
 from harness.verdict import ExitCode
 
 _GONE = {errno.EPIPE, errno.ECONNRESET}
@@ -47,6 +51,43 @@ class TolerantStream(io.FileIO):
         return memoryview(data).nbytes
 
 
+class GuardedText:
+    """A text stream that escapes every invisible character except the line feed, and wraps lines for a terminal.
+
+    Only colours and the live view need control characters. `Display` writes these to `inner`.
+    """
+
+    def __init__(self, inner: TextIO) -> None:
+        self.inner = inner
+        self._terminal = inner.isatty()
+
+    def write(self, text: str) -> int:
+        """Write text. A JSON object stays on one line."""
+        lines = [escaped(line) for line in text.expandtabs().split("\n")]
+        if self._terminal and not text.startswith("{"):
+            lines = [part for line in lines for part in fitted(line, self.inner)]
+        self.inner.write("\n".join(lines))
+        return len(text)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.inner, name)
+
+
+def width(terminal: TextIO) -> int:
+    """Return the number of columns of a terminal."""
+    with contextlib.suppress(OSError, ValueError):
+        return max(0, int(os.environ.get("COLUMNS") or os.get_terminal_size(terminal.fileno()).columns)) or 80
+    return 80
+
+
+def fitted(line: str, terminal: TextIO) -> list[str]:
+    """Wrap a line to the width of a terminal."""
+    folder = ""
+    with contextlib.suppress(OSError):  # the working folder may have been removed
+        folder = str(Path.cwd())
+    return wrapped(line, width(terminal), folder)
+
+
 def install() -> TolerantStream:
     """Replace `sys.stdout` and `sys.stderr`, and return the new standard output."""
     for fd in (0, 1, 2):
@@ -69,9 +110,10 @@ def finish(code: int, output: TolerantStream) -> int:
 
 
 def _text(output: TolerantStream, former: TextIO | None) -> TextIO:
-    return io.TextIOWrapper(
+    text = io.TextIOWrapper(
         io.BufferedWriter(output),
         encoding=former.encoding if former else "utf-8",
         errors="backslashreplace",
         line_buffering=output.isatty() or output.fileno() == 2,
     )
+    return cast(TextIO, GuardedText(text))

@@ -74,12 +74,16 @@ class Spool:
         )
 
     def __enter__(self) -> Self:
-        if self._thread is not None:
-            self._thread.start()
+        self.start()
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def start(self) -> None:
+        """Begin to write in the background."""
+        if self._thread is not None:
+            self._thread.start()
 
     def open(self, path: Path) -> LineFile:
         """Create a file. Raises FolderError on failure."""

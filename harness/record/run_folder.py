@@ -165,6 +165,15 @@ def info_of(folder: Path) -> RunInfo | None:
         return None
 
 
+def in_progress(folder: Path) -> bool:
+    """Return whether a command still works in a folder. The kernel releases the lock of a killed command."""
+    try:
+        with unheld(folder) as free:
+            return not free
+    except OSError:
+        return False
+
+
 def ended(info: RunInfo, now: datetime) -> RunInfo:
     """Return `info` with the end of the run."""
     return msgspec.structs.replace(info, ended=now.astimezone(UTC).isoformat(timespec="seconds"))

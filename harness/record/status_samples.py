@@ -1,7 +1,4 @@
-"""What each node said about itself while the run went on. This works for any system, also one without reports.
-
-The samples are for display only. No checker reads them, because they are too coarse to prove anything.
-"""
+"""What each node said about itself while the run went on. This works for any system, also one without reports."""
 
 from pathlib import Path
 

@@ -1,5 +1,6 @@
 """Formats a sequence chart as text, with the violations below it."""
 
+import sys
 import textwrap
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -16,41 +17,47 @@ WIDTH: Final = 24
 MOST_STORIES: Final = 3
 """The text tells at most this many causes."""
 
+_NARROWEST = 14
+
 _TIME = 11
 """The width of the times on the left."""
 
 
-def chart(folder: Path) -> str:
-    """Judge a recorded run again, and return its chart as text."""
+def chart_of(folder: Path) -> Chart:
+    """Judge a recorded run again, and return its chart."""
     recording = Recording(folder)
-    return drawn(sequence.of(recording, runs.analyse(recording).causes))
+    return sequence.of(recording, runs.analyse(recording).causes)
 
 
-def drawn(chart: Chart) -> str:
+def drawn(chart: Chart, width: int = sys.maxsize) -> str:
     """Return a chart as text."""
-    return "\n".join([*_rows(chart), *_violations(chart)]) + "\n"
+    return "\n".join([*rows(chart, width), *_violations(chart)]) + "\n"
 
 
-def _rows(chart: Chart) -> Iterator[str]:
-    yield "   time s  " + _side_by_side(chart.columns)
+def rows(chart: Chart, width: int) -> Iterator[str]:
+    """Yield the rows of a chart within `width`. If narrow columns would break a word, each row names its node."""
+    each = min(WIDTH, (width - _TIME) // len(chart.columns) - 1)
+    words = (word for row in chart.rows if isinstance(row, Row) and row.who for word in row.text.split())
+    listed = each < WIDTH and each < max((_NARROWEST, *map(len, words)))
+    yield "   time s" + ("" if listed else "  " + _side_by_side(chart.columns, each))
     for row in chart.rows:
-        match row:
-            case Gap():
-                yield f"{'…':>9}  ({row.text})"
-                continue
-            case Row(who=None, text=text):
-                across = (WIDTH + 1) * len(chart.columns)
-                yield f"{row.at_ns / 1e9:9.4f}  " + f"─── {text} ".ljust(across, "─")
-            case Row(who=who, text=text):
-                time = f"{row.at_ns / 1e9:9.4f}  "
-                for part in textwrap.wrap(text, WIDTH) or [""]:
-                    yield time + _side_by_side([part if name == who else "│" for name in chart.columns])
-                    time = " " * _TIME
+        if isinstance(row, Gap):
+            yield f"{'…':>9}  ({row.text})"
+            continue
+        time = f"{row.at_ns / 1e9:9.4f}  "
+        if row.who is None:
+            yield time + f"─── {row.text} ".ljust((each + 1) * len(chart.columns), "─")
+        elif listed:
+            yield f"{time}{row.who:<7}  {row.text}"
+        else:
+            for part in textwrap.wrap(row.text, each, break_long_words=False, break_on_hyphens=False) or [""]:
+                yield time + _side_by_side([part if name == row.who else "│" for name in chart.columns], each)
+                time = " " * _TIME
         yield from (f"{'':{_TIME}}▲ {mark}" for mark in row.marks)
 
 
-def _side_by_side(cells: Sequence[str]) -> str:
-    return " ".join(cell.ljust(WIDTH) for cell in cells).rstrip()
+def _side_by_side(cells: Sequence[str], width: int) -> str:
+    return " ".join(cell.ljust(width) for cell in cells).rstrip()
 
 
 def _violations(chart: Chart) -> Iterator[str]:

@@ -1,58 +1,94 @@
 """The text summary of a run, and the formats of its figures, which the terminal and the pages share."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
 from harness.api.machine import describe_deaths
+from harness.judge.checking import Judgement
 from harness.record.result import Rpo, RunResult
-from harness.record.summary import FirstTry, RunSummary
+from harness.record.summary import FirstTry, RunSummary, summarise
+from harness.report import certainty
 from harness.text import brief, plural
-from harness.verdict import Verdict
+from harness.verdict import NOT_JUDGED, Verdict
 
 NOT_LOOKED_FOR = "not looked for"
 """Replaces the number of losses when no final read covered any acknowledged write."""
 
 
-def lines(result: RunResult) -> Iterator[str]:
-    """Yield the lines of a run's summary, the verdict first."""
-    system = f"{result.system} {result.version}".rstrip() + ", " if result.system else ""
-    yield f"{result.name}: {str(result.verdict).upper()} ({system}mode {result.mode}, seed {result.seed})"
-    if result.skipped:
-        yield f"  skipped: {result.skipped}"
-    if result.error:
-        yield f"  error: {result.error}"
-    if result.interrupted:
-        yield f"  interrupted{': the verdict covers only the recorded part' if result.checks else ''}"
-    called = result.acknowledged + result.failed + result.unknown
+def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
+    """Yield a run's summary: the finding, its causes, the figures, the checks and the certainty.
+
+    A `short` summary only names the checks, so that the finding stays on the screen.
+    """
     # A run that failed before its first write shows only the error.
-    checks = result.checks if called or result.error is None else ()
-    if checks:
-        yield (
-            f"  {plural(result.acknowledged, 'write')} acknowledged, {result.failed} failed, "
-            f"{result.unknown} unknown"
-        )
+    judged = bool(result.checks) and bool(
+        result.acknowledged + result.failed + result.unknown or not result.error
+    )
+    yield from finding(
+        result if judged or result.verdict is not Verdict.ERROR else replace(result, causes=())
+    )
+    system = f"{result.system} {result.version}".rstrip() + ", " if result.system else ""
+    yield f"{result.name} ({system}mode {result.mode}, seed {result.seed})"
+    if result.error and result.error != result.headline:
+        yield f"  error: {result.error}"
+    if result.interrupted and result.checks:
+        yield "  interrupted: the verdict covers only the recorded part"
+    if judged:
+        writes = plural(result.acknowledged, "write")
+        yield f"  {writes} acknowledged, {result.failed} failed, {result.unknown} unknown"
         yield f"  {losses(result)}, {plural(result.failovers, 'failover')}"
-        yield (
-            f"  RPO {rpo(result.rpo)}; RTO {seconds(result.rto)}; write latency p50 "
-            f"{milliseconds(result.latency.p50)}, p99 {milliseconds(result.latency.p99)}"
-        )
-    width = max((len(check.checker) for check in checks), default=0)
-    for check in checks:
-        yield f"  {check.checker:<{width}}  {check.outcome:<12}  {check.summary}"
+        latency = f"p50 {milliseconds(result.latency.p50)}, p99 {milliseconds(result.latency.p99)}"
+        yield f"  RPO {rpo(result.rpo)}; RTO {seconds(result.rto)}; latency {latency}"
+        yield from (_checks_by_outcome if short else check_lines)(result.checks)
+        yield from certainty_lines([summarise(result, folder=None)])
     yield from (f"  warning: {warning}" for warning in result.warnings)
     yield from (f"  died: {line}" for line in describe_deaths(result.deaths))
-    yield from stories(checks)
 
 
-def stories(checks: Iterable[CheckResult]) -> Iterator[str]:
-    """Yield the lines of the findings that keep a run from holding, the worst first."""
-    findings = [finding for check in checks for finding in check.findings]
-    for verdict in (Verdict.VIOLATED, Verdict.ERROR, Verdict.INCONCLUSIVE):
-        for finding in findings:
-            if finding.verdict is verdict:
-                shorten = str if verdict is Verdict.ERROR else brief
-                yield f"  {verdict}: {shorten(finding.title)}"
-                yield from (f"    {shorten(line)}" for line in finding.lines)
+def finding(result: RunResult | Judgement) -> Iterator[str]:
+    """Yield the verdict with its headline, and then each cause once. `>` marks the step that broke the promise."""
+    yield f"{result.verdict.upper()}: {result.headline}"
+    for number, cause in enumerate(result.causes):
+        permitted = cause.verdict is Verdict.HOLDS
+        all_losses = cause.lost and not any(other.lost for other in result.causes[1:])
+        if (
+            number
+            or cause.verdict is not result.verdict
+            or not (all_losses or cause.title == result.headline)
+        ):
+            yield f"{'permitted' if permitted else cause.verdict}: {cause.title}"
+        if cause.sentence:
+            yield f"  {cause.sentence}"
+        for step in () if permitted else cause.steps:
+            time = "" if step.at_ns is None else f"{step.at_ns / 1e9:6.3f} s  "
+            yield f"  {'>' if step.decisive else ' '} {time}{step.text}"
+        if cause.consequences:
+            yield f"  With the same cause: {'; '.join(cause.consequences)}."
+    for each in (each for check in result.checks for each in check.findings if each.verdict is Verdict.ERROR):
+        yield from (f"    {line}" for line in each.lines)
+    yield ""
+
+
+def check_lines(checks: Sequence[CheckResult]) -> Iterator[str]:
+    """Yield a line for each check: its name, its outcome and its summary."""
+    width = max((len(check.checker) for check in checks), default=0)
+    for check in checks:
+        yield f"  {check.checker:<{width}}  {check.outcome:<12}  {check.summary.removeprefix(f'{NOT_JUDGED}: ')}"
+
+
+def _checks_by_outcome(checks: Sequence[CheckResult]) -> Iterator[str]:
+    for outcome in (*reversed(Verdict), NOT_JUDGED):
+        if names := [check.checker for check in checks if check.outcome == outcome]:
+            yield f"  {outcome:<12}  {', '.join(names)}"
+
+
+def certainty_lines(runs: Sequence[RunSummary]) -> Iterator[str]:
+    """Yield how much the runs prove. A violation needs no statistics, so it gets none."""
+    if not any(run.verdict is Verdict.VIOLATED for run in runs):
+        found = certainty.of(runs)
+        yield " ".join((f"  certainty     {found.sentence or found.tally}.", *found.weaknesses))
 
 
 def first_try(first: FirstTry) -> str:

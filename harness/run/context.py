@@ -67,7 +67,7 @@ class RunContext:
                 ip=self.scenario.ip,
                 seed=self.scenario.seed,
                 log_limit_mb=self.scenario.log_limit_mb,
-                on_line=self.evidence.take if isinstance(self.system, Reports) else None,
+                on_line=self._on_line if isinstance(self.system, Reports) else None,
                 on_death=self._on_death,
                 on_clock=self.evidence.take_clock,
             )
@@ -76,6 +76,7 @@ class RunContext:
         self.patience_s = self.cluster.patience_s if isinstance(self.cluster, SlowMachines) else 0.0
         time = self.cluster.time if isinstance(self.cluster, OwnTime) else HOST_TIME
         self.clock = Clock(Origin.now(time), time)
+        observer.on_start(self.clock, simulated=self.simulated)
         self.world = RunWorld(cluster=self.cluster, system=self.system)
         self.schedules: list[FaultSchedule] = []
         """The schedules that still need healing."""
@@ -140,6 +141,10 @@ class RunContext:
                 traceback.print_exception(error, file=file)
         except OSError as failure:
             self.warn(f"{ERROR_FILE}: {failure.strerror or failure}")
+
+    def _on_line(self, node: str, monotonic_ns: int, line: bytes) -> None:
+        self.evidence.take(node, monotonic_ns, line)
+        self.observer.on_report(node, line)
 
     def _on_death(self, death: Death) -> None:
         self.state.deaths += (replace(death, at_ns=death.at_ns - self.clock.origin.monotonic_ns),)

@@ -3,12 +3,15 @@
 import asyncio
 import bisect
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import msgspec
+from msgspec.structs import replace
 
+from harness.api.episode import Effect, Episode
+from harness.api.events import Elected, Started, SteppedDown, Stored, Truncated
 from harness.api.observer import StatusSample
-from harness.api.system import NodeStatus, Role
+from harness.api.system import NodeStatus, Reports, Role
 from harness.errors import FolderError
 from harness.history.spool import LineFile
 from harness.run.context import RunContext
@@ -36,7 +39,7 @@ class LagMeter:
                 yield StatusSample(at_ns=at_ns, node=node, role=None)
                 continue
             offset = _offset(status)
-            known = head is not None and status.role is Role.REPLICA
+            known = head is not None and status.role in (Role.REPLICA, Role.UNKNOWN)
             lag_s = self._lag_s(at_ns, offset) if known and offset is not None else None
             yield StatusSample(
                 at_ns=at_ns,
@@ -67,6 +70,41 @@ def _offset(status: NodeStatus) -> int | None:
     return max((offset for offset in (status.flushed, status.applied) if offset is not None), default=None)
 
 
+class ReportedStatus:
+    """Derives samples from the nodes' reports, for a simulation, where a request would change the history."""
+
+    def __init__(self, system: Reports, data_nodes: Collection[str]) -> None:
+        self._system, self._data_nodes = system, data_nodes
+        self._statuses: dict[str, NodeStatus] = {}
+        self._meter, self._sampled_ns = LagMeter(), 0
+
+    def take(self, node: str, line: bytes) -> None:
+        """Note a line of a node's output. The judge reports a malformed line."""
+        statuses = self._statuses
+        with contextlib.suppress(ValueError, KeyError):
+            match self._system.report(node, line, 0):
+                case Stored(last=last):
+                    statuses[node] = replace(statuses[node], flushed=last)
+                case Truncated(first=first):
+                    statuses[node] = replace(statuses[node], flushed=first - 1)
+                case Started(log_offset=offset):
+                    role = Role.REPLICA if node in self._data_nodes else Role.WITNESS
+                    statuses[node] = NodeStatus(role=role, flushed=offset)
+                case Elected(epoch=epoch):
+                    statuses[node] = replace(statuses[node], role=Role.PRIMARY, epoch=epoch)
+                case SteppedDown():
+                    statuses[node] = replace(statuses[node], role=Role.REPLICA)
+
+    def due(self, now_ns: int, active: Iterable[Episode]) -> tuple[StatusSample, ...]:
+        """Return new samples if it is time for them. A node that an active fault has stopped gives no answer."""
+        if now_ns - self._sampled_ns < EVERY_S * 1e9:
+            return ()
+        self._sampled_ns = now_ns
+        stopping = (each for each in active if each.has_effect(Effect.KILLED, Effect.PAUSED))
+        stopped = {node: None for each in stopping for node in each.targets}
+        return tuple(self._meter.samples(now_ns, self._statuses | stopped))
+
+
 async def sample(run: RunContext, file: LineFile) -> None:
     """Record samples from the start of the clients until cancelled.
 
@@ -82,9 +120,10 @@ async def sample(run: RunContext, file: LineFile) -> None:
                     asked[node] = asyncio.create_task(_answer(run, node))
             await asyncio.wait(asked.values(), timeout=EVERY_S)
             answers = {node: asked.pop(node).result() for node in run.cluster.machines if asked[node].done()}
-            for each in meter.samples(began_ns, answers):
-                run.observer.on_status(each)
-                with contextlib.suppress(FolderError):  # the history's recorder reports a full disk
+            samples = tuple(meter.samples(began_ns, answers))
+            run.observer.on_status(samples)
+            with contextlib.suppress(FolderError):  # the history's recorder reports a full disk
+                for each in samples:
                     file.append(msgspec.json.encode(each))
             await asyncio.sleep(max(0.0, EVERY_S - (run.clock.now_ns() - began_ns) / 1e9))
     finally:

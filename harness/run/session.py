@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from harness.api.system import Client
 from harness.errors import DoesNotExist, HarnessError, OperationFailed, UsageError
-from harness.history.operation import Invocation, Outcome, Reply
+from harness.history.operation import Invocation, Operation, Outcome, Reply
 from harness.run.context import RunContext
 from harness.tasks import being_cancelled
 
@@ -91,8 +91,23 @@ class Session:
             run.recorder.ok(id_, return_ns=return_ns, reply=reply, error=error)
         else:
             run.recorder.failed(id_, return_ns=return_ns, outcome=outcome, error=error or "")
+        said = reply or Reply()
         run.observer.on_return(
-            invocation, process=self.process, outcome=outcome, call_ns=call_ns, return_ns=return_ns
+            Operation(
+                id=id_,
+                process=self.process,
+                f=invocation.f,
+                args=invocation.args,
+                node=said.node or invocation.node,
+                call_ns=call_ns,
+                return_ns=return_ns,
+                outcome=outcome,
+                value=said.value,
+                epoch=said.epoch,
+                offset=said.offset,
+                degraded=said.degraded,
+                error=error,
+            )
         )
         if outcome is Outcome.INFO:
             self.process = next(self._processes)

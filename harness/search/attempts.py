@@ -56,10 +56,11 @@ class TryResult(TrySummary, frozen=True, kw_only=True):
     scenario: Scenario
 
 
-def attempt(request: Try, *, keep: Path | None = None) -> TryResult:
+def attempt(request: Try, *, keep: Path | None = None, always: bool = False) -> TryResult:
     """Simulate a try in a temporary folder. A violated or failed run is copied to `keep`/seed-N.
 
-    An exception in the run, or a repetition that records different bytes, gives the verdict `error`.
+    With `always`, any run is copied. An exception in the run, or a repetition that records different bytes, gives
+    the verdict `error`.
     """
     began = time.perf_counter()
     with _deferred_gc(), Scratch(in_memory()) as scratch:
@@ -74,7 +75,8 @@ def attempt(request: Try, *, keep: Path | None = None) -> TryResult:
                     )
         except Exception as error:
             result = failed(request, error)
-        if keep is not None and result.verdict in (Verdict.VIOLATED, Verdict.ERROR) and folder.exists():
+        wanted = always or result.verdict in (Verdict.VIOLATED, Verdict.ERROR)
+        if keep is not None and wanted and folder.exists():
             target = keep / folder.name
             shutil.rmtree(target, ignore_errors=True)
             shutil.copytree(folder, target)

@@ -44,7 +44,10 @@ def counterexample(result: TryResult) -> Counterexample:
         first = _run(Try(seed=result.seed, scenario=result.scenario), scratch / "first")
         run = _run(Try(seed=result.seed, scenario=shrunk.scenario), scratch / "shrunk")
         return Counterexample(
-            shrunk=shrunk, chart=sequence_text.chart(run), run=_files(run), first_run=_files(first)
+            shrunk=shrunk,
+            chart=sequence_text.drawn(sequence_text.chart_of(run)),
+            run=_files(run),
+            first_run=_files(first),
         )
 
 

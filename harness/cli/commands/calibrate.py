@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from harness import files, plugins
-from harness.cli import options, steps
+from harness.cli import live, options, steps
 from harness.cli.cells import CellProgress
 from harness.cli.display import Display, print_json, print_result
 from harness.errors import UsageError
@@ -76,6 +76,7 @@ def command(
     folder = steps.new_folder(results, "calibrate", 0)
     state = Calibration(cases, resume or folder / "calibration.jsonl", repeat=repeat)
     with display:
+        display.follow(live.cells_view(folder))
         interrupted = asyncio.run(_run(state, folder, jobs or options.cpus(), display, steps.catch_signals()))
     files.write_json(folder / track_record.FILE, track_record.record(state))
     steps.record_end(folder)

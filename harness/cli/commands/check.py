@@ -29,7 +29,7 @@ from harness.judge.guard import out_of_memory, ran_out
 from harness.record import certificates
 from harness.record.run_folder import LOGS
 from harness.record.summary import VERIFY_FILE, CheckDetails, FindingLines, HistorySummary
-from harness.report.summary_text import stories
+from harness.report import summary_text
 from harness.scenario import overrides
 from harness.text import plural
 from harness.verdict import Verdict, exit_code
@@ -154,7 +154,7 @@ def _check_history(file: Path, args: _Arguments) -> int:
     )
     if args.out:
         _save_summaries(args.out, result)
-    print_result(result, _lines(result, judgement.checks, saved), as_json=args.as_json)
+    print_result(result, _lines(result, judgement, saved), as_json=args.as_json)
     return exit_code(judgement.verdict)
 
 
@@ -211,7 +211,7 @@ def _read(
     """Return the history, or an inconclusive result if the history does not fit into memory."""
 
     def progress(done: int, total: int) -> None:
-        display.status(f"reading, {done / 1e6:,.1f} of {total / 1e6:,.1f} MB", done, total)
+        display.status(f"reading, {done / 1e6:,.1f} of {total / 1e6:,.1f} MB")
 
     display.status("reading")
     jobs = memory.workers(jobs, limit_mb)
@@ -294,16 +294,15 @@ def _details(check: CheckResult, certificate: Path | None) -> CheckDetails:
     )
 
 
-def _lines(result: HistorySummary, checks: Sequence[CheckResult], saved: Mapping[str, Path]) -> Iterator[str]:
+def _lines(result: HistorySummary, judgement: Judgement, saved: Mapping[str, Path]) -> Iterator[str]:
     size = f"{plural(result.operations, 'operation')}, format {result.format}"
     times = f"read in {result.reading_seconds:.1f} s, checked in {result.seconds:.1f} s"
-    yield f"{result.file}: {result.verdict.upper()} ({size}, {times})"
+    yield from summary_text.finding(judgement)
+    yield f"{result.file} ({size}, {times})"
     yield from (f"  note: {note}" for note in result.notes)
     if result.chosen:
         yield f"  chosen by the operations: {', '.join(result.chosen)}"
-    width = max((len(check.checker) for check in checks), default=0)
-    yield from (f"  {check.checker:<{width}}  {check.outcome:<12}  {check.summary}" for check in checks)
-    yield from stories(checks)
+    yield from summary_text.check_lines(judgement.checks)
     yield from (f"  certificate: {certificate}" for certificate in saved.values())
     if result.page:
-        yield f"  page: {result.page}"
+        yield f"page: {result.page}"

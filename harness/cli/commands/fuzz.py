@@ -5,6 +5,7 @@ Each seed gives one random scenario. Acked shrinks the first violation of each k
 
 import contextlib
 import shlex
+import sys
 import time
 from collections.abc import Iterator
 from functools import partial
@@ -15,10 +16,10 @@ import click
 
 from harness.cli import options, steps
 from harness.cli.display import Coloured, Display, print_json
-from harness.errors import UsageError
+from harness.errors import AckedError, UsageError
 from harness.record import run_folder
 from harness.record.recording import Recording
-from harness.report import html
+from harness.report import html, sequence_text
 from harness.scratch import hold
 from harness.search import aims, executors, fuzzing
 from harness.search.findings import SearchFinding
@@ -152,7 +153,7 @@ def _show(display: Display, result: FuzzResult) -> None:
     for error in result.errors:
         display.say(f"  error: seed {error.seed}: {error.error}")
     for finding in result.findings:
-        for line in _describe(finding):
+        for line in _describe(finding, display.width):
             display.say(line)
     display.say(Coloured(result.verdict.upper(), result.verdict), f": {_pace(result)}")
     if result.interrupted:
@@ -173,7 +174,7 @@ def _pace(result: FuzzResult) -> str:
     return f"{seeds}{new} in {pace}; {simulated}, {result.speed:.0f} × real time"
 
 
-def _describe(finding: SearchFinding) -> Iterator[str]:
+def _describe(finding: SearchFinding, width: int) -> Iterator[str]:
     yield ""
     yield f"violated: {finding.key}: {brief(finding.title)}"
     more = ", …" if finding.count > len(finding.seeds) else ""
@@ -183,7 +184,12 @@ def _describe(finding: SearchFinding) -> Iterator[str]:
     if finding.chart and finding.file and finding.run:
         size = describe_size(finding.faults, finding.operations)
         yield f"  shrunk to {size}, in {plural(finding.tries, 'run')}:"
-        yield from (f"    {line}" for line in Path(finding.chart).read_text(encoding="utf-8").splitlines())
+        chart = Path(finding.chart).read_text(encoding="utf-8")
+        if sys.stdout.isatty():
+            with contextlib.suppress(AckedError):  # the saved chart is only wider
+                run = steps.open_run(Path(finding.run), trust=False)
+                chart = sequence_text.drawn(sequence_text.chart_of(run.folder), width - 4)
+        yield from (f"    {line}" for line in chart.splitlines())
         yield f"  again: acked replay {shlex.quote(finding.file)}"
         if (page := Path(finding.run, html.REPORT_FILE)).is_file():
             yield f"  page: {page}"

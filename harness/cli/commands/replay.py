@@ -5,6 +5,7 @@ timing varies, so use --times to see how often a violation recurs.
 """
 
 import asyncio
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,16 +13,19 @@ import click
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.cli import options, steps
+from harness.cli import live, options, steps
 from harness.cli.cells import CellProgress
 from harness.cli.display import Display, print_result
 from harness.errors import UsageError
+from harness.history import json_lines
 from harness.record.recording import Recording
-from harness.report import html, sequence_text
+from harness.record.result import RunResult
+from harness.record.run_folder import RESULTS_FILE
+from harness.report import html, sequence_text, summary_text
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import SIMULATED, Scenario
 from harness.search import attempts
-from harness.text import brief, plural
+from harness.text import plural
 from harness.verdict import Verdict, exit_code, merge
 from harness.verify import verification
 from harness.verify.matrix import Cell
@@ -69,22 +73,26 @@ def command(
     elif times is not None:
         raise UsageError("--times: a simulated run always repeats exactly; choose other --machines")
     folder = steps.new_folder(results, f"replay-{scenario.name}", scenario.seed)
-    if machines == SIMULATED:
-        result = _simulate(scenario, folder)
-    else:
-        with Display(stderr=as_json) as display:
-            result = _repeat(scenario, times or 1, folder, CellProgress(display))
-    print_result(result, _lines(result), as_json=as_json)
+    with Display(stderr=as_json) as display:
+        if machines == SIMULATED:
+            display.status("running twice")
+            result, run = _simulate(scenario, folder)
+        else:
+            display.follow(live.cells_view(folder))
+            result, run = _repeat(scenario, times or 1, folder, CellProgress(display))
+    steps.record_end(folder)
+    print_result(result, _lines(result, run, display.width), as_json=as_json)
     return exit_code(result.verdict, interrupted=result.interrupted)
 
 
-def _simulate(scenario: Scenario, folder: Path) -> _Replay:
+def _simulate(scenario: Scenario, folder: Path) -> tuple[_Replay, Path]:
     request = attempts.Try(seed=scenario.seed, scenario=scenario)
-    first, second = attempts.attempt(request, keep=folder), attempts.attempt(request)
-    if first.violations:
-        steps.try_saving("page", lambda: html.write_run(Recording(folder / f"seed-{scenario.seed}")))
+    first, second = attempts.attempt(request, keep=folder, always=True), attempts.attempt(request)
+    run = folder / f"seed-{scenario.seed}"
+    if (run / RESULTS_FILE).is_file():
+        steps.try_saving("page", lambda: html.write_run(Recording(run)))
     same = first.digest == second.digest
-    return _Replay(
+    replay = _Replay(
         verdict=first.verdict if same else merge((first.verdict, Verdict.ERROR)),
         name=scenario.name,
         seed=scenario.seed,
@@ -97,15 +105,16 @@ def _simulate(scenario: Scenario, folder: Path) -> _Replay:
         error=first.error if same else "two runs of the same scenario and seed gave different bytes",
         folder=str(folder),
     )
+    return replay, run
 
 
-def _repeat(scenario: Scenario, times: int, folder: Path, progress: CellProgress) -> _Replay:
+def _repeat(scenario: Scenario, times: int, folder: Path, progress: CellProgress) -> tuple[_Replay, Path]:
     cells = [Cell(name=f"{number:03}", fault=None, scenario=scenario) for number in range(1, times + 1)]
     done, interrupted = asyncio.run(
         verification.run_cells(cells, folder, jobs=1, watcher=progress, interrupts=steps.catch_signals())
     )
     violated = [each.result for each in done if each.result.verdict is Verdict.VIOLATED]
-    return _Replay(
+    replay = _Replay(
         verdict=merge(each.result.verdict for each in done),
         name=scenario.name,
         seed=scenario.seed,
@@ -117,22 +126,26 @@ def _repeat(scenario: Scenario, times: int, folder: Path, progress: CellProgress
         interrupted=interrupted,
         folder=str(folder),
     )
+    return replay, next((each.folder for each in done if each.result.verdict is replay.verdict), folder)
 
 
-def _lines(result: _Replay) -> Iterator[str]:
-    yield f"{result.name}: {result.verdict.upper()} (seed {result.seed}, machines {result.machines})"
-    yield from (f"  violated: {key}: {brief(title)}" for key, title in result.violations)
-    if result.error:
-        yield f"  error: {result.error}"
-    if result.same:
-        yield f"  ran twice, with the same bytes: {result.digest}"
-    run = Path(result.folder) / f"seed-{result.seed}"
-    if result.machines != SIMULATED:
-        yield f"  reproduced in {result.violated} of {plural(result.times, 'run')}"
-    elif result.violations:
-        yield from (f"  {line}" for line in sequence_text.chart(run).splitlines())
-    if result.interrupted:
+def _lines(replay: _Replay, run: Path, width: int) -> Iterator[str]:
+    """Yield the chart of a simulated violation, and then the summary of the `run` that shows the verdict."""
+    file = run / RESULTS_FILE
+    result = json_lines.read_record(file, RunResult) if file.is_file() else None
+    if result is None or result.verdict is not replay.verdict:
+        yield f"{replay.verdict.upper()}: {replay.error or 'no run was judged'}"
+    else:
+        if replay.machines == SIMULATED and replay.violations:
+            yield from sequence_text.rows(sequence_text.chart_of(run), width)
+            yield ""
+        yield from summary_text.lines(result, short=sys.stdout.isatty())
+        if replay.error not in (None, result.error):
+            yield f"  error: {replay.error}"
+    if replay.same:
+        yield f"  ran twice, with the same bytes: {replay.digest}"
+    if replay.machines != SIMULATED:
+        yield f"  reproduced in {replay.violated} of {plural(replay.times, 'run')}"
+    if replay.interrupted:
         yield "  interrupted: the results are incomplete"
-    if (page := run / html.REPORT_FILE).is_file():
-        yield f"  page: {page}"
-    yield f"  kept in {result.folder}"
+    yield steps.last_line(run if result else Path(replay.folder))

@@ -12,24 +12,19 @@ import click
 from msgspec.structs import replace
 
 from harness import files
-from harness.api.episode import Episode
-from harness.api.observer import Observer
-from harness.cli import host_options, options, steps
+from harness.cli import host_options, live, options, steps
 from harness.cli.cells import CellProgress
 from harness.cli.display import Display, print_result
 from harness.errors import KilledError, PluginError
-from harness.history.operation import Invocation, Outcome
 from harness.record import summary
 from harness.record.recording import Recording
-from harness.report import certainty, html
-from harness.run import running
+from harness.report import certainty, html, summary_text
+from harness.run import progress_log, running
 from harness.scenario import assembly, overrides, scenario_file
 from harness.scenario.scenario import Scenario, files_named
 from harness.verdict import Verdict, exit_code, merge
 from harness.verify import verification
 from harness.verify.matrix import Cell
-
-_REFRESH_NS = 100_000_000
 
 
 @click.command(help=__doc__)
@@ -85,9 +80,11 @@ def command(
         raise KilledError(f"{error}; {steps.check_hint(run)}") from error
     interrupts = steps.catch_signals()
     steering = None if steered is None else socket.socket(fileno=steered)
-    with Display(stderr=True, quiet=as_json) as display:
+    display = Display(stderr=True, quiet=as_json)
+    with display, progress_log.recorded(run, lambda warning: display.say(f"acked: {warning}")) as observer:
+        display.follow(lambda: live.run_view(run.folder))
         result = running.perform(
-            run, hosts=on_hosts, interrupts=interrupts, steering=steering, observer=_Progress(display)
+            run, hosts=on_hosts, interrupts=interrupts, steering=steering, observer=observer
         )
 
     def save() -> None:
@@ -121,52 +118,20 @@ def _repeated(scenario: Scenario, repeat: int, folder: Path, hosts: Sequence[str
             if interrupts.stop.is_set() or done[-1].result.verdict is Verdict.VIOLATED:
                 return
 
-    asyncio.run(run_all())
+    with display:
+        display.follow(live.cells_view(folder, repeat))
+        asyncio.run(run_all())
     steps.record_end(folder)
     verdict = verification.overall(
         [each.result for each in done], allow_skipped=False, complete=len(done) == repeat
     )
     runs = tuple(summary.summarise(each.result, folder=each.folder) for each in done)
     sure = certainty.of(runs)
-    line = f"{verdict.upper()} after {len(done)} of {repeat} runs, kept in {folder / 'cells'}"
+    lines = [f"{verdict.upper()} after {len(done)} of {repeat} runs", *summary_text.certainty_lines(runs)]
+    worst = next((each for each in done if each.result.verdict is verdict), None)
+    if worst and verdict is not Verdict.HOLDS:
+        lines[:0] = summary_text.finding(worst.result)
+    lines.append(steps.last_line(worst.folder if worst else folder))
     result = summary.RepeatedRuns(verdict=verdict, runs=runs, certainty=sure, folder=str(folder))
-    print_result(result, [f"{sure.sentence or sure.tally}.", *sure.weaknesses, line], as_json=as_json)
+    print_result(result, lines, as_json=as_json)
     return exit_code(verdict, interrupted=interrupts.stop.is_set())
-
-
-class _Progress(Observer):
-    """Shows the phase, the outcomes so far and the active faults, and prints warnings."""
-
-    def __init__(self, display: Display) -> None:
-        self._display = display
-        self._phase = "set up"
-        self._outcomes = dict.fromkeys(Outcome, 0)
-        self._faults: dict[int, str] = {}
-        self._shown_ns = 0
-
-    def on_phase(self, name: str) -> None:
-        self._phase = name
-        self._show()
-
-    def on_return(
-        self, invocation: Invocation, *, process: int, outcome: Outcome, call_ns: int, return_ns: int
-    ) -> None:
-        self._outcomes[outcome] += 1
-        if return_ns - self._shown_ns >= _REFRESH_NS:
-            self._shown_ns = return_ns
-            self._show()
-
-    def on_warning(self, text: str) -> None:
-        self._display.say(f"acked: {text}")
-
-    def on_episode(self, episode: Episode) -> None:
-        if episode.until_ns is None and episode.error is None:
-            self._faults[episode.id] = f"[{episode.fault} {', '.join(episode.targets)}]"
-        else:
-            self._faults.pop(episode.id, None)
-        self._show()
-
-    def _show(self) -> None:
-        count = self._outcomes
-        outcomes = f"{count[Outcome.OK]} done, {count[Outcome.INFO]} unknown, {count[Outcome.FAIL]} failed"
-        self._display.status("  ".join((f"{self._phase:<8}", outcomes, *self._faults.values())))

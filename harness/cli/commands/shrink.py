@@ -12,7 +12,7 @@ from msgspec.structs import asdict, replace
 
 from harness import files
 from harness.cli import options, steps
-from harness.cli.display import print_result
+from harness.cli.display import Display, print_result
 from harness.errors import HarnessError
 from harness.record.causes import checker_of
 from harness.report import sequence_text
@@ -40,8 +40,8 @@ def command(*, run: Path, trust: bool, as_json: bool) -> int:
     files.write(file, scenario_file.dump(shrunk.scenario).encode())
     with Scratch() as scratch:
         attempt(Try(seed=scenario.seed, scenario=shrunk.scenario), keep=scratch)
-        chart = sequence_text.chart(scratch / f"seed-{scenario.seed}")
-    files.write(chart_file, chart.encode())
+        chart = sequence_text.chart_of(scratch / f"seed-{scenario.seed}")
+    files.write(chart_file, sequence_text.drawn(chart).encode())
     result = {
         "verdict": Verdict.VIOLATED,
         "checker": checker_of(shrunk.key),
@@ -53,7 +53,7 @@ def command(*, run: Path, trust: bool, as_json: bool) -> int:
     lines = [
         f"violated: {shrunk.key}: {brief(shrunk.title)}",
         f"  shrunk to {describe_size(shrunk.faults, shrunk.operations)}, in {plural(shrunk.tries, 'run')}",
-        *chart.splitlines(),
+        *sequence_text.drawn(chart, Display(stderr=False).width).splitlines(),
         f"again: acked replay {shlex.quote(str(file))}",
     ]
     print_result(result, lines, as_json=as_json)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from harness import files, plugins
 from harness.api.contract import Mode
-from harness.cli import host_options, options, steps
+from harness.cli import host_options, live, options, steps
 from harness.cli.cells import CellProgress
 from harness.cli.display import Coloured, Display, print_json
 from harness.cli.host_options import HostOptions
@@ -84,6 +84,7 @@ def command(
     interrupts, watcher = steps.catch_signals(), CellProgress(display)
     worker = verification.with_hosts(cells, hosts.arguments) if hosts else verification.worker
     with display:
+        display.follow(live.cells_view(folder))
         done, interrupted = asyncio.run(
             flaky.run_cells(cells, folder, jobs=jobs, watcher=watcher, interrupts=interrupts, command=worker)
         )
@@ -173,11 +174,12 @@ def _table(display: Display, title: str, cells: Sequence[RunSummary]) -> None:
     if not cells:
         return
     figures = ["acked", "lost", "forbidden", "failovers"]
-    if display.console.width >= _WIDE:
+    if display.width >= _WIDE:
         figures = ["acked", "lost", "permitted/forbidden", "failovers", "RPO", "RTO", "p50", "p99"]
     columns = ["mode", "fault" if cells[0].fault else "case", "verdict", *figures]
     rows = [[row[column] for column in columns] for row in map(_row, cells)]
-    display.table(title, columns, rows, right=figures, fold=("fault", "case", "lost"))
+    spare = ("p99", "p50", "RTO", "RPO", "forbidden" if cells[0].fault else "mode", "acked", "failovers")
+    display.table(title, columns, rows, right=figures, fold=("fault", "case", "lost"), spare=spare)
 
 
 def _row(cell: RunSummary) -> dict[str, object]:

@@ -190,7 +190,7 @@ def test_the_time_limit_holds_whatever_a_model_does(model, reason, folder, monke
     Path("odd.py").write_text(ODD)
     Path("slow.py").write_text("import time\ntime.sleep(1000)")
     assert command_line.main(["check", "h.jsonl", "--model", model, "--time-limit", "0.5"]) == 2
-    assert f"inconclusive: {reason}" in capsys.readouterr().out
+    assert f"INCONCLUSIVE: {reason}" in capsys.readouterr().out
 
 
 def test_so_does_the_memory_limit(folder, monkeypatch, capsys):
@@ -198,7 +198,7 @@ def test_so_does_the_memory_limit(folder, monkeypatch, capsys):
     pushes([2, 1])
     Path("odd.py").write_text(ODD)
     assert command_line.main(["check", "h.jsonl", "--model", "odd.py:Hungry", "--memory-limit", "2000"]) == 2
-    assert re.search(r"inconclusive: no verdict within 1?\d{3} MB", capsys.readouterr().out)
+    assert re.search(r"INCONCLUSIVE: no verdict within 1?\d{3} MB", capsys.readouterr().out)
 
 
 def test_registers_that_are_written_together_are_judged_by_their_name(capsys):

@@ -1,6 +1,5 @@
 """The command line: exit codes, one JSON object, one line for a mistake, and what is left in a run's folder."""
 
-import io
 import json
 import subprocess
 import sys
@@ -9,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from rich.console import Console
 
 from harness import files, plugins
 from harness.api.checker import CheckResult
@@ -253,7 +251,9 @@ def test_the_exit_code_of_a_run_is_its_verdict(
     conclude(monkeypatch, verdict=verdict, interrupted=interrupted)
     code, out, _ = acked("run", "s.yaml")
     assert code == expected
-    assert out.startswith(f"tail: {verdict.upper()} (mode async, seed 3)\n")
+    assert out.startswith(f"{verdict.upper()}: ")
+    assert "\ntail (mode async, seed 3)\n" in out
+    assert Path(out.splitlines()[-1].removeprefix("page: ")).is_file()
 
 
 def test_a_run_leaves_a_complete_folder(
@@ -266,7 +266,7 @@ def test_a_run_leaves_a_complete_folder(
     assert Kind.entered == entered + 1
     folder = tmp_path / "kept" / "latest"
     assert sorted(path.name for path in folder.iterdir()) == [
-        "junit.xml", "report.html", "results.json", "run.json", "scenario.yaml", "summary.md"
+        "junit.xml", "progress.jsonl", "report.html", "results.json", "run.json", "scenario.yaml", "summary.md"
     ]  # fmt: skip
     assert ran[0][1] == folder.resolve()
     assert (folder / "scenario.yaml").read_text() == SCENARIO
@@ -366,10 +366,12 @@ def test_a_run_that_nobody_judged_says_how_to_have_it_judged(
     code, out, _ = acked("run", "s.yaml")
     folder = ran[0][1]
     assert code == 130
-    assert out.splitlines()[1:] == [
-        "  interrupted",
+    assert out.splitlines() == [
+        "INCONCLUSIVE: the run was interrupted before it could be judged",
+        "",
+        "tail (mode async, seed 3)",
         f"  not judged; `acked check {folder}` judges what was recorded",
-        f"  kept in {folder}",
+        f"kept in {folder}",
     ]
 
 
@@ -381,7 +383,7 @@ def test_of_a_run_that_failed_before_it_began_only_the_reason_is_told(
     code, out, _ = acked("run", "s.yaml")
     assert code == 3
     lines = out.splitlines()
-    assert [line.partition(" in ")[0] for line in lines[1:]] == ["  error: unshare is missing", "  kept"]
+    assert lines[:-1] == ["ERROR: unshare is missing", "", "tail (mode async, seed 3)"]
 
 
 def test_a_run_that_is_killed_says_where_its_record_is(
@@ -496,7 +498,9 @@ def test_the_exit_code_of_a_verification_is_its_worst_verdict(
 
 
 @pytest.mark.parametrize("title,cells", [("Modes and faults", 0), ("Cases", 1)])
-def test_a_table_says_what_was_tried_on_a_narrow_terminal_too(title: str, cells: int) -> None:
+def test_a_table_says_what_was_tried_on_a_narrow_terminal_too(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], title: str, cells: int
+) -> None:
     cell = RunSummary(
         name="06-semi-sync-wrong-promotion",
         mode="semi_sync_memory",
@@ -524,14 +528,15 @@ def test_a_table_says_what_was_tried_on_a_narrow_terminal_too(title: str, cells:
     )
     shown = {}
     for width in (80, 200):
-        display = Display(stderr=False)
-        display.console = console = Console(width=width, file=io.StringIO())
-        cli_verify._table(display, title, [cell])
-        shown[width] = console.file.getvalue()  # type: ignore[attr-defined]
-        words = ("semi_sync_memory", "inconclusive", "12345", "1234", "234", "failovers")
+        monkeypatch.setattr(Display, "width", width)
+        cli_verify._table(Display(stderr=False), title, [cell])
+        shown[width] = capsys.readouterr().out
+        tried = (
+            ("06-semi-sync-wrong-promotion", "234") if cells else ("semi_sync_memory", "one-way-primary-mute")
+        )
+        words = (*tried, "inconclusive", "12345", "1234", "failovers")
         assert all(word in shown[width] for word in words), shown[width]
-    joined = "".join(line[18:32].strip() for line in shown[80].splitlines()[2:])
-    assert joined.startswith("06-semi-sync-w" if cells else "partitionone-w")
+        assert max(map(len, shown[width].splitlines())) <= width
     assert all(word in shown[200] for word in ("1000/234", "11.50 s", "800 ms"))
 
 

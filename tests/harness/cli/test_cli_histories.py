@@ -31,9 +31,9 @@ def test_a_history_is_judged(acked, tmp_path):
     for name in ("history.edn", "."):
         code, out, err = acked("check", name, "--out", "kept")
         assert (code, err) == (1, "")
-        assert out.splitlines()[0].startswith("history.edn: VIOLATED (2 operations, format edn, read in ")
+        assert "\nhistory.edn (2 operations, format edn, read in " in out
         assert "  chosen by the operations: set-full" in out
-        assert "  violated: 1 element lost" in out
+        assert out.startswith("VIOLATED: 1 element lost\n")
         assert "  certificate: kept/certificate-set-full.json" in out
     kept = json.loads((tmp_path / "kept" / "certificate-set-full.json").read_text())
     assert kept["history"] == "history.edn"

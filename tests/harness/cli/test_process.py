@@ -166,8 +166,9 @@ IMPORTING = """
     sys.meta_path.insert(0, Finder())
 """
 REPORTING = """
-    for name in ("write_run", "write_verification"):
-        patch.setattr(report, name, first(kill, getattr(report, name)))
+    from harness.cli.commands import verify as verifying
+    for module, name in ((report, "write_run"), (verifying, "write_reports")):
+        patch.setattr(module, name, first(kill, getattr(module, name)))
 """
 CALLED = "    patch.setattr(cli, 'main', first(kill, cli.main))\n"
 EXITING = "    atexit.register(kill)\n"

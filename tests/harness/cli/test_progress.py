@@ -6,11 +6,8 @@ from pathlib import Path
 import pytest
 
 from harness.api.contract import Mode
-from harness.api.episode import Episode
 from harness.cli import cells
-from harness.cli.commands import run
 from harness.cli.display import Display
-from harness.history.operation import Invocation, Outcome
 from harness.record.result import RunResult
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
@@ -52,7 +49,6 @@ def test_a_line_for_each_cell() -> None:
 def show_cell(cell: CellResult) -> None:
     with Display(stderr=False) as display:
         progress = cells.CellProgress(display)
-        progress.started(cell.cell)
         progress.ended(cell, 1, 1)
 
 
@@ -79,23 +75,3 @@ def test_a_terminal_shows_lines_tables_and_the_status_literally(monkeypatch: pyt
         display.status(f"status {nasty}")
     for place in ("line", "cell", "status"):
         assert f"{place} [bold]not markup[/bold] [/] {{x}}\\x1b[2J" in screen.getvalue()
-
-
-def test_the_status_of_a_run_has_outcomes_and_active_faults(capsys: pytest.CaptureFixture[str]) -> None:
-    progress = run._Progress(Display(stderr=False, log_every_s=0))
-    progress.on_phase("run")
-    for outcome in (Outcome.OK, Outcome.OK, Outcome.INFO, Outcome.FAIL):
-        progress.on_return(Invocation(f="put"), process=1, outcome=outcome, call_ns=1, return_ns=2)
-    progress.on_episode(Episode(id=0, fault="kill", targets=("n1", "n2"), from_ns=1))
-    progress.on_episode(Episode(id=0, fault="kill", targets=("n1", "n2"), from_ns=1, until_ns=9))
-    assert capsys.readouterr().out.splitlines()[-2:] == [
-        "run       2 done, 1 unknown, 1 failed  [kill n1, n2]",
-        "run       2 done, 1 unknown, 1 failed",
-    ]
-
-
-def test_a_warning_of_a_run_stays_on_the_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
-    screen = terminal(monkeypatch)
-    with Display(stderr=False) as display:
-        run._Progress(display).on_warning("n1's log is nearly full\x1b[2J")
-    assert "n1's log is nearly full\\x1b[2J\n" in screen.getvalue()

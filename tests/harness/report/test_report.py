@@ -287,7 +287,7 @@ def test_lines_of_errors_are_told_whole() -> None:
         page("plain"), result=msgspec.structs.replace(result, checks=checks)
     ))).text  # fmt: skip
     assert text.count(long) == 1
-    told = list(summary_text.stories(checks))
+    told = list(summary_text.finding(Judgement.of(checks)))
     assert f"    {long}" in told
     assert sum("long)" in line for line in told) == 1
 

@@ -365,7 +365,7 @@ def test_a_very_long_run_has_the_same_marks(recorded: Path, monkeypatch: pytest.
 
 
 def test_the_story_of_a_primary_without_a_fence_can_be_read_in_a_minute(recorded: Path) -> None:
-    lines = sequence_text.chart(recorded).splitlines()
+    lines = sequence_text.drawn(sequence_text.chart_of(recorded)).splitlines()
     assert len(lines) < 200
     assert any("left out)" in line for line in lines)
     assert any(line.startswith("VIOLATED, says ") for line in lines)

@@ -411,10 +411,8 @@ def test_observers_see_every_return(path: Path) -> None:
         def __init__(self) -> None:
             self.returns: list[tuple[int, Outcome]] = []
 
-        def on_return(
-            self, invocation: Invocation, *, process: int, outcome: Outcome, call_ns: int, return_ns: int
-        ) -> None:
-            self.returns.append((call_ns, outcome))
+        def on_return(self, operation: Operation) -> None:
+            self.returns.append((operation.call_ns, operation.outcome))
 
     watch = Watch()
     done = drive(numbered(5), Made(fine), path, observer=watch)

@@ -247,7 +247,8 @@ def test_a_finding_is_replayed_exactly_and_shrunk(acked: Acked, tmp_path: Path) 
     code, out, _ = acked("replay", small["file"])
     assert code == 1
     assert "ran twice, with the same bytes" in out
-    assert "violated: copies: " in out
+    assert out.count("VIOLATED") == 1
+    assert "  copies        violated" in out
     page = Path(next(line for line in out.splitlines() if "page: " in line).split("page: ")[1])
     assert "Step by step" in page.read_text()
     assert scenario_file.load(page.parent / "scenario.yaml") == scenario_file.load(Path(small["file"])), (

@@ -72,7 +72,7 @@ def test_it_shrinks_to_a_few_operations(failing, tmp_path):
     result = running.perform(Recording(tmp_path, kept))
     assert result.verdict is Verdict.VIOLATED
     assert (shrunk.key, shrunk.title) in violations(result)
-    told = sequence_text.chart(tmp_path)
+    told = sequence_text.drawn(sequence_text.chart_of(tmp_path))
     assert f"VIOLATED, says {checker_of(shrunk.key)}: " in told
     assert ": append " in told
     assert len(told.splitlines()) < 150

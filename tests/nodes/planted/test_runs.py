@@ -97,7 +97,7 @@ def test_clients_run_what_is_planted(tmp_path: Path) -> None:
 def test_every_page_of_a_run_says_what_was_planted(tmp_path: Path) -> None:
     result = run(tmp_path, BUGS["half-is-a-quorum"])
     name = "reference with the planted bug half-is-a-quorum"
-    assert name in next(summary_text.lines(result))
+    assert name in "".join(summary_text.lines(result))
     assert summary.summarise(result, folder=None).system == name
     assert name in html.write_run(Recording(tmp_path)).read_text()
 

@@ -141,7 +141,8 @@ class Flaky(BaseFault):
             for done in asyncio.as_completed(sent):
                 answered, what, took_s = await done
                 if answered:
-                    return (Proof(what=f"{what} took {took_s * 1e3:.0f} ms", shown=took_s >= least_s),)
+                    what += f" took {took_s * 1e3:.0f} ms"
+                    return (Proof(what=what, shown=took_s >= least_s, round_trip_s=took_s),)
         finally:
             await together(cancel_and_wait(task) for task in sent)
         return ()

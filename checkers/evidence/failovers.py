@@ -2,7 +2,8 @@
 
 A failover counts if all of this is true:
 
-- The former primary acknowledged writes shortly before the fault, and was away when another node took over.
+- The former primary acknowledged writes shortly before a fault took it down or cut it off.
+- Another node took over before the former primary was back in its role.
 - The new primary acknowledged a write, and the final reads continue its history.
 
 Without such a failover, no number of faults shows what the system keeps when its primary dies. If the system
@@ -16,9 +17,10 @@ import numpy as np
 from msgspec import Struct
 
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.incidents import active_episodes, kept_down
+from checkers.evidence.incidents import FOREVER, active_episodes
 from checkers.evidence.text import at
-from harness.api import Cause, Effect, Elected, RecordedRun
+from harness.api import Cause, Effect, Elected, Episode, RecordedRun, Role
+from harness.api.observer import StatusSample
 
 SHORTLY_NS = 1_000_000_000
 """The longest time between the last acknowledgement and the fault."""
@@ -42,6 +44,10 @@ class _Term(Struct, frozen=True, kw_only=True):
     node: str
     at_ns: int
     election: Elected | None = None
+    vacant_ns: int | None = None
+    """If samples show the term: when the former primary last claimed its role."""
+    followed: bool = False
+    """The node was a replica since its last term, so it did not simply continue its own history."""
 
 
 def failovers(run: RecordedRun) -> tuple[Takeover, ...]:
@@ -53,6 +59,8 @@ def failovers(run: RecordedRun) -> tuple[Takeover, ...]:
         return _between(facts, _elected(facts))
     if any(episode.has_effect(Effect.FAILED_OVER) for episode in run.episodes):
         return tuple(_behind_endpoints(facts))
+    if any(sample.role is Role.PRIMARY for sample in run.statuses):
+        return _between(facts, _by_samples(run, run.survivor))
     found = _between(facts, _by_status(run, run.survivor))
     return (
         found
@@ -76,13 +84,21 @@ def _behind_endpoints(facts: RunFacts) -> Iterator[Takeover]:
 
 
 def _between(facts: RunFacts, terms: Iterable[_Term]) -> tuple[Takeover, ...]:
-    found = []
+    found: list[Takeover] = []
+    resumed, until_ns = None, FOREVER
     for former, term in reversed(list(pairwise(terms))):
-        if former.node != term.node:
-            doubt = _doubt(facts, former.node, term)
+        if former.node == term.node:
+            continue
+        if resumed is None:
+            doubt = _doubt(facts, former.node, term, until_ns)
             found.append(Takeover(former=former.node, successor=term.node, at_ns=term.at_ns, doubt=doubt))
-            if doubt is not None and not facts.run.reports:
-                break  # the former primary may have kept its data, so earlier failovers show nothing
+            if doubt is not None and not term.followed:
+                resumed = (
+                    term.node
+                )  # it may have kept its data, so the failovers since its last term show nothing
+        elif former.node == resumed and facts.run.statuses:
+            resumed = None
+        until_ns = term.at_ns
     return tuple(reversed(found))
 
 
@@ -92,7 +108,36 @@ def _elected(facts: RunFacts) -> Iterator[_Term]:
         return
     for epoch in reversed(facts.lineage.chain(facts.survivor_epoch)):
         if election := facts.lineage.elections.get(epoch):
-            yield _Term(node=election.node, at_ns=election.at_ns, election=election)
+            yield _Term(node=election.node, at_ns=election.at_ns, election=election, followed=True)
+
+
+def _by_samples(run: RecordedRun, survivor: str) -> Iterator[_Term]:
+    """Yield a term whenever another node starts to claim the role of the primary.
+
+    A deposed primary may go on claiming the role, or claim it again after a restart. Such a claim starts a term
+    only if it has a newer epoch, or if the current primary has given up the role.
+    """
+    *known, last = _by_status(run, survivor)
+    claims = (StatusSample(at_ns=term.at_ns, node=term.node, role=Role.PRIMARY) for term in known)
+    leader: StatusSample | None = None
+    claiming: set[str] = set()
+    for sample in sorted((*claims, *run.statuses), key=lambda sample: sample.at_ns):
+        if sample.role is Role.REPLICA:
+            claiming.discard(sample.node)
+        if sample.role is not Role.PRIMARY:
+            continue
+        followed = sample.node not in claiming
+        claiming.add(sample.node)
+        if leader is None:
+            yield _Term(node=sample.node, at_ns=sample.at_ns)
+        elif sample.node != leader.node:
+            if not (followed or sample.epoch > leader.epoch > 0 or leader.node not in claiming):
+                continue
+            # After the clients have stopped, the harness brings the former primary back for the election.
+            vacant_ns = leader.at_ns if sample.at_ns <= run.stopped_ns else sample.at_ns
+            yield _Term(node=sample.node, at_ns=sample.at_ns, vacant_ns=vacant_ns, followed=followed)
+        leader = sample
+    yield _Term(node=survivor, at_ns=last.at_ns, followed=survivor not in claiming)
 
 
 def _by_status(run: RecordedRun, survivor: str) -> Iterator[_Term]:
@@ -119,22 +164,39 @@ def _last(run: RecordedRun, survivor: str) -> _Term:
     return _Term(node=survivor, at_ns=max((run.stopped_ns, *healed_ns)))
 
 
-def _doubt(facts: RunFacts, former: str, term: _Term) -> str | None:
-    """Return why a failover does not count, or None if it does."""
+def _doubt(facts: RunFacts, former: str, term: _Term, until_ns: int) -> str | None:
+    """Return why a failover does not count, or None if it does. The new term lasted until `until_ns`."""
     episodes = facts.run.episodes
-    down = kept_down(episodes, term.at_ns, tolerance_ns=facts.tolerance_ns)
-    if former not in down and not _unheard(term.election, former):
+    hits = [episode for episode in episodes if _took_away(episode, former, term, facts.tolerance_ns)]
+    if not hits and not _unheard(term.election, former):
         return f"nothing shows that {former} was away when {term.node} became the primary"
-    hits_ns = (episode.from_ns for episode in episodes if former in episode.targets)
-    struck_ns = max((hit_ns for hit_ns in hits_ns if hit_ns <= term.at_ns), default=term.at_ns)
+    hits = hits or [each for each in episodes if former in each.targets and each.from_ns <= term.at_ns]
+    struck_ns = max((episode.from_ns for episode in hits), default=term.at_ns)
     acting = active_episodes(episodes, since_ns=struck_ns, until_ns=struck_ns)
     first_ns = min((episode.from_ns for episode in acting), default=struck_ns)
     returns_ns = facts.ledger.return_ns[facts.ledger.acknowledged()]
     if not ((returns_ns >= first_ns - SHORTLY_NS) & (returns_ns <= struck_ns)).any():
         return f"nothing had been acknowledged in the last {SHORTLY_NS / 1e9:g} s before the fault"
-    if not _acknowledged(facts, term):
+    if not _acknowledged(facts, former, term, until_ns):
         return f"{term.node} acknowledged nothing as the primary"
     return None
+
+
+def _took_away(episode: Episode, former: str, term: _Term, tolerance_ns: int) -> bool:
+    """Return whether an episode kept the former primary down, or apart from its successor, as its role ended."""
+    since_ns = term.at_ns if term.vacant_ns is None else term.vacant_ns
+    healing_ns = FOREVER if episode.healing_ns is None else episode.healing_ns
+    if episode.from_ns - tolerance_ns > term.at_ns or healing_ns + tolerance_ns < since_ns or not episode.bit:
+        return False
+    if episode.has_effect(Effect.KILLED, Effect.PAUSED):
+        return former in episode.targets
+    if term.election is None and term.vacant_ns is None:
+        return False  # replies don't show who leads, because both sides of a cut may answer
+    if term.election is not None and former in term.election.heard:
+        return False
+    if links := [set(link) for proof in episode.injected for link in proof.cut]:
+        return {former, term.node} in links
+    return former in episode.targets and episode.has_effect(Effect.NETWORK_CUT, Effect.PARTLY_KILLED)
 
 
 def _unheard(election: Elected | None, node: str) -> bool:
@@ -142,10 +204,14 @@ def _unheard(election: Elected | None, node: str) -> bool:
     return election is not None and election.cause is Cause.ELECTION and node not in election.heard
 
 
-def _acknowledged(facts: RunFacts, term: _Term) -> bool:
-    """Return whether a primary acknowledged a write in its term. The write after the last heal counts."""
+def _acknowledged(facts: RunFacts, former: str, term: _Term, until_ns: int) -> bool:
+    """Return whether a write was acknowledged in a term. The write after the last heal counts.
+
+    Many systems answer through any node, so only the answers of the former primary are left out.
+    """
     ledger, run = facts.ledger, facts.run
-    if run.recovered and run.survivor == term.node:
+    if run.recovered and run.survivor == term.node and until_ns == FOREVER:
         return True
-    by = ledger.node == (ledger.nodes.index(term.node) if term.node in ledger.nodes else len(ledger.nodes))
-    return bool((ledger.acknowledged() & by & (ledger.return_ns >= term.at_ns)).any())
+    stale = ledger.node == (ledger.nodes.index(former) if former in ledger.nodes else len(ledger.nodes))
+    within = (ledger.return_ns >= term.at_ns) & (ledger.return_ns <= until_ns)
+    return bool((ledger.acknowledged() & ~stale & within).any())

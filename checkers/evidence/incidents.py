@@ -111,14 +111,14 @@ def down(episodes: Iterable[Episode], node: str) -> tuple[tuple[int, int], ...]:
     )
 
 
-def kept_down(episodes: Iterable[Episode], at_ns: int, *, tolerance_ns: int = 0) -> set[str]:
+def kept_down(episodes: Iterable[Episode], at_ns: int) -> set[str]:
     """Return the nodes that were killed, paused or without power at a time."""
     return {
         node
         for episode in episodes
         if episode.has_effect(Effect.KILLED, Effect.PAUSED)
         and episode.bit
-        and episode.from_ns - tolerance_ns <= at_ns <= _first(episode.healing_ns) + tolerance_ns
+        and episode.from_ns <= at_ns <= _first(episode.healing_ns)
         for node in episode.targets
     }
 

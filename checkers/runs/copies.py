@@ -68,6 +68,8 @@ class CopiesAtAck:
         degraded = ledger.operations(ledger.acknowledged() & ledger.degraded)
         short, unproved, untraced = map(ledger.operations, (copies.short, copies.unproved, copies.untraced))
         figures = {"judged": acknowledged - untraced, "short": short, "unproved": unproved}
+        if known := [len(holders.disk) for holders in copies.patterns if not holders.unknown]:
+            figures["fewest_disks"] = min(known)
         if not acknowledged:
             return replace(undecided(self.name, "no write was acknowledged"), figures=figures)
         findings = list(_findings(facts, copies))

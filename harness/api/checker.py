@@ -15,6 +15,7 @@ from harness.api.diagnosis import Diagnosis
 from harness.api.episode import Episode
 from harness.api.events import NodeEvent
 from harness.api.machine import Death
+from harness.api.observer import StatusSample
 from harness.api.workload import Workload
 from harness.history.history import History
 from harness.verdict import NOT_JUDGED, Verdict, merge
@@ -82,6 +83,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """After recovery, all nodes had applied the same entries."""
     stopped_ns: int
     """When the clients stopped, before the final reads."""
+    statuses: Sequence[StatusSample] = ()
+    """Samples of the nodes' roles, by time. Empty in a simulation, and if the system `reports`."""
     first_primary: str | None = None
     """The primary when the clients started, if known."""
     last_primary: str | None = None

@@ -64,6 +64,8 @@ class Proof(Struct, frozen=True, kw_only=True):
     shown: bool
     idle: bool = False
     node: str | None = None
+    round_trip_s: float | None = None
+    """The time that a probe took over a link that the fault delays."""
 
 
 def idle(what: str, node: str | None = None) -> Proof:

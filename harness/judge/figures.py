@@ -1,7 +1,7 @@
 """Measures a run: the number of writes, their latency, and the recovery time."""
 
 from array import array
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
@@ -10,7 +10,8 @@ from harness.api.episode import Episode
 from harness.api.workload import Workload
 from harness.history.history import History
 from harness.history.operation import Outcome
-from harness.record.result import Latency
+from harness.record.result import Latency, Stretch
+from harness.record.run_state import RunState
 
 if TYPE_CHECKING:
     import numpy as np
@@ -37,15 +38,18 @@ class Figures(Struct, frozen=True, kw_only=True):
     by_clients: int
     latency: Latency
     rto: float | None
+    stretches: tuple[Stretch, ...]
 
 
-def measure(history: History, workload: Workload, episodes: Sequence[Episode]) -> Figures:
-    """Read the history once and return its figures; holds 16 bytes for each acknowledged write."""
+def measure(
+    history: History, workload: Workload, episodes: Sequence[Episode], state: RunState | None = None
+) -> Figures:
+    """Read the history once and return its figures; holds 17 bytes for each write."""
     import numpy as np
 
     counts = dict.fromkeys(Outcome, 0)
     calls, returns = array("q"), array("q")
-    own_returns = array("q")
+    own_returns, unanswered, degraded = array("q"), array("q"), array("b")
     last_call_ns = 0
     # After an operator's promotion, the harness's writes measure its own wait and not the system's recovery.
     helped_ns = min((episode.from_ns for episode in episodes if episode.compared), default=None)
@@ -60,17 +64,49 @@ def measure(history: History, workload: Workload, episodes: Sequence[Episode]) -
             if is_client:
                 calls.append(operation.call_ns)
                 returns.append(operation.return_ns)
+                degraded.append(operation.degraded)
             elif helped_ns is None or operation.return_ns < helped_ns:
                 own_returns.append(operation.return_ns)
-    returned = np.asarray(returns)
+        elif is_client:
+            unanswered.append(operation.call_ns)
+    called, returned = np.asarray(calls), np.asarray(returns)
+
+    def stretch(name: str | None, from_ns: int, until_ns: int, round_trip_s: float | None) -> Stretch:
+        tried = np.concatenate((called, np.asarray(unanswered)))
+        answered = (called >= from_ns) & (returned <= until_ns)
+        return Stretch(
+            episode=name,
+            seconds=max(0, until_ns - from_ns) / 1e9,
+            called=int(((tried >= from_ns) & (tried <= until_ns)).sum()),
+            acknowledged=int(answered.sum()),
+            degraded=int(np.asarray(degraded)[answered].sum()),
+            latency=_latency(returned[answered] - called[answered]),
+            round_trip_s=round_trip_s,
+        )
+
     return Figures(
         acknowledged=counts[Outcome.OK],
         failed=counts[Outcome.FAIL],
         unknown=counts[Outcome.INFO],
+        stretches=tuple(stretch(*span) for span in _spans(episodes, state)),
         by_clients=len(returns),
-        latency=_latency(returned - np.asarray(calls)),
+        latency=_latency(returned - called),
         rto=_rto(np.sort(np.concatenate((returned, np.asarray(own_returns)))), last_call_ns, episodes),
     )
+
+
+def _spans(
+    episodes: Sequence[Episode], state: RunState | None
+) -> Iterator[tuple[str | None, int, int, float | None]]:
+    """Yield name, start, end and round trip of the time before all faults, and of each name's last episode."""
+    named = {episode.name: episode for episode in episodes if episode.name and episode.bit}
+    if not named or state is None or state.started_ns is None or state.stopped_ns is None:
+        return
+    yield None, state.started_ns, min(episode.from_ns for episode in episodes), state.round_trip_s
+    for name, episode in named.items():
+        if episode.injected_ns is not None and episode.healing_ns is not None:
+            trip_s = next((proof.round_trip_s for proof in episode.injected if proof.round_trip_s), None)
+            yield name, episode.injected_ns, min(episode.healing_ns, state.stopped_ns), trip_s
 
 
 def _latency(spans_ns: "NDArray[np.int64]") -> Latency:

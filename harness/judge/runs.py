@@ -90,6 +90,7 @@ def _for_checkers(recording: Recording, state: RunState, limits: Limits) -> Reco
         episodes=recording.episodes,
         clock_error_ns=recording.reports.clock_error_ns,
         reports=isinstance(recording.system, Reports),
+        statuses=() if isinstance(recording.system, Reports) else recording.statuses,
         survivor=state.survivor,
         first_primary=state.first_primary,
         last_primary=state.last_primary,
@@ -109,7 +110,7 @@ def _for_checkers(recording: Recording, state: RunState, limits: Limits) -> Reco
 
 
 def _judge(run: RecordedRun, scenario: Scenario, state: RunState | None, *, killed: bool) -> RunResult:
-    measured = figures.measure(run.history, run.workload, run.episodes)
+    measured = figures.measure(run.history, run.workload, run.episodes, state)
     sound = soundness.judge(
         state,
         run.episodes,
@@ -150,6 +151,7 @@ def _conclude(
         unknown=measured.unknown,
         rto=measured.rto,
         latency=measured.latency,
+        stretches=measured.stretches,
         episodes=tuple(run.episodes),
         warnings=(*state.warnings, *cut),
     )

@@ -28,6 +28,22 @@ class Latency(Struct, frozen=True, kw_only=True):
     p99: float | None = None
 
 
+class Stretch(Struct, frozen=True, kw_only=True):
+    """The writes that clients called during a named episode, or before the first fault if `episode` is None.
+
+    A write counts as `acknowledged` only if its answer came within the stretch. `round_trip_s` is the time that a
+    probe took: over a link that the episode delayed, or before the first fault from the clients to the primary.
+    """
+
+    episode: str | None
+    seconds: float
+    called: int
+    acknowledged: int
+    degraded: int
+    latency: Latency
+    round_trip_s: float | None
+
+
 class FaultTally(Struct, frozen=True, kw_only=True):
     """What became of the planned faults. A list names a fault once for each step of the plan.
 
@@ -78,6 +94,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     rto: float | None = None
     failovers: int = 0
     latency: Latency = Latency()
+    stretches: tuple[Stretch, ...] = ()
+    """Empty unless the scenario names an episode."""
     checks: tuple[CheckResult, ...] = ()
     causes: tuple[RootCause, ...] = ()
     """The findings of all checks, folded by cause. The gravest comes first."""

@@ -37,6 +37,8 @@ class RunState(Struct, kw_only=True):
     sealed: bool = False
     installed: tuple[str, ...] = ()
     version: str = ""
+    round_trip_s: float | None = None
+    """The time of a probe from the clients to the first primary and back."""
     seconds: Mapping[str, float] = {}
 
 

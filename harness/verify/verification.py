@@ -26,7 +26,7 @@ from harness.run.interrupts import Interrupts
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict, exit_code, merge
-from harness.verify import matrix, processes
+from harness.verify import comparison, matrix, processes
 from harness.verify.matrix import Cell, Plan
 
 GRACE_S = 60.0
@@ -98,7 +98,7 @@ def plan_cells(plan: Plan) -> tuple[Cell, ...]:
             raise UsageError(f"--{option} {name}: {error}") from error
     plan = msgspec.structs.replace(plan, failover=_failover(plan))
     textbook = [scenario_file.parse(text, f"textbook/{name}") for name, text in matrix.textbook_texts()]
-    cells = matrix.cells(plan, textbook)
+    cells = (*matrix.cells(plan, textbook), *comparison.cells(plan))
     with contextlib.suppress(SettingError):  # a refused setting only skips the cells that use it
         assembly.system(cells[0].scenario)
     return cells
@@ -197,6 +197,7 @@ def conclude(
         failovers=sum(each.result.failovers for each in done),
         without_failover=without,
         certainty=certainty.by_mode(summaries),
+        comparison=comparison.of([(each.cell, each.result) for each in done], plan.machines[0]),
         cells=summaries,
         not_run=not_run,
         seconds=round(seconds, 1),

@@ -47,12 +47,18 @@ def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path)
     assert {(cell["mode"], cell["fault"]) for cell in matrix} == {(m, f) for m in MODES for f in FAULTS}
     assert all(cell["acknowledged"] > 50 for cell in matrix)
     assert all(cell["failovers"] for cell in matrix if cell["fault"] == "failover")
-    textbook = {cell["name"]: cell for cell in result["cells"] if cell["fault"] is None}
+    textbook = {cell["name"]: cell for cell in result["cells"] if cell["name"][0].isdigit()}
     assert textbook.keys() >= LOSING
     for name, cell in textbook.items():
         assert cell["forbidden"] == 0
         assert (cell["permitted"] > 0) is (name in LOSING), f"{name}: {cell['permitted']} lost"
         assert cell["rpo"]["operations"] == cell["lost"]
+    rows = {name: [value["text"] for value in row] for name, row in result["comparison"]["rows"].items()}
+    assert rows["Copies at the acknowledgement"] == ["1 of 3 disks", "2 of 3 disks", "3 of 3 disks"]
+    assert rows["Loss at a failover"][1:] == ["none", "none"]
+    assert any(
+        "× the round trip" in value["detail"] for value in result["comparison"]["rows"]["Median latency"]
+    )
 
 
 def test_the_harness_can_say_no(tmp_path: Path) -> None:

@@ -1,11 +1,13 @@
 """Which failovers count: each condition on its own, for systems that report their elections and for others."""
 
 import pytest
-from recorded_runs import NODES, Script
+from recorded_runs import NODES, Script, ms
 
 from checkers.evidence.failovers import failovers
 from harness.api.contract import Mode
 from harness.api.events import Cause
+from harness.api.observer import StatusSample
+from harness.api.system import Role
 from harness.history.operation import Outcome
 
 
@@ -159,3 +161,52 @@ def test_where_any_node_answers_clients_the_status_counts():
     answers += [(700 + 50 * index, f"n{index % 2 + 2}") for index in range(6)]
     assert counted(unreported(*answers, first_primary="n1", last_primary="n2")) == [("n1", "n2")]
     assert counted(unreported(*answers, first_primary="n2", last_primary="n2")) == [], "n1 only followed"
+
+
+def sampled(roles, *faults, quiet=()):
+    """Return a run with a round of samples every 500 ms, such as "Pr-": primary, replica, no answer.
+
+    A fault is (name, node, from, until) in rounds. A write follows each round that is not `quiet`.
+    """
+    script, rounds = Script(Mode.ASYNC, reports=False), roles.split()
+    written = [index for index in range(len(rounds)) if index not in quiet]
+    for index in written:
+        script.append(index, at=500 * index + 50, by=None)
+    for fault, node, first, last in faults:
+        script.episode(fault, node, at=500 * first - 100, until=500 * last + 100)
+    statuses = [
+        StatusSample(
+            at_ns=ms(500 * index), node=node, role={"P": Role.PRIMARY, "r": Role.REPLICA}.get(letter)
+        )
+        for index, letters in enumerate(rounds)
+        for node, letter in zip(NODES, letters, strict=True)
+    ]
+    survivor = NODES[rounds[-1].index("P")]
+    script.final(survivor, {"list-0": written})
+    return " ".join(
+        f"{old}>{new}" for old, new in counted(script.run(survivor, first_primary="n1", statuses=statuses))
+    )
+
+
+def test_a_long_run_counts_each_failover_though_it_ends_where_it_began():
+    faults = ("kill", "n1", 1, 2), ("partition", "n2", 4, 6), ("pause", "n3", 8, 9)
+    assert sampled("Prr -rr -Pr rPr rPr rPP rPP rrP rr- Pr- PrP Prr", *faults) == "n1>n2 n2>n3 n3>n1"
+
+
+def test_a_primary_that_restarts_before_the_election_is_over_has_still_lost_its_role():
+    assert sampled("Prr -rr rrr rPr", ("kill", "n1", 1, 1)) == "n1>n2"
+    assert sampled("Prr -rr Prr rPr", ("kill", "n1", 1, 1)) == "", "n1 led again, and then handed over"
+
+
+def test_a_switchover_neither_counts_nor_cancels_an_earlier_failover():
+    assert sampled("Prr -Pr rPr Prr", ("kill", "n1", 1, 1)) == "n1>n2"
+    assert sampled("Prr Prr rPr", ("partition", "n3", 1, 2)) == ""
+
+
+def test_a_primary_that_comes_back_and_prevails_cancels_only_its_own_failover():
+    assert sampled("Prr -Pr rPr r-P rPP rPr", ("kill", "n1", 1, 1), ("kill", "n2", 3, 3)) == "n1>n2"
+
+
+def test_of_many_failovers_only_those_with_writes_just_before_count():
+    faults = ("kill", "n1", 1, 1), ("kill", "n2", 6, 6)
+    assert sampled("Prr -Pr rPr rPr rPr rPr r-P rrP", *faults, quiet=(3, 4, 5)) == "n1>n2"

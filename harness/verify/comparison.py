@@ -1,0 +1,196 @@
+"""The textbook comparison of async, semi-sync and sync, filled with the values that a verification measured.
+
+Copies and losses come from the matrix. For the rest, each mode has a cell that runs undisturbed, then with a slow
+replica, and then with a dead one. Local machines can't delay packets, so the reference store also runs on distant
+machines in simulation. A value without evidence is "not measured": the contract never fills a gap.
+"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+
+from msgspec import Struct
+
+from harness.api.contract import Mode
+from harness.record.result import RunResult, Stretch
+from harness.record.summary import Comparison, MeasuredValue
+from harness.report.summary_text import milliseconds
+from harness.scenario.scenario import SIMULATED, FaultStep, Scenario
+from harness.text import plural
+from harness.verdict import Verdict
+from harness.verify.matrix import FAILOVER, Cell, Plan, seed_of
+
+MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
+
+FEWEST_WRITES = 5
+"""A median needs this many acknowledged writes."""
+
+_REPLICA, _DISTANT = "slow-and-dead-replica", "distant-replicas"
+_SLOW = FaultStep(
+    fault="slow", target="replica", at_s=1.2, for_s=1.5, bind="slow", options={"share": 0.8, "period_s": 0.25}
+)
+_DEAD = FaultStep(fault="kill", target="$slow", at_s=3.2, for_s=1.6, bind="dead")
+_DELAY = FaultStep(fault="flaky", target="primary", at_s=0.5, for_s=4, bind="delay", options={"delay_ms": 10})
+
+
+def cells(plan: Plan) -> Iterator[Cell]:
+    """Yield the cells that only the comparison needs. A plan that names faults, cases or scenarios has none."""
+    modes = [mode for mode in MODES if not plan.modes or mode in plan.modes]
+    if len(modes) < 2 or plan.faults or plan.cases or plan.scenarios:
+        return
+    for mode in modes:
+        yield _cell(plan, mode, _REPLICA, plan.machines[0], (_SLOW, _DEAD))
+        if plan.system == Plan().system:
+            yield _cell(plan, mode, _DISTANT, SIMULATED, (_DELAY,))
+
+
+def _cell(plan: Plan, mode: Mode, what: str, machines: str, faults: tuple[FaultStep, ...]) -> Cell:
+    name = f"{mode}-{what}"
+    scenario = Scenario(
+        name=name,
+        description=f"Measures the latency of writes in mode {mode}, for the comparison of modes.",
+        system=plan.system,
+        mode=mode,
+        nodes=plan.nodes,
+        machines=machines,
+        clients=16,  # enough that a waiting write does not delay the next call
+        rate=50.0,
+        seed=seed_of(plan.seed, name),
+        faults=faults,
+        expect={"loss": "none"} if plan.expect_no_loss else {},
+    )
+    return Cell(name=name, title=name, fault=None, scenario=scenario)
+
+
+def of(done: Sequence[tuple[Cell, RunResult]], machines: str) -> Comparison | None:
+    """Return the comparison on one kind of machines, or None if the matrix has fewer than two of its modes."""
+    matrix = [(cell, result) for cell, result in done if cell.fault and cell.scenario.machines == machines]
+    by_name = {cell.name: result for cell, result in done}
+    columns = [
+        _ModeRuns(mode, rows, by_name)
+        for mode in MODES
+        if (rows := [(cell, result) for cell, result in matrix if cell.scenario.mode is mode])
+    ]
+    if len(columns) < 2:
+        return None
+    return Comparison(
+        modes=tuple(each.mode for each in columns),
+        rows={name: tuple(_value(measure, each) for each in columns) for name, measure in _ROWS.items()},
+    )
+
+
+class _Unmeasured(Exception):
+    """The runs don't show a value. The arguments are the reason and, optionally, the name of a cell."""
+
+
+class _ModeRuns(Struct, frozen=True):
+    """One mode's row of the matrix, and all results by the name of their cell."""
+
+    mode: Mode
+    matrix: Sequence[tuple[Cell, RunResult]]
+    by_name: Mapping[str, RunResult]
+
+    def failovers(self) -> list[tuple[Cell, RunResult]]:
+        found = [
+            (cell, result)
+            for cell, result in self.matrix
+            if result.failovers
+            and (result.lost or (cell.fault == FAILOVER and result.verdict is Verdict.HOLDS))
+        ]
+        if not found:
+            raise _Unmeasured("no cell of the failover column was judged")
+        return found
+
+    def stretch(self, what: str, step: FaultStep | None) -> tuple[str, Stretch]:
+        """Return the name of a cell, and its writes during a step or before all steps."""
+        name = f"{self.mode}-{what}"
+        if (result := self.by_name.get(name)) is None:
+            raise _Unmeasured("no such cell ran")
+        if result.verdict is not Verdict.HOLDS:
+            raise _Unmeasured(
+                "the cell was skipped" if result.skipped else f"the cell ended as {result.verdict}", name
+            )
+        if result.failovers:
+            raise _Unmeasured("a failover disturbed the run", name)
+        found = next((each for each in result.stretches if each.episode == (step and step.bind)), None)
+        if found is None or found.called < FEWEST_WRITES:
+            raise _Unmeasured("too few writes were called", name)
+        return name, found
+
+
+def _value(measure: Callable[[_ModeRuns], MeasuredValue], runs: _ModeRuns) -> MeasuredValue:
+    try:
+        return measure(runs)
+    except _Unmeasured as why:
+        return MeasuredValue("not measured", *why.args)
+
+
+def _copies(runs: _ModeRuns) -> MeasuredValue:
+    found = [
+        (check.figures["fewest_disks"], check.figures["judged"], cell)
+        for cell, result in runs.matrix
+        for check in result.checks
+        if "fewest_disks" in check.figures
+    ]
+    if not found:
+        raise _Unmeasured("no node reported its copies")
+    fewest, _, cell = min(found, key=lambda each: each[0])
+    detail = f"the fewest among {sum(writes for _, writes, _ in found):,} writes"
+    return MeasuredValue(f"{fewest} of {cell.scenario.nodes} disks", detail, cell.name)
+
+
+def _loss(runs: _ModeRuns) -> MeasuredValue:
+    found = runs.failovers()
+    cell, worst = max(found, key=lambda each: each[1].lost or 0)
+    if not worst.lost or worst.rpo is None:
+        failovers = plural(sum(result.failovers for _, result in found), "failover")
+        return MeasuredValue("none", f"in {failovers} with replicas cut off", cell.name)
+    detail = f"those of the last {worst.rpo.seconds:.2f} s, in the worst run"
+    return MeasuredValue(plural(worst.lost, "write"), detail, cell.name)
+
+
+def _against_round_trip(name: str, stretch: Stretch, between: str) -> MeasuredValue:
+    if stretch.acknowledged < FEWEST_WRITES or stretch.latency.p50 is None:
+        raise _Unmeasured("too few writes were acknowledged", name)
+    detail = "the round trip was not measured"
+    if trip_s := stretch.round_trip_s:
+        detail = f"{stretch.latency.p50 / trip_s:.1f} × the round trip of {trip_s * 1e3:.2f} ms {between}"
+    return MeasuredValue(milliseconds(stretch.latency.p50), detail, name)
+
+
+def _disturbed(runs: _ModeRuns, step: FaultStep) -> MeasuredValue:
+    name, stretch = runs.stretch(_REPLICA, step)
+    detail = f"{stretch.acknowledged} of {stretch.called} writes acknowledged in {stretch.seconds:.1f} s"
+    if _blocked(stretch):
+        return MeasuredValue("writes stall" if stretch.acknowledged else "writes block", detail, name)
+    detail += f", {stretch.degraded} of them degraded" if stretch.degraded else ""
+    return MeasuredValue(
+        milliseconds(stretch.latency.p50), f"p99 {milliseconds(stretch.latency.p99)}; {detail}", name
+    )
+
+
+def _blocked(stretch: Stretch) -> bool:
+    """Return whether most writes got no answer, so that the median latency is unknown."""
+    return 2 * stretch.acknowledged < stretch.called
+
+
+def _best_for(runs: _ModeRuns) -> MeasuredValue:
+    for cell, result in runs.matrix:
+        if result.verdict is Verdict.VIOLATED:
+            return MeasuredValue("no advice", "a cell of this mode is violated", cell.name)
+    if any(result.lost for _, result in runs.failovers()):
+        return MeasuredValue("data that you can afford to lose", "caches, metrics, copies at a distant site")
+    if _blocked(runs.stretch(_REPLICA, _DEAD)[1]):
+        return MeasuredValue("data that matters more than uptime", "ledgers, payments")
+    return MeasuredValue("data that must survive and stay writable", "most databases")
+
+
+_ROWS: Mapping[str, Callable[[_ModeRuns], MeasuredValue]] = {
+    "Copies at the acknowledgement": _copies,
+    "Loss at a failover": _loss,
+    "Median latency": lambda runs: _against_round_trip(*runs.stretch(_REPLICA, None), "to the primary"),
+    "With distant replicas (simulated)": lambda runs: _against_round_trip(
+        *runs.stretch(_DISTANT, _DELAY), "to a replica"
+    ),
+    "With a slow replica": lambda runs: _disturbed(runs, _SLOW),
+    "With a dead replica": lambda runs: _disturbed(runs, _DEAD),
+    "Best for": _best_for,
+}

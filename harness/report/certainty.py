@@ -105,7 +105,7 @@ def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
         if count:
             yield f"{'The run' if len(runs) == 1 else f'{count} of {len(runs)} runs'} {what}."
     if unread := sum(run.acknowledged - run.looked_for for run in runs):
-        yield f"The final reads did not look for {plural(unread, 'acknowledged write')}."
+        yield f"The final reads did not look for {unread:,} of the acknowledged writes."
     if 0 < (longest_s := max((run.clients_s for run in runs), default=0)) < SHORT_S:
         span = f"only {longest_s:.1f} s" if len(runs) == 1 else f"less than {SHORT_S:g} s in each run"
         yield f"The clients worked for {span}. Defects that need more time or data stay hidden."

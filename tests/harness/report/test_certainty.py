@@ -1,0 +1,102 @@
+"""The bound on the risk of a failover appears only when the runs justify it."""
+
+import pytest
+from msgspec.structs import replace
+
+from harness.api.checker import not_judged, result_of
+from harness.api.episode import Episode, Proof, idle
+from harness.judge import soundness
+from harness.record.result import RunResult
+from harness.record.summary import FirstTry, summarise
+from harness.report import certainty
+from harness.scenario.scenario import FaultStep
+from harness.verdict import Verdict
+
+CLEAN = RunResult(
+    name="x", verdict=Verdict.HOLDS, mode="sync", seed=1, machines="local", clients_s=600.0,
+    acknowledged=48_211, looked_for=48_211, lost=0, failovers=37,
+)  # fmt: skip
+
+
+def run(**changes):
+    return summarise(replace(CLEAN, **changes), folder=None)
+
+
+def test_the_rule_of_three():
+    sure = certainty.of([run()])
+    assert sure.sentence == (
+        "0 of 48,211 writes lost over 37 failovers: if failovers like these are independent, "
+        "fewer than one in 12 loses a write (95 % confidence)"
+    )
+    assert sure.weaknesses == ()
+
+
+def test_the_bound_never_claims_more_than_the_exact_binomial_bound():
+    for failovers in range(10, 500):
+        sentence = certainty.of([run(failovers=failovers)]).sentence
+        one_in = int(sentence.partition("one in ")[2].split()[0])
+        assert (1 - 1 / one_in) ** failovers < 0.05
+
+
+@pytest.mark.parametrize(
+    "runs,weakness",
+    [
+        ([run(failovers=9)], "Only 9 failovers counted"),
+        ([run(failovers=0)], "No failover counted"),
+        ([run(verdict=Verdict.INCONCLUSIVE)], "The run could not be judged"),
+        ([run(failovers=9), run(verdict=Verdict.ERROR)], "1 of 2 runs could not be judged"),
+        ([run(lost=None, looked_for=0)], "did not look for 48,211"),
+        ([run(machines="sim", failovers=9, name=name) for name in "ab"], "1 simulated run repeated a seed"),
+    ],
+)
+def test_too_little_evidence_gives_a_reason_and_no_bound(runs, weakness):
+    sure = certainty.of(runs)
+    assert sure.sentence is None
+    assert weakness in " ".join(sure.weaknesses)
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        run(lost=1, permitted=1),
+        run(lost=1, verdict=Verdict.INCONCLUSIVE),
+        run(lost=1, machines="sim", failovers=1),
+        run(verdict=Verdict.VIOLATED),
+        replace(run(), first_try=FirstTry(verdict=Verdict.ERROR, why="", lost=1, folder="")),
+    ],
+)
+def test_one_bad_run_rules_out_the_bound(other):
+    assert certainty.of([run(machines="sim"), other]).sentence is None
+
+
+def test_real_runs_count_again_with_the_same_seed_and_simulated_runs_with_another():
+    assert certainty.of([run(), run(), run(machines="sim"), run(machines="sim", seed=2)]).failovers == 4 * 37
+
+
+def test_faults_and_checks_that_showed_nothing_are_named():
+    shown = (Proof(what="", shown=True),)
+    episodes = [
+        Episode(id=0, fault="kill", targets=("n1",), from_ns=0, injected=shown, healed=shown),
+        Episode(id=1, fault="pause", targets=(), from_ns=0, injected=(idle(""),), healed=shown),
+        Episode(id=2, fault="slow", targets=("n1",), from_ns=0, injected=shown),
+    ]
+    planned = [FaultStep(fault=name, otherwise="kill", at_s=0) for name in ("power-cut", "pause", "slow")]
+    checks = not_judged("copies", "no reports"), result_of("durability", "")
+    assert certainty.of(
+        [run(faults=soundness.tally(planned, episodes), checks=checks, clients_s=4)]
+    ).weaknesses == (
+        "The clients worked for only 4.0 s. Defects that need more time or data stay hidden.",
+        "1 fault was skipped: power-cut.",
+        "1 fault was idle, with nothing to act on: pause.",
+        "1 fault was not proved to have acted and healed: slow.",
+        "1 check did not apply: copies.",
+    )
+
+
+def test_a_verification_keeps_modes_systems_and_cases_apart():
+    cell, case = replace(run(), fault="kill"), run(name="both-disks", lost=5, permitted=5)
+    found = certainty.by_mode([cell, case, run(mode="async", lost=2)])
+    assert found["sync"].sentence and "both-disks" in found["sync"].weaknesses[-1]
+    assert found["async"].tally == "2 of 48,211 writes lost over 37 failovers"
+    assert certainty.by_mode([cell, replace(case, verdict=Verdict.VIOLATED)])["sync"].sentence is None
+    assert list(certainty.by_mode([run(system="a"), run(system="b")])) == ["a sync", "b sync"]

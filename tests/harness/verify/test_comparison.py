@@ -1,0 +1,62 @@
+"""The comparison of modes shows what the runs measured, and nothing else."""
+
+import pytest
+from msgspec.structs import replace
+
+from harness.api.contract import Mode
+from harness.record.recording import Recording
+from harness.run import running
+from harness.verdict import Verdict
+from harness.verify import comparison, verification
+from harness.verify.matrix import Plan
+
+
+@pytest.fixture(scope="module")
+def done(tmp_path_factory):
+    plan = Plan(modes=comparison.MODES, machines=("sim",))
+    cells = [cell for cell in verification.plan_cells(plan) if cell.variant == "all-cut-off"]
+    return [
+        (cell, running.perform(Recording(tmp_path_factory.mktemp("run"), replace(cell.scenario, rate=40.0))))
+        for cell in (*cells, *comparison.cells(plan))
+    ]
+
+
+def texts(done):
+    return {name: [value.text for value in row] for name, row in comparison.of(done, "sim").rows.items()}
+
+
+def test_the_simulated_store_behaves_as_the_textbook_says(done):
+    rows, found = comparison.of(done, "sim").rows, texts(done)
+    assert found["Copies at the acknowledgement"] == ["1 of 3 disks", "2 of 3 disks", "3 of 3 disks"]
+    assert found["Loss at a failover"] == [f"{done[0][1].lost} writes", "none", "none"]
+    trips = [round(float(value.detail.split()[0])) for value in rows["With distant replicas (simulated)"]]
+    assert trips == [0, 1, 1]
+    *quick, waiting = (float(text.removesuffix(" ms")) for text in found["With a slow replica"])
+    assert waiting > 10 * max(quick)
+    assert [text == "writes block" for text in found["With a dead replica"]] == [False, False, True]
+    assert len(set(found["Best for"])) == 3
+    for row in list(rows.values())[:-1]:
+        assert [value.cell.partition("-")[0] for value in row] == list(comparison.MODES)
+
+
+def test_the_values_follow_the_runs_and_not_the_name_of_the_mode(done):
+    results = {cell.name: result for cell, result in done}
+    all_async = [(cell, results["async-" + cell.name.partition("-")[2]]) for cell, _ in done]
+    assert all(len(set(row)) == 1 for row in texts(all_async).values())
+
+
+def test_a_run_that_is_missing_or_without_a_verdict_measures_nothing(done):
+    doubtful = [(cell, replace(result, verdict=Verdict.INCONCLUSIVE, checks=())) for cell, result in done]
+    assert {row[-1] for row in texts(doubtful).values()} == {"not measured"}
+    assert texts(done[:3])["With a dead replica"] == ["not measured"] * 3
+    assert comparison.of(done[:1], "sim") is None
+
+
+def test_a_violated_mode_is_recommended_for_nothing(done):
+    violated = [(cell, replace(result, verdict=Verdict.VIOLATED)) for cell, result in done]
+    assert texts(violated)["Best for"] == ["no advice"] * 3
+
+
+def test_only_a_plan_of_whole_modes_gets_more_cells():
+    assert not [*comparison.cells(Plan(modes=(Mode.SYNC,))), *comparison.cells(Plan(faults=("kill",)))]
+    assert {cell.scenario.machines for cell in comparison.cells(Plan(system="redis"))} == {"local"}

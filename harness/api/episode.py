@@ -62,10 +62,10 @@ class Proof(Struct, frozen=True, kw_only=True):
 
     what: str
     shown: bool
-    idle: bool = False
-    node: str | None = None
     round_trip_s: float | None = None
     """The time that a probe took over a link that the fault delays."""
+    idle: bool = False
+    node: str | None = None
 
 
 def idle(what: str, node: str | None = None) -> Proof:

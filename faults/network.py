@@ -109,7 +109,7 @@ class Partition(BaseFault):
             probes.probe_open(world, others, within_s=_OPEN_S, seed=self._seed),
         )
         return (
-            probes.proof("cut", {pair: not answered for pair, answered in silent.items()}),
+            probes.proof("cut", {pair: not answered for pair, answered in silent.items()}, self._links),
             *([probes.proof("open", heard)] if heard else []),
         )
 

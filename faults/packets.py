@@ -194,7 +194,9 @@ class Clog(BaseFault):
             # A link counts from when it was first clogged: by this target or that at its other end.
             self._before = {**await clog.held(), **self._before}
         answers = await probes.probe(world, probes.sample(probes.pairs(self._links)))
-        return (probes.proof("clogged", {pair: not answered for pair, answered in answers.items()}),)
+        return (
+            probes.proof("clogged", {pair: not answered for pair, answered in answers.items()}, self._links),
+        )
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         now = await able(world.cluster, Cloggable).held()

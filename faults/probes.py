@@ -62,12 +62,12 @@ async def reopened(world: World, links: Iterable[Link], *, seed: int = 0) -> Pro
     return Proof(what="healed; other faults still cut these links", shown=True)
 
 
-def proof(claim: str, claims: Mapping[Pair, bool]) -> Proof:
-    """Return the proof of a claim about pairs, or name the pairs that contradict it."""
+def proof(claim: str, claims: Mapping[Pair, bool], cut: Collection[Link] = ()) -> Proof:
+    """Return the proof of a claim about pairs, or name the pairs that contradict it. See `Proof.cut`."""
     against = [pair for pair, holds in claims.items() if not holds]
     if against:
         return Proof(what=f"probes say otherwise than {claim}: {_listing(against)}", shown=False)
-    return Proof(what=f"{claim}, by probes: {_listing(claims)}", shown=True)
+    return Proof(what=f"{claim}, by probes: {_listing(claims)}", shown=True, cut=tuple(sorted(cut)))
 
 
 async def _without_power(world: World) -> set[str]:

@@ -20,7 +20,7 @@ MOST_ERRORS = 3
 """After this many errors, a cell leaves the rest of its time to the other cells."""
 
 
-class Turn(NamedTuple):
+class NextRun(NamedTuple):
     """A run to make. A seed is `due` if it is fixed, or if it showed a finding that is still open."""
 
     cell: PlannedCell
@@ -70,15 +70,15 @@ class NightSchedule:
         ordered = sorted(cells, key=lambda cell: past.tested_at.get(cell.name, 0.0))
         self._accounts = {cell.name: _Account(cell, night, past) for cell in ordered}
 
-    def next(self, left_s: float, busy: Collection[str] = ()) -> Turn | None:
+    def next(self, left_s: float, busy: Collection[str] = ()) -> NextRun | None:
         """Return the next run that fits into the time left and needs none of the `busy` kinds of machines."""
         for account in sorted(self._accounts.values(), key=_Account.rank):
             seed = account.next_seed()
             if seed is not None and account.run_s() < left_s and account.cell.scenario.machines not in busy:
-                return Turn(account.cell, seed, due=seed in account.due or not account.taken)
+                return NextRun(account.cell, seed, due=seed in account.due or not account.taken)
         return None
 
-    def start(self, turn: Turn) -> None:
+    def start(self, turn: NextRun) -> None:
         """Note that a run has started."""
         self._accounts[turn.cell.name].taken.add(turn.seed)
 

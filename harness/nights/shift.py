@@ -17,7 +17,7 @@ from harness.nights.keeping import Keeper
 from harness.nights.past import Past
 from harness.nights.plan import NightPlan, PlannedCell
 from harness.nights.records import NightRun, Shard
-from harness.nights.schedule import NightSchedule, Turn
+from harness.nights.schedule import NextRun, NightSchedule
 from harness.nights.shortening import ShrinkOrder
 from harness.nights.states import CellState, state_of, violations
 from harness.run.interrupts import Interrupted, Interrupts, unless
@@ -98,7 +98,8 @@ class Shift:
         orders = [order for order in self._to_shrink if order.scenario.machines not in busy]
         if orders and allowed_s > 1 and (turn is None or not turn.due or allowed_s == left_s):
             self._to_shrink.remove(orders[0])
-            slice_s = allowed_s / len(orders)
+            more_runs = bool(turn or self._tasks)  # they may find more, so some time is held back
+            slice_s = allowed_s / (len(orders) + more_runs)
             self._shrinking_s += slice_s
             return self._shrink(orders[0], slice_s), orders[0].scenario.machines
         if turn is None:
@@ -109,7 +110,7 @@ class Shift:
     def _options(self, cell: PlannedCell) -> tuple[str, ...]:
         return tuple(self._hosts) if verification.runs_on_hosts(cell.scenario.machines) else ()
 
-    async def _run(self, turn: Turn, left_s: float) -> None:
+    async def _run(self, turn: NextRun, left_s: float) -> None:
         self._discard(turn)  # what a killed night left of this run
         run = await timed_run.perform(
             turn,
@@ -128,7 +129,7 @@ class Shift:
         self._keeper.add_run(self._folder, run)
         self._keeper.prune(datetime.now(UTC))
 
-    def _discard(self, turn: Turn) -> None:
+    def _discard(self, turn: NextRun) -> None:
         for path in keeping.tries_of(self._folder, turn.cell.name, turn.seed):
             keeping.discard(path)
 

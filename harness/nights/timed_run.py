@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from harness.nights import keeping
 from harness.nights.night_folder import CELLS
 from harness.nights.records import NightRun
-from harness.nights.schedule import Turn
+from harness.nights.schedule import NextRun
 from harness.record.result import RunResult
 from harness.run.interrupts import Interrupts
 from harness.verdict import Verdict, merge
@@ -24,7 +24,7 @@ STOP_S = 20.0
 
 
 async def perform(
-    turn: Turn, night: Path, *, limit_s: float, left_s: float, interrupts: Interrupts, command: Command
+    turn: NextRun, night: Path, *, limit_s: float, left_s: float, interrupts: Interrupts, command: Command
 ) -> NightRun:
     """Make a run. After `limit_s` it has hung, which is an error. After `left_s` it is merely interrupted."""
     scenario = replace(turn.cell.scenario, seed=turn.seed)

@@ -76,7 +76,7 @@ def test_a_killed_night_resumes_and_the_next_night_finds_a_planted_bug():
     assert Path("nights/latest", bad["cells"][0]["example"]["folder"], "report.html").exists()
     (finding,) = bad["findings"]
     shortest = scenario_file.load(Path("nights", finding["shortest"]))
-    assert len(shortest.workload_options["calls"]) <= 2
+    assert len(shortest.workload_options["calls"]) < bad["cells"][0]["example"]["acknowledged"] / 2
     assert finding["key"] in dict(attempt(Try(seed=shortest.seed, scenario=shortest)).violations)
 
     Path("known.yaml").write_text(f"known: [{{finding: {finding['key']}, issue: 1, reason: planted}}]")

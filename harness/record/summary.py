@@ -203,7 +203,7 @@ class MeasuredValue(Struct, frozen=True):
     cell: str | None = None
 
     def __str__(self) -> str:
-        return f"{self.text} ({self.detail})" if self.detail else self.text
+        return f"{self.text} ({self.detail})" if self.detail and self.cell else self.text
 
 
 class Comparison(Struct, frozen=True, kw_only=True):

@@ -5,6 +5,7 @@ risk. If n independent trials show no failure, the probability of a failure is b
 is the rule of three (Hanley and Lippman-Hand, 1983). It is always a little weaker than the exact bound.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
@@ -66,10 +67,11 @@ def by_mode(cells: Sequence[RunSummary]) -> Mapping[str, Certainty]:
     If a mode has cells in the matrix, its cases that hold don't count. Cases have settings of their own, and many
     are built to lose writes.
     """
-    several = len({cell.system for cell in cells} - {""}) > 1
+    systems = Counter(mode for mode, _ in {(cell.mode, cell.system) for cell in cells if cell.system})
     groups: dict[str, list[RunSummary]] = {}
     for cell in cells:
-        groups.setdefault(f"{cell.system} {cell.mode}".strip() if several else cell.mode, []).append(cell)
+        label = f"{cell.mode} ({cell.system or 'not started'})" if systems[cell.mode] > 1 else cell.mode
+        groups.setdefault(label, []).append(cell)
     return {mode: _of_mode(group) for mode, group in groups.items()}
 
 
@@ -102,8 +104,10 @@ def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
         (sum(run.flaky for run in runs), "held only at the second try"),
         (sum(run.machines == SIMULATED for run in runs), "used simulated machines"),
     ):
-        if count:
-            yield f"{'The run' if len(runs) == 1 else f'{count} of {len(runs)} runs'} {what}."
+        if 0 < count < len(runs):
+            yield f"{count} of {len(runs)} runs {what}."
+        elif count:
+            yield f"{'The run' if count == 1 else 'All runs'} {what}."
     if unread := sum(run.acknowledged - run.looked_for for run in runs):
         yield f"The final reads did not look for {unread:,} of the acknowledged writes."
     if 0 < (longest_s := max((run.clients_s for run in runs), default=0)) < SHORT_S:

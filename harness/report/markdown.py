@@ -100,7 +100,7 @@ def _verification(result: VerifyResult) -> Iterator[str]:
         yield f"### {_outcome(cell)}: {text(cell.name)}"
         yield finding(cell)
         yield text(summary_text.first_try(cell.first_try)) if cell.first_try else ""
-        yield text(f"The same in {', '.join(other.name for other in others)}.") if others else ""
+        yield text(f"The same cause in {', '.join(other.name for other in others)}.") if others else ""
     if result.comparison:
         yield from _comparison(result.comparison)
     yield "### Certainty"
@@ -121,7 +121,7 @@ def _comparison(comparison: Comparison) -> Iterator[str]:
 
 
 def _causes(result: RunSummary | HistorySummary, about: str) -> Iterator[str]:
-    yield title(result.verdict, overview.headline(result))
+    yield title(result.verdict, result.headline)
     yield text(overview.why(result))
     yield text(about)
     for cause in result.causes[:MOST_CAUSES]:

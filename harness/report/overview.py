@@ -77,7 +77,9 @@ def why(result: RunSummary | HistorySummary) -> str:
 
 
 def headline(result: RunSummary | HistorySummary) -> str:
-    """Return the headline with long values shortened. An error keeps its paths whole."""
+    """Return the headline that stands beside the outcome. Long values are shortened, except in an error."""
+    if isinstance(result, RunSummary) and result.skipped:
+        return result.skipped
     return result.headline if result.verdict is Verdict.ERROR else brief(result.headline)
 
 

@@ -66,10 +66,9 @@ def first_try(done: CellResult) -> FirstTry | None:
     ):
         return None
     shortage = _shortage(result, done.folder)
-    doubts = [check.summary for check in result.checks if check.verdict is not Verdict.HOLDS]
     return FirstTry(
         verdict=result.verdict,
-        why=result.error or "; ".join(doubts),
+        why=result.headline,
         lost=result.lost,
         starved=None
         if shortage is None

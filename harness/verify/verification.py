@@ -6,6 +6,7 @@ verification has a run folder for each cell in `cells/`, and a summary in `verif
 
 import asyncio
 import contextlib
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -99,6 +100,11 @@ def plan_cells(plan: Plan) -> tuple[Cell, ...]:
     plan = msgspec.structs.replace(plan, failover=_failover(plan))
     textbook = [scenario_file.parse(text, f"textbook/{name}") for name, text in matrix.textbook_texts()]
     cells = (*matrix.cells(plan, textbook), *comparison.cells(plan))
+    folders = Counter(cell.name + suffix for cell in cells for suffix in ("", summary.AGAIN))
+    if clash := next((name for name, count in folders.items() if count > 1), None):
+        raise UsageError(
+            f"a scenario is called {clash}, but Acked needs that name for another run: rename it"
+        )
     with contextlib.suppress(SettingError):  # a refused setting only skips the cells that use it
         assembly.system(cells[0].scenario)
     return cells

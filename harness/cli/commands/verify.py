@@ -157,6 +157,7 @@ def _show(display: Display, result: VerifyResult) -> None:
     if result.comparison:
         columns = ("", *result.comparison.modes)
         values = ((name, *values) for name, values in result.comparison.rows.items())
+        display.say("")
         display.table("What each mode costs", columns, values, fold=columns)
     for line in (*_certainty(result), *_notes(result)):
         display.say(line)
@@ -204,7 +205,7 @@ def _row(cell: RunSummary) -> dict[str, object]:
 
 
 def _certainty(result: VerifyResult) -> Iterator[str]:
-    yield "Certainty"
+    yield from ("", "Certainty")
     shared = overview.shared_weaknesses(result.certainty)
     for mode, sure in result.certainty.items():
         yield f"  {mode}: {sure.sentence or sure.tally}."
@@ -223,9 +224,10 @@ def _notes(result: VerifyResult) -> Iterator[str]:
         if cell.first_try:
             yield f"  {summary_text.first_try(cell.first_try)}"
         if others:
-            yield f"  the same in {', '.join(other.name for other in others)}"
+            yield f"  the same cause in {', '.join(other.name for other in others)}"
         if cell.folder and not cell.skipped and Path(cell.folder).is_dir():
-            yield f"  kept in {cell.folder}"
+            page = Path(cell.folder, html.REPORT_FILE)
+            yield f"  page: {page}" if page.is_file() else f"  kept in {cell.folder}"
             yield f"  again: acked run {shlex.quote(f'{cell.folder}.yaml')}"
     yield ""
     yield from summary_text.without_failover(result.without_failover, expected=result.expect_no_loss)

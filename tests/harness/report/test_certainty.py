@@ -99,4 +99,4 @@ def test_a_verification_keeps_modes_systems_and_cases_apart():
     assert found["sync"].sentence and "both-disks" in found["sync"].weaknesses[-1]
     assert found["async"].tally == "2 of 48,211 writes lost over 37 failovers"
     assert certainty.by_mode([cell, replace(case, verdict=Verdict.VIOLATED)])["sync"].sentence is None
-    assert list(certainty.by_mode([run(system="a"), run(system="b")])) == ["a sync", "b sync"]
+    assert list(certainty.by_mode([run(system="a"), run(system="b")])) == ["sync (a)", "sync (b)"]

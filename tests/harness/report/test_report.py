@@ -312,7 +312,10 @@ def test_the_page_of_a_verification_tells_all_that_counts() -> None:
         "Failovers",
         "2 cases",
         "Not run: plain",
-        "1 of 5 kept its promise; 1 broke its promise; 1 ended in an error; 1 could not be judged; 1 was not run",
+        "1 of 5 kept its promise; 1 broke its promise: plain",
+        "1 ended in an error: plain",
+        "1 could not be judged: plain",
+        "1 was not run: plain",
     ):
         assert expected in text
     assert "async: no failover counted; plain" in text

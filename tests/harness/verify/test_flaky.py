@@ -10,6 +10,8 @@ import pytest
 from harness.api.checker import CheckResult
 from harness.api.contract import Mode
 from harness.api.episode import Episode, Proof
+from harness.errors import UsageError
+from harness.judge import runs
 from harness.record import starvation
 from harness.record.result import RunResult
 from harness.record.run_state import FILE, RunState
@@ -151,9 +153,8 @@ def test_a_shortage_explains_only_what_went_wrong_meanwhile(
     (tmp_path / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b'\n{"from')
     (tmp_path / FILE).write_bytes(msgspec.json.encode(course))
     check = CheckResult(checker="soundness", verdict=Verdict.INCONCLUSIVE, summary="promote went wrong")
-    result = RunResult(
-        name="x", verdict=Verdict.INCONCLUSIVE, mode="async", seed=1, episodes=episodes, checks=(check,)
-    )
+    result = RunResult(name="x", verdict=Verdict.INCONCLUSIVE, mode="async", seed=1, episodes=episodes)
+    result = runs.with_checks(result, [check])
     first = flaky.first_try(CellResult(cell=cell("x"), result=result, folder=tmp_path, seconds=1))
     assert first.why == "promote went wrong"
     assert ("0.50 s late" in (first.starved or "")) is excused
@@ -166,3 +167,8 @@ def test_an_unexplained_loss_is_not_tried_away(tmp_path: Path, permitted: int, a
     )
     first = flaky.first_try(CellResult(cell=cell("x"), result=result, folder=tmp_path, seconds=1))
     assert (first and first.lost) == (3 if again else None)
+
+
+def test_no_scenario_can_pass_for_the_second_try_of_another() -> None:
+    with pytest.raises(UsageError, match="a scenario is called x-again"):
+        verification.plan_cells(Plan(scenarios=(cell("x").scenario, cell("x-again").scenario)))

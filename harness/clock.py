@@ -40,9 +40,26 @@ class Origin(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def now(cls, source: Time = HOST_TIME) -> "Origin":
-        """Return the present moment."""
-        utc = source.utc().isoformat(timespec="milliseconds")
-        return cls(utc=utc.replace("+00:00", "Z"), monotonic_ns=source.monotonic_ns())
+        """Return the start of the present millisecond, so that `utc` is exact."""
+        # The scheduler may interrupt a reading of the two clocks, so the quickest of three counts.
+        readings = [(source.monotonic_ns(), source.utc(), source.monotonic_ns()) for _ in range(3)]
+        monotonic_ns, utc, _ = min(readings, key=lambda reading: reading[2] - reading[0])
+        return cls(
+            utc=utc.isoformat(timespec="milliseconds").replace("+00:00", "Z"),
+            monotonic_ns=monotonic_ns - utc.microsecond % 1000 * 1000,
+        )
+
+    @property
+    def unix_ms(self) -> int | None:
+        """The origin in milliseconds since 1970, or None if no real clock was read.
+
+        Simulations begin in the year 2000, and converted histories in 1970.
+        """
+        try:
+            moment = datetime.datetime.fromisoformat(self.utc)
+        except ValueError:
+            return None
+        return round(moment.timestamp() * 1000) if moment.tzinfo and 2000 < moment.year < 9000 else None
 
 
 class Clock:

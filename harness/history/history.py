@@ -66,6 +66,15 @@ class LogPositions(Struct, frozen=True):
         return LogPositions(self.epoch[rows], self.offset[rows], self.degraded[rows])
 
 
+class NemesisEvent(Struct, frozen=True):
+    """An entry of a Jepsen history that does not come from a client. `order` client events precede it."""
+
+    order: int
+    time_ns: int
+    f: str
+    value: Any
+
+
 class History(Struct, frozen=True, kw_only=True, dict=True):
     """Operations as numpy columns, in which row i is the i-th call. A row takes about 100 bytes.
 
@@ -99,6 +108,8 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
     origin: Origin | None = None
     fault_ns: int | None = None
     """The time of the first client event after the first fault, if the file records faults."""
+    nemesis: tuple[NemesisEvent, ...] = ()
+    """What the nemesis did, in file order. An entry without a time has the time of the next client event."""
     truncated: bool = False
     """True if the file ended in the middle of an event, which was left out."""
 

@@ -2,31 +2,28 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec import Struct
 
 from harness import files
 from harness.api import runbook
 from harness.api.contract import TEXTS, Contract
-from harness.api.events import NodeEvent
-from harness.api.workload import Workload, is_final_read
 from harness.errors import AckedError, PluginError, UsageError
 from harness.history import json_lines
-from harness.history.history import History
-from harness.history.operation import Outcome
 from harness.record import summary
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.record.run_folder import RESULTS_FILE, RunInfo
-from harness.record.run_state import RunState
 from harness.record.summary import VERIFY_FILE
-from harness.report import certainty, charts, junit, markdown, node_events, pages, sequence
-from harness.report.charts import Timeline
+from harness.report import certainty, junit, markdown, pages, sequence
 from harness.report.links import PageLink, RunFiles, commands, files_of, to_matrix
 from harness.report.sequence import Chart
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
+
+if TYPE_CHECKING:
+    from harness.report.timeline.build import Timeline
 
 T = TypeVar("T")
 Record = TypeVar("Record", bound=Struct)
@@ -41,7 +38,7 @@ class RunPage(Struct, frozen=True, kw_only=True):
     scenario: Scenario | None
     info: RunInfo | None
     contract: Contract | None
-    timeline: Timeline | None
+    timeline: "Timeline | None"
     started_ns: int | None
     """When the clients started."""
     commands: tuple[tuple[str, str], ...]
@@ -76,7 +73,13 @@ def render_run(page: RunPage) -> str:
     """Return the page of a run."""
     certain = certainty.of([summary.summarise(page.result, folder=None)])
     return pages.render(
-        "run.html", page=page, result=page.result, certainty=certain, texts=TEXTS, runbook=runbook.STEPS
+        "run.html",
+        page=page,
+        timeline=page.timeline,
+        result=page.result,
+        certainty=certain,
+        texts=TEXTS,
+        runbook=runbook.STEPS,
     )
 
 
@@ -90,22 +93,14 @@ def load(recording: Recording) -> RunPage:
     started_ns = state.started_ns if state else None
     timeline = chart = sequence_error = None
     if recording.has_history:
-        history = recording.history
-        events: tuple[NodeEvent, ...] = ()
-        if system:
-            events = recording.reports.events
-            if result.verdict is Verdict.VIOLATED:
-                try:
-                    chart = sequence.of(recording, result.causes)
-                except (AckedError, OSError) as error:  # the page is useful without the chart
-                    sequence_error = str(error)
-        lost_ns: tuple[int, ...] = ()
-        workload = _available(lambda: recording.workload)
-        if workload and result.lost:
-            lost_ns = lost_times_ns(history, workload, state, lost=result.lost)
-        timeline = charts.timeline(
-            history, result.episodes, node_events.marks(events), from_ns=started_ns, lost_ns=lost_ns
-        )
+        from harness.report.timeline import build
+
+        timeline = build.of_run(recording, result, system)
+        if system and result.verdict is Verdict.VIOLATED:
+            try:
+                chart = sequence.of(recording, result.causes)
+            except (AckedError, OSError) as error:  # the page is useful without the chart
+                sequence_error = str(error)
     return RunPage(
         result=result,
         scenario=scenario,
@@ -119,31 +114,6 @@ def load(recording: Recording) -> RunPage:
         sequence=chart,
         sequence_error=sequence_error,
     )
-
-
-def lost_times_ns(
-    history: History, workload: Workload, state: RunState | None, *, lost: int
-) -> tuple[int, ...]:
-    """Return the acknowledgement times of the writes that the survivor's final reads lack, for the timeline.
-
-    The durability checker is the authority on losses. If its count `lost` differs, the result is empty.
-    """
-    if state is None or state.survivor is None or state.stopped_ns is None:
-        return ()
-    present = {
-        element
-        for operation in history
-        if is_final_read(operation, node=state.survivor, stopped_ns=state.stopped_ns)
-        for element in workload.sees(operation)
-    }
-    times = tuple(
-        operation.return_ns
-        for operation in history
-        if operation.outcome is Outcome.OK
-        and operation.return_ns is not None
-        and not present.issuperset(workload.writes(operation))
-    )
-    return times if len(times) == lost else ()
 
 
 def _available(part: Callable[[], T]) -> T | None:

@@ -1,17 +1,6 @@
 """The wording of node events, which the timeline and the sequence chart share."""
 
-from collections import Counter
-from collections.abc import Iterable, Iterator
-
 from harness.api import events
-
-MOST_ALIKE = 2
-"""The timeline shows the same event of a node at most this often."""
-
-MOST = 40
-"""The timeline shows only the first events, because more labels would hide the chart."""
-
-_MOST_LETTERS = 90
 
 
 def describe(event: events.NodeEvent) -> str:
@@ -42,20 +31,6 @@ def describe(event: events.NodeEvent) -> str:
 def is_routine(event: events.NodeEvent) -> bool:
     """Return whether the event is part of normal operation."""
     return isinstance(event, events.Stored | events.Started | events.Applied)
-
-
-def marks(reported: Iterable[events.NodeEvent]) -> Iterator[tuple[int, str]]:
-    """Yield the time and label of each event that the timeline shows. Immediate repetitions are left out."""
-    latest: dict[str, str] = {}
-    shown: Counter[str] = Counter()
-    for event in reported:
-        if is_routine(event) or not (text := describe(event)) or latest.get(event.node) == text:
-            continue
-        latest[event.node] = text
-        label = f"{event.node} {text}"
-        if shown[label] < MOST_ALIKE and shown.total() < MOST:
-            shown[label] += 1
-            yield event.at_ns, label if len(label) <= _MOST_LETTERS else label[: _MOST_LETTERS - 1] + "…"
 
 
 def _entries(epoch: int, first: int, last: int) -> str:

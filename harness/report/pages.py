@@ -20,7 +20,7 @@ from harness.api.checker import CheckResult, Finding
 from harness.api.episode import Episode
 from harness.judge.meanings import meaning
 from harness.record.causes import RootCause
-from harness.report import charts, summary_text
+from harness.report import summary_text
 from harness.text import brief, plural
 from harness.verdict import Verdict
 
@@ -38,6 +38,11 @@ MOST_PICTURES = 5
 
 _PICTURES = "acked.pictures"
 
+_TIMELINE_SCRIPTS = (
+    "uplot/uPlot.iife.min.js",
+    *(f"timeline/{name}.js" for name in ("data", "words", "plots", "tip", "view", "input")),
+)
+
 
 def render(template: str, **values: object) -> str:
     """Fill in a template of this package."""
@@ -47,9 +52,9 @@ def render(template: str, **values: object) -> str:
 @functools.cache
 def _engine() -> jinja2.Environment:
     engine = templates.environment("harness.report")
-    engine.globals.update(scripts=(), script=_script)
+    engine.globals.update(scripts=(), script=_script, timeline_scripts=_TIMELINE_SCRIPTS)
     engine.globals.update(meaning=meaning, findings_of=_findings_of, without_cause=_without_cause)
-    engine.globals.update(symbols=SYMBOLS, charts=charts, Verdict=Verdict, pictures=pictures)
+    engine.globals.update(symbols=SYMBOLS, Verdict=Verdict, pictures=pictures)
     engine.filters.update(
         seconds=summary_text.seconds,
         milliseconds=summary_text.milliseconds,

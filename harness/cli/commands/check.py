@@ -22,6 +22,7 @@ from harness.api.checker import MODEL_MEMBERS, BareHistory, CheckResult, Finding
 from harness.cli import options
 from harness.cli.display import Display, print_result
 from harness.errors import UsageError
+from harness.history.history import History
 from harness.history.reading.read import HistoryFile, read
 from harness.judge import checking, log_patterns
 from harness.judge.checking import Judgement
@@ -136,7 +137,12 @@ def _check_history(file: Path, args: _Arguments) -> int:
     if patterns:
         judgement = judgement.with_check(log_patterns.search(_logs(file, args.logs), patterns))
     checked = time.monotonic()
-    saved = _save(args.out, judgement, file, format_name, notes) if args.out else {}
+    history = None if isinstance(reading, CheckResult) else reading.history
+    saved = (
+        _save(args.out, judgement, history, file=file, format_name=format_name, notes=notes)
+        if args.out
+        else {}
+    )
     result = HistorySummary(
         verdict=judgement.verdict,
         headline=judgement.headline,
@@ -251,10 +257,17 @@ def _checker_options(assignments: Sequence[str]) -> Mapping[str, Mapping[str, An
 
 
 def _save(
-    out: Path, judgement: Judgement, file: Path, format_name: str, notes: tuple[str, ...]
+    out: Path,
+    judgement: Judgement,
+    history: History | None,
+    *,
+    file: Path,
+    format_name: str,
+    notes: tuple[str, ...],
 ) -> Mapping[str, Path]:
     """Write the certificates and the page. Return the certificate files by checker."""
     from harness.report import links, pages
+    from harness.report.timeline import build
 
     with files.storing(out):
         out.mkdir(parents=True, exist_ok=True)
@@ -266,6 +279,7 @@ def _save(
     page = pages.render(
         "check.html",
         result=judgement,
+        timeline=build.of_history(history, judgement.causes) if history else None,
         file=str(file),
         format=format_name,
         notes=notes,

@@ -12,12 +12,12 @@ from typing import Any, Literal
 
 import numpy as np
 from msgspec import Struct
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 from numpy.typing import NDArray
 
 from harness.history.columns.building import Concatenation, GrowingColumn, ValuesBuilder, integers
 from harness.history.columns.values import NONE, Ints, Mask, Values
-from harness.history.history import OUTCOMES
+from harness.history.history import OUTCOMES, NemesisEvent
 from harness.history.operation import Whole
 
 WIDE = 2**62
@@ -92,8 +92,8 @@ class Events(Struct, frozen=True):
     values: Values
     skipped: int = 0
     """How many entries did not come from a client."""
-    fault: int | None = None
-    """How many events precede the first fault, if the file records one."""
+    nemesis: tuple[NemesisEvent, ...] = ()
+    """The skipped entries that name an operation."""
 
 
 def events_of(events: Sequence[ParsedEvent], is_call: Sequence[bool]) -> Events:
@@ -142,7 +142,7 @@ def concatenate(pieces: Iterable[Events], share: Callable[[], float] = lambda: 0
     values, names = Concatenation(share), dict[str, int]()
     calls = [GrowingColumn(column.dtype, share) for column in astuple(_EMPTY.calls)]
     returns = [GrowingColumn(column.dtype, share) for column in astuple(_EMPTY.returns)]
-    count, skipped, fault = 0, 0, None
+    count, skipped, nemesis = 0, 0, list[NemesisEvent]()
     for piece in pieces:
         base, texts = len(values), np.append(values.add(piece.values), NONE)  # index NONE maps to NONE
         codes = np.array([names.setdefault(name, len(names)) for name in piece.names] or [0], np.uint16)
@@ -155,10 +155,9 @@ def concatenate(pieces: Iterable[Events], share: Callable[[], float] = lambda: 0
         returned.value[returned.value >= 0] += base
         for column in (called.node, returned.node, returned.error):
             column[:] = texts[column]
-        if fault is None and piece.fault is not None:
-            fault = count + piece.fault
+        nemesis += (replace(event, order=count + event.order) for event in piece.nemesis)
         count += len(called.order) + len(returned.order)
         skipped += piece.skipped
     called = CallEvents(*map(GrowingColumn.whole, calls))
     returned = ReturnEvents(*map(GrowingColumn.whole, returns))
-    return Events(called, returned, tuple(names), values.build(), skipped, fault)
+    return Events(called, returned, tuple(names), values.build(), skipped, tuple(nemesis))

@@ -6,7 +6,7 @@ An operation has one map for its invocation and one for its completion, and the 
 of the invocation becomes the argument, preceded by `:key` if there is one. The value of an `ok` completion
 becomes the result. A missing `:f` means a transaction, as in Elle's files. A missing process means process 0.
 
-A process that is not a number, such as `:nemesis`, is not a client. Its maps are skipped and counted.
+A process that is not a number, such as `:nemesis`, is not a client. Its maps are counted and kept apart.
 """
 
 import re
@@ -15,7 +15,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from harness.history.columns.values import Tagged
+from harness.history.columns.values import NONE, Tagged
+from harness.history.history import NemesisEvent
 from harness.history.reading import edn
 from harness.history.reading.edn_atoms import Unreadable
 from harness.history.reading.events import CODES, WIDE, Events, ParsedEvent, events_of
@@ -84,7 +85,7 @@ class MapCollector:
     def __init__(self) -> None:
         self._events: list[ParsedEvent] = []
         self._skipped = 0
-        self._fault: int | None = None
+        self._nemesis: list[NemesisEvent] = []
 
     def take(self, op: Any) -> None:
         """Add any entry of a file. Raises ValueError if it is not a valid operation map."""
@@ -100,7 +101,7 @@ class MapCollector:
             raise ValueError(edn.NO_VALUE)
         process = op.get("process", 0)
         if process is None or isinstance(process, str):
-            self.skip(op.get("f"))
+            self.skip(op.get("f"), op.get("value"), op.get("time"))
         else:
             self.event(op, process)
 
@@ -130,16 +131,17 @@ class MapCollector:
             raise ValueError(f"type must be one of {_TYPES}, not {_shown(type_)}")
         self._events.append(event)
 
-    def skip(self, f: Any = None) -> None:
+    def skip(self, f: Any = None, value: Any = None, time_ns: Any = None) -> None:
         """Count an entry that is not from a client. `f` is the name of its operation, if it has one."""
-        if self._fault is None and isinstance(f, str) and is_fault(f):
-            self._fault = len(self._events)
+        if isinstance(f, str):
+            timed = type(time_ns) is int and 0 <= time_ns < WIDE
+            self._nemesis.append(NemesisEvent(len(self._events), time_ns if timed else NONE, f, value))
         self._skipped += 1
 
     def events(self) -> Events:
         """Return the collected events. Raises TypeError if a value is unreadable."""
         events = events_of(self._events, [event.outcome is None for event in self._events])
-        return replace(events, skipped=self._skipped, fault=self._fault)
+        return replace(events, skipped=self._skipped, nemesis=tuple(self._nemesis))
 
 
 def _shown(value: Any) -> str:

@@ -59,10 +59,18 @@ def _events(pattern: re.Pattern[str], lines: Sequence[str], checked: Callable[[A
             )
             raise MalformedError(str(error), number, incomplete=cut_off) from error
         for line in left:
-            if line.strip():
-                other = pattern.match(line)
-                collector.skip(other and other["f"])
+            if other := pattern.match(line):
+                collector.skip(other["f"], _value_or_text(other["rest"] or "nil"))
+            elif line.strip():
+                collector.skip()
     return collector.events()
+
+
+def _value_or_text(text: str) -> Any:
+    try:
+        return edn.parse(text)
+    except EdnError:
+        return text
 
 
 def _entries(

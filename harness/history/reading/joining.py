@@ -12,6 +12,7 @@ from harness.errors import DamagedError
 from harness.history.columns.values import NONE, Ints
 from harness.history.history import INFO, History, LogPositions
 from harness.history.reading.events import WIDE, CallEvents, Events, ReturnEvents
+from harness.history.reading.jepsen import is_fault
 
 NEVER = int(np.iinfo(np.int64).max)
 
@@ -135,10 +136,17 @@ def _history(events: Events, matched: Ints, ids: Ints) -> History:
     calls, returns = events.calls, events.returns
     timed = bool((calls.time_ns >= 0).all() and (returns.time_ns >= calls.time_ns[matched]).all())
     call_ns, return_ns = (calls.time_ns, returns.time_ns) if timed else (calls.order, returns.order)
-    fault_ns = None
-    if events.fault is not None:
+    fault_ns, nemesis = None, events.nemesis
+    if nemesis:
         order, times = np.concatenate((calls.order, returns.order)), np.concatenate((call_ns, return_ns))
-        fault_ns = int(times[order >= events.fault].min(initial=NEVER))
+        if fault := next((event for event in nemesis if is_fault(event.f)), None):
+            fault_ns = int(times[order >= fault.order].min(initial=NEVER))
+        next_ns = np.full(len(order) + 1, times.max(initial=0))
+        next_ns[order] = times
+        nemesis = tuple(
+            event if timed and event.time_ns >= 0 else replace(event, time_ns=int(next_ns[event.order]))
+            for event in nemesis
+        )
 
     def of_return(column: NDArray[Any], missing: int) -> NDArray[Any]:
         found = np.full(len(ids), missing, column.dtype)
@@ -164,4 +172,5 @@ def _history(events: Events, matched: Ints, ids: Ints) -> History:
         logged=LogPositions(epoch, offset, of_return(returns.degraded, False)).or_none(),
         timed=timed,
         fault_ns=fault_ns,
+        nemesis=nemesis,
     )

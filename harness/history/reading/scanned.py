@@ -11,9 +11,9 @@ from msgspec import Struct
 from numpy.typing import NDArray
 
 from harness.history.columns.values import NONE, Ints, Kind, Mask, Values
-from harness.history.history import OK
+from harness.history.history import OK, NemesisEvent
 from harness.history.reading.events import CODES, CallEvents, Events, ReturnEvents
-from harness.history.reading.jepsen import INVOKE, TRANSACTION, is_fault
+from harness.history.reading.jepsen import INVOKE, TRANSACTION
 
 try:
     from harness.history.reading import _scan
@@ -217,15 +217,19 @@ def _jepsen_events(found: ScannedMaps) -> Events:
         names=names,
         values=found.values,
         skipped=int((~client).sum()),
-        fault=_fault(fields["f"], texts, client),
+        nemesis=_nemesis(found, client, order),
     )
 
 
-def _fault(f: ScannedField, texts: Sequence[str], client: Mask) -> int | None:
-    """Return the number of client events before the first fault, or None if there is no fault."""
-    others = np.flatnonzero(~client & _among(f.kind, *_TEXTUAL))
-    first = next((row for row in others.tolist() if is_fault(texts[f.payload[row]])), None)
-    return None if first is None else int(np.count_nonzero(client[:first]))
+def _nemesis(found: ScannedMaps, client: Mask, order: Ints) -> tuple[NemesisEvent, ...]:
+    """Return the named operations that do not come from a client. `order` numbers the events of clients."""
+    fields = found.fields
+    rows = np.flatnonzero(~client & _among(fields["f"].kind, *_TEXTUAL))
+    names = [found.values.texts[index] for index in fields["f"].payload[rows].tolist()]
+    values = found.values.objects(fields["value"].payload[rows])
+    return tuple(
+        map(NemesisEvent, (order[rows] + 1).tolist(), fields["time"].payload[rows].tolist(), names, values)
+    )
 
 
 def _codes(found: NDArray[np.int32], texts: Sequence[str], codes: Mapping[str, int]) -> Ints:

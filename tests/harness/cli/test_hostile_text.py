@@ -44,7 +44,7 @@ def test_a_value_can_neither_command_the_terminal_nor_forge_a_line(
     text = page.read_text()
     assert SHOWN in text
     assert not OBEYED.search(text)
-    assert "<script>" not in text
+    assert text.count("<script>") == text.count("'sha256-"), "only the page's own scripts"
 
 
 def test_an_error_about_a_name_shows_it(capsys: pytest.CaptureFixture[str]) -> None:

@@ -19,24 +19,23 @@ from harness.api.checker import CheckResult, Finding
 from harness.api.contract import Mode, contract_for
 from harness.api.episode import Episode, Proof
 from harness.errors import DamagedError, PluginError, UsageError
-from harness.history.history import History
+from harness.history.history import History, NemesisEvent
 from harness.history.operation import Operation, Outcome
 from harness.judge.checking import Judgement
 from harness.record import summary
 from harness.record.causes import RootCause
 from harness.record.result import Latency, Rpo, RunResult
 from harness.record.run_folder import RunInfo
-from harness.record.run_state import RunState
 from harness.record.summary import VerifyResult
-from harness.report import charts, html, junit, summary_text
+from harness.report import html, junit, summary_text
 from harness.report import verification as matrix_page
 from harness.report.html import RunPage
 from harness.report.links import PageLink
 from harness.report.pages import MOST_PICTURES, SYMBOLS, pictures, render
 from harness.report.sequence import Chart, Gap, Row
+from harness.report.timeline import build
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
-from harness.workloads.store import append
 
 S = 1_000_000_000
 HOSTILE = "<script>alert(1)</script>\"'><img src=x onerror=alert(2)>{{ 7*7 }}{% endraw %}\x00\u202e</svg>"
@@ -89,7 +88,8 @@ def page(text: str = "plain", verdict: Verdict = Verdict.VIOLATED) -> RunPage:
         warnings=(text,),
         seconds={text: 1.0},
     )
-    columns = History.of(operations())
+    nemesis = (NemesisEvent(0, 3 * S, text, text), NemesisEvent(0, 4 * S, "kill", {text: text}))
+    columns = msgspec.structs.replace(History.of(operations()), names=(text,), nemesis=nemesis)
     contract = contract_for(Mode.ASYNC, ("n1", "n2"))
     return RunPage(
         result=msgspec.structs.replace(
@@ -98,7 +98,7 @@ def page(text: str = "plain", verdict: Verdict = Verdict.VIOLATED) -> RunPage:
         scenario=Scenario(name="x", mode=Mode.ASYNC, description=text, system=text),
         info=info(text),
         contract=msgspec.structs.replace(contract, promise=text),
-        timeline=charts.timeline(columns, (episode,), [(3 * S, text)]),
+        timeline=build.of_history(columns, result.causes),
         started_ns=2 * S,
         commands=((text, text),),
         sequence=Chart(
@@ -204,6 +204,7 @@ def pages(text: str) -> dict[str, str]:
     links = {cell.name for cell in verification(text).cells}
     checked_page = render(
         "check.html",
+        timeline=page(text).timeline,
         file=text,
         format=text,
         notes=(text,),
@@ -437,80 +438,6 @@ def test_junit_fails_for_a_mode_that_is_open_because_no_failover_took_place(tmp_
             "testsuite[@name='acked verify: failovers']/testcase[@classname='async']/failure"
         )
         assert [failure.get("message") for failure in found] == failures
-
-
-# The timeline
-
-
-def test_the_timeline_counts_every_operation() -> None:
-    timeline = charts.timeline(History.of(operations()), (), ())
-    assert timeline is not None
-    per_pixel = max(tick.at for tick in timeline.rates) - min(tick.at for tick in timeline.rates)
-    full = float(timeline.rates[-1].label)
-    bin_s = (399 * 0.01) / charts.BINS
-    for bars, number in ((timeline.ok, 200), (timeline.failed, 100), (timeline.unknown, 100)):
-        counted = sum(bar.height for bar in bars) / per_pixel * full * bin_s
-        assert counted == pytest.approx(number, rel=0.02)
-
-
-def test_lost_operations_are_drawn_apart_from_those_that_lasted() -> None:
-    lost_ns = [op.return_ns for op in operations() if op.outcome is Outcome.OK and op.return_ns][:50]
-    timeline = charts.timeline(History.of(operations()), (), (), lost_ns=lost_ns)
-    whole = charts.timeline(History.of(operations()), (), ())
-    assert timeline is not None
-    assert whole is not None
-    assert sum(bar.height for bar in timeline.lost) == pytest.approx(
-        sum(bar.height for bar in whole.ok) / 4, rel=0.02
-    )
-    apart = sum(bar.height for bar in (*timeline.ok, *timeline.lost))
-    assert apart == pytest.approx(sum(bar.height for bar in whole.ok), rel=0.001)
-
-
-def acknowledged(number: int, *, f: str = "append", node: str = "n1", value: object = None) -> Operation:
-    at_ns = number * S
-    args = (["k"],) if f == "peek" else ("k", number)
-    return Operation(
-        id=number, process=0, f=f, args=args, node=node, call_ns=at_ns, return_ns=at_ns + 1, outcome=Outcome.OK,
-        value=value,
-    )  # fmt: skip
-
-
-@pytest.mark.parametrize("lost,expected", [(2, (2 * S + 1, 3 * S + 1)), (1, ()), (0, ())])
-def test_lost_writes_are_found_again_or_not_drawn_at_all(lost: int, expected: tuple[int, ...]) -> None:
-    history = History.of(
-        [
-            *(acknowledged(number) for number in (1, 2, 3)),
-            acknowledged(5, f="peek", value=[[1, 2, 3]], node="n2"),
-            acknowledged(6, f="peek", value=[[1]]),
-        ]
-    )
-    went = RunState(stopped_ns=4 * S, survivor="n1")
-    assert html.lost_times_ns(history, append({}), went, lost=lost) == expected
-    assert html.lost_times_ns(history, append({}), RunState(), lost=lost) == ()
-
-
-def test_a_history_without_operations_has_no_timeline() -> None:
-    assert charts.timeline(History.of([]), (), ()) is None
-
-
-def test_a_single_operation_has_a_timeline() -> None:
-    one = Operation(id=0, process=0, f="append", call_ns=5)
-    assert charts.timeline(History.of([one]), (), ()) is not None
-
-
-def test_labels_do_not_cover_each_other() -> None:
-    marks = [(2 * S + number * 50_000_000, "n2 primary of epoch 2") for number in range(60)]
-    timeline = charts.timeline(History.of(operations()), (), marks)
-    assert timeline is not None
-    rows: dict[float, list[tuple[float, float]]] = {}
-    for label in timeline.marks:
-        width = len(label.text) * 6
-        left = label.x if label.anchor == "start" else label.x - width
-        rows.setdefault(label.y, []).append((left, left + width))
-    for spans in rows.values():
-        for (_, end), (start, _) in zip(sorted(spans), sorted(spans)[1:], strict=False):
-            assert end <= start
-    assert all(left >= 0 and right <= charts.WIDTH for spans in rows.values() for left, right in spans)
 
 
 def test_a_certificate_that_can_not_be_drawn_is_told_and_one_of_another_kind_is_left_out() -> None:

@@ -58,3 +58,10 @@ def test_a_fault_in_a_log_and_in_json(table):
 def test_a_fault_in_a_later_piece_of_a_file(table, monkeypatch):
     monkeypatch.setattr("harness.history.reading.source.BLOCK_BYTES", 64)
     assert table(WRITTEN * 5 + nemesis(":kill", 30) + READ).fault_ns == 60
+
+
+def test_the_nemesis_is_kept_with_its_times_and_values(table, monkeypatch):
+    monkeypatch.setattr("harness.history.reading.source.BLOCK_BYTES", 64)
+    untimed = '{:type :info, :f :kill, :value {"n1" :killed}, :process :nemesis}\n'
+    found = table(WRITTEN + nemesis(":kill", 30) + untimed + READ).nemesis
+    assert [(e.time_ns, e.f, e.value) for e in found] == [(30, "kill", None), (60, "kill", {"n1": "killed"})]

@@ -1,0 +1,156 @@
+// Draws throughput, latency and lag with uPlot. Labels stay HTML, so that they are sharp in print.
+
+const CELL = 2; // the pixels of one cell in the cloud of latencies
+const MOST_MARKERS = 5000;
+
+class Plots {
+  constructor(root, data, view) {
+    Object.assign(this, { root, data, view });
+    this.readColours();
+    const bars = uPlot.paths.bars({ size: [1, Infinity], gap: 1 });
+    const line = (name, width, dash = []) => ({
+      stroke: () => this.colour(name), width, dash: dash.map((length) => length * devicePixelRatio),
+    });
+    this.rates = this.plot("rates", LAYERS.map((layer) => ({ paths: bars, width: 0, fill: () => this.fills[layer] })).reverse());
+    this.latency = this.plot("latency", [line("soft", 1.2, [4, 3]), line("text", 1.5)], {
+      scale: { distr: 3 }, hooks: { drawAxes: [(plot) => this.points(plot)] },
+    });
+    if (data.lag) {
+      const dashes = [[], [6, 3], [2, 2]];
+      this.lag = this.plot("lag", data.lag.lines.map((_, i) => ({
+        ...line(`tl-hue-${i % 5}`, 1.5, dashes[i % 3]), fill: () => `${this.colour(`tl-hue-${i % 5}`)}26`, fillTo: 0,
+      })));
+    }
+  }
+
+  plot(name, series, { scale, hooks = {} } = {}) {
+    const box = this.root.querySelector(`.tl-${name} .tl-marks`);
+    box.replaceChildren();
+    return new uPlot({
+      width: box.clientWidth, height: box.clientHeight, padding: [0, 0, 0, 0], hooks,
+      axes: [{ show: false }, { show: false }], legend: { show: false }, cursor: { show: false }, select: { show: false },
+      scales: { x: { time: false, auto: false, range: () => [this.view.from, this.view.until] }, y: { auto: false, ...scale } },
+      series: [{}, ...series.map((each) => ({ points: { show: false }, ...each }))],
+    }, [[], ...series.map(() => [])], box);
+  }
+
+  colour(name) {
+    return this.colours[name] ??= getComputedStyle(this.root).getPropertyValue(`--${name}`).trim();
+  }
+
+  // Takes the colours of the current theme, and repeats the patterns of timeline.css.
+  readColours() {
+    this.colours = {};
+    const pattern = (ground, ink, width, path) => {
+      const size = Math.round(6 * devicePixelRatio), pen = canvas(size, size);
+      pen.scale(size / 6, size / 6);
+      Object.assign(pen, { fillStyle: this.colour(ground), strokeStyle: this.colour(ink), lineWidth: width });
+      pen.fillRect(0, 0, 6, 6);
+      pen.stroke(new Path2D(path));
+      return pen.createPattern(pen.canvas, "repeat");
+    };
+    this.fills = {
+      ok: this.colour("tl-ok"),
+      lost: pattern("tl-lost", "page", 0.6, "M0 0L6 6M6 0L0 6"),
+      info: pattern("unknown-light", "tl-info", 1.6, "M-3 3L3 -3M0 6L6 0M3 9L9 3"),
+      fail: pattern("failed-light", "tl-fail", 1, "M0 .5H6M0 3.5H6"),
+    };
+  }
+
+  draw(summary) {
+    const { data, view } = this, { middles, counts, step } = summary, unit = data.timed ? 1e9 / step : 1;
+    const tallest = Math.max(1, ...middles.map((_, bar) => counts.reduce((sum, layer) => sum + layer[bar], 0)));
+    const full = this.scale("rates", 1.03 * tallest * unit, 5, compact), least = full / 50; // one lost write among a million stays visible
+    let below = middles.map(() => 0);
+    const stacked = counts.map((layer) => {
+      below = below.map((sum, bar) => sum + (layer[bar] && Math.max(least, layer[bar] * unit)));
+      return [0, ...below.map((sum, bar) => layer[bar] ? sum : 0), 0];
+    });
+    // uPlot takes the width of a bar from its neighbours, so even a single bar gets two.
+    const padded = [middles[0] - step, ...middles, middles.at(-1) + step];
+    this.update(this.rates, [padded, ...stacked.reverse()], 0, full);
+    const lines = ["high", "median"].map((name) => view.hidden.has(name) ? middles.map(() => null) : summary[name]);
+    this.update(this.latency, [middles, ...lines], ...data.decades.map((power) => 10 ** power));
+    if (!data.lag) return;
+    const { at } = data.lag, part = (values) => values.slice(Math.max(0, bisect(at, view.from) - 1), bisect(at, view.until) + 1);
+    const lags = data.lag.lines.map((values, i) => part(values).map((lag) => view.hidden.has(`node-${i}`) ? null : lag));
+    const most = Math.max(data.leastLag, ...lags.map((each) => Math.max(...each))), top = this.scale("lag", 1.03 * most, 4, (ns) => view.clocks.duration(ns));
+    this.update(this.lag, [part(at), ...lags], -top / 50, top); // a line at zero stays whole
+  }
+
+  // Labels a linear axis, and returns its top.
+  scale(name, most, steps, label) {
+    const step = roundStep(most / steps), count = Math.ceil(most / step);
+    this.root.querySelector(`.tl-${name} .tl-rules`).replaceChildren(...Array.from({ length: count + 1 }, (_, i) =>
+      element("div", "", `bottom:${100 * i / count}%`, element("span", "", "", i ? label(i * step) : "0"))));
+    return count * step;
+  }
+
+  update(plot, columns, min, max) {
+    plot.batch(() => {
+      if (plot.width !== this.view.width) plot.setSize({ width: this.view.width, height: plot.height });
+      plot.setData(columns, false);
+      plot.setScale("x", { min: this.view.from, max: this.view.until });
+      plot.setScale("y", { min, max });
+    });
+  }
+
+  // Draws each operation as a marker, or all of them as a cloud that is darker where more of them lie.
+  points({ ctx, bbox, width, height }) {
+    const { data, view } = this, across = width / (view.until - view.from);
+    const [counted, singles] = [data.counted, data.singles].map(({ at }) => [bisect(at, view.from), bisect(at, view.until)]);
+    const total = counted[1] - counted[0] + singles[1] - singles[0];
+    const mark = (layer, x, y, radius, alpha) => {
+      ctx.globalAlpha = alpha;
+      ctx.fillStyle = ctx.strokeStyle = this.colour(`tl-${LAYERS[layer]}`);
+      ctx.beginPath();
+      MARKERS[layer](ctx, x, clamp(y, radius, height - radius), radius);
+    };
+    ctx.save();
+    ctx.scale(bbox.width / width, bbox.height / height);
+    ctx.setLineDash([]);
+    ctx.lineWidth = 1.1;
+    if (total > MOST_MARKERS) {
+      this.cloud(ctx, width, height, mark);
+    } else {
+      const radius = total > 2 * width ? 1.3 : total > width / 3 ? 1.7 : 2.6;
+      for (const [{ at, series, level }, [first, end], alpha] of [[data.counted, counted, 0.3], [data.singles, singles, 0.6]]) {
+        for (let row = first; row < end; row++) {
+          const layer = series[row] & 3, y = height * (1 - level[row] / data.levels);
+          if (view.wanted[series[row]]) mark(layer, (at[row] - view.from) * across, y, radius + (layer && 0.5), alpha * (layer ? 1.5 : 1.15));
+        }
+      }
+    }
+    ctx.restore();
+  }
+
+  cloud(ctx, width, height, mark) {
+    const columns = Math.ceil(width / CELL), rows = Math.ceil(height / CELL), grid = scatter(this.data, this.view, columns, rows);
+    const pen = canvas(columns, rows), image = pen.createImageData(columns, rows), others = LAYERS.map(() => new Map());
+    const densest = Math.log(grid.reduce((most, count) => Math.max(most, count), 4));
+    for (let i = 0; i < grid.length; i++) {
+      if (!grid[i]) continue;
+      const x = (i >> 2) % columns, y = (i >> 2) / columns | 0;
+      if (i & 3) others[i & 3].set((y >> 1) * columns + (x >> 1), [(x + 0.5) * width / columns, (y + 0.5) * height / rows]);
+      else image.data[i + 3] = 95 + 150 * Math.log(grid[i]) / densest;
+    }
+    pen.putImageData(image, 0, 0);
+    Object.assign(pen, { globalCompositeOperation: "source-in", fillStyle: this.fills.ok });
+    pen.fillRect(0, 0, columns, rows);
+    ctx.imageSmoothingEnabled = false;
+    ctx.drawImage(pen.canvas, 0, 0, width, height);
+    for (let layer = LAYERS.length - 1; layer > KEPT; layer--) others[layer].forEach(([x, y]) => mark(layer, x, y, 1.6, 0.85));
+  }
+}
+
+// A dot, a cross, a triangle and a square, so that the outcomes differ without colour.
+const MARKERS = [
+  (pen, x, y, r) => { pen.arc(x, y, r, 0, 2 * Math.PI); pen.fill(); },
+  (pen, x, y, r) => { pen.moveTo(x - r, y - r); pen.lineTo(x + r, y + r); pen.moveTo(x + r, y - r); pen.lineTo(x - r, y + r); pen.stroke(); },
+  (pen, x, y, r) => { pen.moveTo(x, y - 1.4 * r); pen.lineTo(x + 1.4 * r, y + r); pen.lineTo(x - 1.4 * r, y + r); pen.fill(); },
+  (pen, x, y, r) => pen.fillRect(x - 0.8 * r, y - 0.8 * r, 1.6 * r, 1.6 * r),
+];
+
+function canvas(width, height) {
+  return Object.assign(document.createElement("canvas"), { width, height }).getContext("2d");
+}

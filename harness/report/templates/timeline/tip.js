@@ -1,0 +1,59 @@
+// Describes the time or the operation under the cursor.
+
+const MOST_MOMENTS = 4;
+
+function describe(view) {
+  const { clocks, data, cursor: { at, single } } = view;
+  const time = element("b", "", "", data.timed ? clocks.run(at, Math.min(1e6, view.span / 200)) : `event ${clocks.run(at)}`);
+  const wall = data.unixMs === null ? "" : ` ${clocks.wall(at).join(" ")} ${clocks.zone}`;
+  const groups = [single < 0 ? describeBar(view, at) : describeSingle(view, single), describePeriods(view, at), describeMoments(view, at)];
+  return [
+    element("p", "", "", time, wall),
+    ...groups.filter((pairs) => pairs.length).map((pairs) =>
+      element("dl", "", "", ...pairs.flatMap(([name, ...value]) => [element("dt", "", "", name), element("dd", "", "", ...value)]))),
+  ];
+}
+
+function swatch(layer) {
+  return element("i", `tl-swatch tl-${LAYERS[layer]}`);
+}
+
+function describeSingle({ data, clocks }, row) {
+  const [call, id, process, node] = data.texts[row].split("\t"), took = data.took[row], layer = data.series[row] & 3;
+  const called = data.singles.at[row] - took;
+  return [
+    [`#${id}`, element("code", "", "", call)],
+    ["outcome", swatch(layer), data.outcomes[layer]],
+    ["took", took < 0 ? "no answer came" : `${clocks.duration(took)}, called at ${clocks.run(called, Math.min(1e6, took))}`],
+    ["process", node ? `${process}, on ${node}` : process],
+  ];
+}
+
+function describeBar({ data, clocks, summary: { first, step, counts, median, high } }, at) {
+  const bar = clamp(Math.floor((at - first) / step), 0, median.length - 1);
+  const lines = counts.flatMap((layer, i) => layer[bar] ? [element("div", "", "", swatch(i), `${number(layer[bar])} ${data.outcomes[i]}`)] : []);
+  const pairs = [[`in ${clocks.duration(step)}`, ...lines.length ? lines : ["no operation ended"]]];
+  const about = (ns) => clocks.duration(+ns.toPrecision(2));
+  if (median[bar]) pairs.push(["latency", `median ${about(median[bar])}, p99 ${about(high[bar])}`]);
+  return pairs;
+}
+
+function describePeriods({ data, clocks, span, width }, at) {
+  return data.tracks.flatMap(({ kind, name, periods }) => {
+    if (kind === "fault") {
+      return periods.filter(({ from, until }) => from <= at && at <= Math.max(until, from + 3 * span / width)).slice(-MOST_MOMENTS)
+        .map(({ from, until, label }) => ["fault", label, element("small", "", "", ` ${clocks.run(from)} to ${clocks.run(until)}`)]);
+    }
+    const period = periods.findLast(({ from, until }) => from <= at && at <= until);
+    const lag = data.lag?.lines[data.lag.nodes.indexOf(name)]?.[bisect(data.lag.at, at + 1) - 1];
+    return period?.label ? [[name, period.label, lag ? element("small", "", "", ` lag ${clocks.duration(lag)}`) : ""]] : [];
+  });
+}
+
+function describeMoments({ data, clocks, span, width }, at) {
+  const distance = ({ from }) => Math.abs(from - at);
+  const near = data.tracks.flatMap(({ moments }) => moments.filter((moment) => distance(moment) <= 8 * span / width));
+  const told = near.sort((a, b) => distance(a) - distance(b)).slice(0, MOST_MOMENTS).sort((a, b) => a.from - b.from);
+  const pairs = told.map(({ from, detail }) => [clocks.run(from), detail]);
+  return near.length > told.length ? [...pairs, ["and", `${near.length - told.length} more; zoom in`]] : pairs;
+}

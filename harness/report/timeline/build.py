@@ -1,0 +1,222 @@
+"""Collects everything that the template `timeline.html` shows."""
+
+import base64
+import zlib
+from collections.abc import Iterable, Mapping, Sequence
+
+import msgspec
+import numpy as np
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness.api.episode import Episode
+from harness.api.system import System
+from harness.history.columns.values import Ints
+from harness.history.history import History
+from harness.record import node_reports
+from harness.record.causes import RootCause, ranges
+from harness.record.recording import Recording
+from harness.record.result import RunResult
+from harness.report.timeline import lag, lanes, nemesis, operations, replay, still, tracks
+from harness.report.timeline.lanes import NodeFacts
+from harness.report.timeline.operations import LAYERS, Plotted
+from harness.report.timeline.still import Panel, TimeAxis
+from harness.report.timeline.tracks import Stretch, Track, shown
+from harness.scenario import assembly
+from harness.text import brief
+from harness.verdict import Verdict
+
+MOST_LANES = 25
+MOST_PINS = 10
+
+_EXACT_IN_SCRIPTS = 2**52
+_LATEST_NS = 2**62
+
+
+class Timeline(Struct, frozen=True, kw_only=True):
+    """The still picture, and the data for the scripts: `details` and `counts` are zlib streams in Base64."""
+
+    axis: TimeAxis
+    tracks: Sequence[Track]
+    rates: Panel
+    latency: Panel
+    lag: Panel | None
+    lagging: Sequence[str]
+    names: Sequence[str]
+    outcomes: Mapping[str, tuple[str, int]]
+    """The name and the number of operations of each layer."""
+    operations: int
+    singles: int
+    details: str
+    counts: str
+
+    @property
+    def looks(self) -> set[str]:
+        """The CSS classes that occur in the rows, for the legend."""
+        return {look for _, each in self.entries for look in each.look.split()}
+
+    @property
+    def entries(self) -> list[tuple[Track, Stretch]]:
+        """All periods and moments on the axis, by time."""
+        found = [(track, each) for track in self.tracks for each in (*track.moments, *track.periods)]
+        inside = (entry for entry in found if entry[1].until_ns >= self.axis.start_ns)
+        return sorted(inside, key=lambda entry: entry[1].from_ns)
+
+
+def of_run(recording: Recording, result: RunResult, system: System | None) -> Timeline | None:
+    """Return the timeline of a run. Without its `system`, the nodes' reports are left out."""
+    history, state = recording.history, recording.state
+    axis = _axis(history, result.episodes, result.causes, state.started_ns if state else None)
+    if axis is None:
+        return None
+    names = tuple(dict.fromkeys(sample.node for sample in recording.statuses))
+    facts = NodeFacts(names=names, samples=recording.statuses, deaths=result.deaths)
+    if system and history.origin:
+        names = assembly.node_names(recording.scenario.nodes)
+        every_ns = max(10_000_000, axis.end_ns // 2000)
+        reports = node_reports.read(recording.folder, names, system, history.origin, every_ns=every_ns)
+        facts = replace(facts, names=names, reported=reports.events, complete=not reports.cut)
+        if reports.events and not reports.cut:
+            ticks_ns = range(every_ns, axis.end_ns, every_ns)
+            facts = replace(
+                facts, samples=list(replay.samples(reports.events, system.contract().nodes, ticks_ns))
+            )
+    agreed = any(check.checker == "convergence" and check.outcome == Verdict.HOLDS for check in result.checks)
+    if agreed and not facts.reported:
+        lost = _rows(history, (cause.lost for cause in result.causes))
+        by_node = {node: lost[history.node[lost] == node] for node in set(history.node[lost].tolist()) - {-1}}
+        dropped = {
+            history.values.texts[n]: sorted(history.return_ns[rows].tolist()) for n, rows in by_node.items()
+        }
+        facts = replace(facts, dropped_ns=dropped)
+    return _timeline(history, axis, result.episodes, result.causes, facts)
+
+
+def of_history(history: History, causes: Sequence[RootCause]) -> Timeline | None:
+    """Return the timeline of a bare history. The nodes that its nemesis names get lanes."""
+    episodes = nemesis.episodes(history.nemesis)
+    struck = {node for episode in episodes for node in episode.targets}
+    cut = {node for episode in episodes for link in episode.injected[0].cut for node in link}
+    axis = _axis(history, (), causes, None)
+    return (
+        None
+        if axis is None
+        else _timeline(history, axis, episodes, causes, NodeFacts(names=sorted(struck | cut)[:MOST_LANES]))
+    )
+
+
+def _axis(
+    history: History, episodes: Sequence[Episode], causes: Sequence[RootCause], started_ns: int | None
+) -> TimeAxis | None:
+    """Return the period from the start of the clients to the last event, or None if there is nothing to draw."""
+    if not len(history):
+        return None
+    lost = _rows(history, (cause.lost for cause in causes))
+    times_ns = [
+        int(history.call_ns.min()) if started_ns is None else started_ns,
+        int(max(history.call_ns.max(), history.return_ns.max())),
+        int(history.call_ns[lost].min(initial=history.call_ns.max())),
+        *(episode.until_ns or episode.from_ns for episode in episodes),
+        *(step.at_ns for cause in causes for step in cause.steps if step.at_ns is not None),
+    ]
+    start_ns, end_ns = min(times_ns), max(times_ns)
+    if not 0 <= start_ns <= end_ns < _LATEST_NS:
+        return None
+    zero_ns = start_ns if start_ns > _EXACT_IN_SCRIPTS else 0
+    return TimeAxis(
+        start_ns=start_ns,
+        end_ns=end_ns + max(5, (end_ns - start_ns) // 200),
+        zero_ns=zero_ns,
+        timed=history.timed,
+        unix_ms=history.origin.unix_ms if history.origin and history.timed and not zero_ns else None,
+    )
+
+
+def _timeline(
+    history: History,
+    axis: TimeAxis,
+    episodes: Sequence[Episode],
+    causes: Sequence[RootCause],
+    facts: NodeFacts,
+) -> Timeline:
+    plotted = Plotted.of(history, _rows(history, (cause.lost for cause in causes)))
+    of_nodes = {node: lanes.of_node(node, facts, episodes, axis.end_ns) for node in facts.names}
+    story = _story(history, plotted, causes)
+    rows = [*story, *of_nodes.values(), *tracks.of_faults(episodes, axis.end_ns)]
+    lags = lag.of(facts.samples, of_nodes, axis.start_ns, axis.end_ns)
+    told = _rows(history, (str(cause.operation) for cause in causes if cause.operation is not None))
+    singles, texts = operations.singles(
+        history,
+        plotted,
+        named=np.concatenate((told, _rows(history, (cause.operations for cause in causes)))),
+        findings_ns=[*plotted.at_ns[told].tolist(), *(each.from_ns for row in story for each in row.moments)],
+        faults_ns=[
+            at_ns for each in episodes for at_ns in (each.from_ns, each.until_ns) if at_ns is not None
+        ],
+    )
+    at_ns = plotted.at_ns - axis.zero_ns
+    first_slice_ns, slice_ns, counts = operations.counted(replace(plotted, at_ns=at_ns), without=singles)
+    details = {
+        "zero": axis.zero_ns,
+        "start": axis.start_ns - axis.zero_ns,
+        "end": axis.end_ns - axis.zero_ns,
+        "timed": axis.timed,
+        "unixMs": axis.unix_ms,
+        "tracks": rows,
+        "lag": lags,
+        "leastLag": still.LEAST_LAG_NS,
+        "outcomes": list(LAYERS.values()),
+        "decades": still.decades(plotted),
+        "firstSlice": first_slice_ns,
+        "slice": slice_ns,
+        "levelsADecade": operations.LEVELS_A_DECADE,
+        "gaps": np.diff(at_ns[singles], prepend=0).tolist(),
+        "took": plotted.took_ns[singles].tolist(),
+        "series": plotted.series[singles].tolist(),
+        "texts": texts,
+    }
+    totals = np.bincount(plotted.layer[plotted.at_ns >= axis.start_ns], minlength=len(LAYERS)).tolist()
+    return Timeline(
+        axis=axis,
+        tracks=rows,
+        rates=still.rates(plotted, axis),
+        latency=still.latency(plotted, axis),
+        lag=still.lag(lags, axis) if lags else None,
+        lagging=lags.nodes if lags else (),
+        names=plotted.names,
+        outcomes={layer: (name, total) for (layer, name), total in zip(LAYERS.items(), totals, strict=True)},
+        operations=len(history),
+        singles=len(singles),
+        details=base64.b64encode(zlib.compress(msgspec.json.encode(details))).decode(),
+        counts=base64.b64encode(counts).decode(),
+    )
+
+
+def _story(history: History, plotted: Plotted, causes: Sequence[RootCause]) -> list[Track]:
+    """Return a row with the numbered steps of the first cause, and one mark for each other cause."""
+    pins = []
+    for place, cause in enumerate(causes[:MOST_PINS]):
+        timed = [
+            (number, step.at_ns, step) for number, step in enumerate(cause.steps, 1) if step.at_ns is not None
+        ]
+        decisive = "tl-pin tl-decisive" if cause.verdict is Verdict.VIOLATED else "tl-pin"
+        if timed and not place:
+            for number, at_ns, step in timed[:MOST_PINS]:
+                look = decisive if step.decisive else "tl-pin"
+                pins.append(Stretch(at_ns, at_ns, look, str(number), shown(brief(step.text))))
+        else:
+            times_ns = [at_ns for _, at_ns, step in timed if step.decisive]
+            times_ns += plotted.at_ns[history.id == cause.operation].tolist()
+            pins += (
+                Stretch(at_ns, at_ns, decisive, "!", shown(brief(cause.title))) for at_ns in times_ns[:1]
+            )
+    pins.sort(key=lambda pin: pin.from_ns)
+    return [Track(kind="story", name="finding", moments=pins)] if pins else []
+
+
+def _rows(history: History, packed_ids: Iterable[str]) -> Ints:
+    """Return the rows of the operations with these ids."""
+    found = [each for ids in packed_ids for each in ranges(ids)]
+    begun = np.searchsorted(sorted(each.start for each in found), history.id, side="right")
+    ended = np.searchsorted(sorted(each.stop for each in found), history.id, side="right")
+    return np.flatnonzero(begun > ended)

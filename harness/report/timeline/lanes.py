@@ -1,0 +1,175 @@
+"""The lane of a node: its role, and whether it is down, cut off, behind or deleting."""
+
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby, pairwise
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness.api import events
+from harness.api.episode import Effect, Episode
+from harness.api.machine import CLIENTS, Death
+from harness.api.observer import StatusSample
+from harness.api.system import Role
+from harness.report import node_events
+from harness.report.timeline.tracks import Stretch, Track, shown
+from harness.text import plural
+
+BEHIND_S = 0.25
+"""A replica is behind from this lag on."""
+
+DOWN, CUT, DELETING, BEHIND = CONDITIONS = ("tl-down", "tl-cut", "tl-deleting", "tl-behind")
+"""What may be wrong with a node, the gravest first."""
+
+
+class NodeFacts(Struct, frozen=True, kw_only=True):
+    """What is known about the nodes. Samples and reports are sorted by time."""
+
+    names: Sequence[str] = ()
+    samples: Sequence[StatusSample] = ()
+    reported: Sequence[events.NodeEvent] = ()
+    complete: bool = True
+    """False if the reports end before the run does."""
+    deaths: Sequence[Death] = ()
+    dropped_ns: Mapping[str, Sequence[int]] = {}
+    """For a system without reports: when each node acknowledged the writes that no node has in the end."""
+
+
+def of_node(node: str, facts: NodeFacts, episodes: Sequence[Episode], end_ns: int) -> Track:
+    """Return the lane of a node."""
+    samples = [sample for sample in facts.samples if sample.node == node]
+    reported = [event for event in facts.reported if event.node == node]
+    deaths = [death for death in facts.deaths if death.node == node]
+    roles = _periods([(sample.at_ns, *_role(sample)) for sample in samples], end_ns)
+    lags = [(s.at_ns, BEHIND if (s.lag_s or 0) >= BEHIND_S else "", "behind") for s in samples]
+    conditions = [*_struck(node, facts.names, episodes, end_ns), *_periods(lags, end_ns)]
+    starts = [event.at_ns for event in reported if isinstance(event, events.Started)]
+    if starts and facts.complete:
+        conditions += (Stretch(death.at_ns, death.at_ns, DOWN, "down (died)") for death in deaths)
+        conditions = [_until_restart(each, starts, end_ns) for each in conditions]
+    truncations = list(_truncations(reported))
+    rejoins = list(_rejoins(roles, facts.dropped_ns.get(node, ())))
+    deletions = [*truncations, *rejoins]
+    changes = sorted([*(each.from_ns for each in (*roles, *conditions)), *(at_ns for at_ns, _ in deletions)])
+    conditions += (Stretch(at_ns, _next(changes, at_ns, end_ns), DELETING, text) for at_ns, text in deletions)
+    moments = [
+        *_reported(reported),
+        *(_moment(at_ns, f"{node} {text}", grave=True) for at_ns, text in rejoins),
+        *(_moment(death.at_ns, death.description, grave=True) for death in deaths),
+    ]
+    return Track(
+        kind="node",
+        name=shown(node),
+        periods=_overlaid([*conditions, *roles], end_ns),
+        moments=sorted(moments, key=lambda moment: moment.from_ns),
+    )
+
+
+def _role(sample: StatusSample) -> tuple[str, str]:
+    if sample.role is None:
+        return DOWN, "no answer"
+    role = "no role" if sample.role is Role.UNKNOWN else str(sample.role)
+    words = (role, f"epoch {sample.epoch}" * bool(sample.epoch), "degraded" * sample.degraded)
+    return f"tl-{sample.role}", " · ".join(filter(None, words))
+
+
+def _periods(states: Sequence[tuple[int, str, str]], end_ns: int) -> list[Stretch]:
+    """Turn times with a look and a label into periods. An empty look leaves a gap."""
+    changes = [next(same) for _, same in groupby(states, key=lambda state: state[1:])]
+    return [
+        Stretch(at_ns, until_ns, look, label)
+        for (at_ns, look, label), (until_ns, _, _) in pairwise([*changes, (end_ns, "", "")])
+        if look and at_ns < until_ns
+    ]
+
+
+def _struck(node: str, nodes: Sequence[str], episodes: Sequence[Episode], end_ns: int) -> Iterator[Stretch]:
+    """Yield the periods in which a proven fault kept the node down or cut off."""
+    for episode in episodes:
+        if not episode.bit:
+            continue
+        period = episode.from_ns, episode.healing_ns or episode.until_ns or end_ns
+        if node in episode.targets and episode.has_effect(Effect.KILLED):
+            yield Stretch(*period, DOWN, f"down ({episode.fault})")
+        elif node in episode.targets and episode.has_effect(Effect.PAUSED):
+            yield Stretch(*period, DOWN, "paused")
+        elif label := _cut_off(node, nodes, episode):
+            yield Stretch(*period, CUT, label)
+
+
+def _cut_off(node: str, nodes: Sequence[str], episode: Episode) -> str:
+    """Say from whom an episode separates the node. If a minority is cut off, the majority is not."""
+    links = {link for proof in episode.injected for link in proof.cut}
+    apart = {one: [b for b in nodes if (one, b) in links or (b, one) in links] for one in (*nodes, CLIENTS)}
+    minority = [one for one in nodes if 2 * len(apart[one]) >= len(nodes)]
+    others = apart[node] if node in minority or not minority else []
+    if others and len(others) == len(nodes) - 1:
+        both_ways = all((node, other) in links and (other, node) in links for other in others)
+        return "cut off" if both_ways else "cut off one way"
+    names = ", ".join([*others, CLIENTS] if node in apart[CLIENTS] else others)
+    return names and f"cut off from {names}"
+
+
+def _until_restart(period: Stretch, starts_ns: Sequence[int], end_ns: int) -> Stretch:
+    """Let a node that is down stay so until it reports its next start."""
+    if not period.label.startswith("down"):
+        return period
+    return replace(period, until_ns=max(period.until_ns, _next(starts_ns, period.from_ns, end_ns)))
+
+
+def _next(times_ns: Sequence[int], after_ns: int, end_ns: int) -> int:
+    place = bisect_right(times_ns, after_ns)
+    return times_ns[place] if place < len(times_ns) else end_ns
+
+
+def _truncations(reported: Sequence[events.NodeEvent]) -> Iterator[tuple[int, str]]:
+    """Yield each truncation once, although a node reports it epoch by epoch."""
+    for _, alike in groupby(reported, key=type):
+        if parts := [event for event in alike if isinstance(event, events.Truncated)]:
+            count = sum(part.last - part.first + 1 for part in parts)
+            yield parts[-1].at_ns, f"deletes {count:,} {'entry' if count == 1 else 'entries'}"
+
+
+def _rejoins(roles: Sequence[Stretch], dropped_ns: Sequence[int]) -> Iterator[tuple[int, str]]:
+    """Yield the moments at which a former primary became a replica, and so gave up its lost writes."""
+    told = 0
+    for role in roles:
+        if role.look == "tl-replica" and (count := bisect_right(dropped_ns, role.from_ns) - told):
+            told += count
+            yield role.from_ns, f"rejoins and drops {plural(count, 'acknowledged write')}"
+
+
+def _reported(reported: Sequence[events.NodeEvent]) -> Iterator[Stretch]:
+    """Yield the notable reports, without immediate repetitions."""
+    notable = (event for event in reported if not node_events.is_routine(event))
+    for text, same in groupby(notable, key=node_events.describe):
+        event = next(same)
+        yield _moment(
+            event.at_ns, f"{event.node} {text}", grave=isinstance(event, events.Truncated | events.Damaged)
+        )
+
+
+def _moment(at_ns: int, text: str, *, grave: bool) -> Stretch:
+    return Stretch(at_ns, at_ns, "tl-moment tl-grave" if grave else "tl-moment", "", shown(text))
+
+
+def _overlaid(periods: Sequence[Stretch], end_ns: int) -> list[Stretch]:
+    """Combine overlapping periods into one sequence. Among equals, the earlier one in `periods` comes first."""
+    edges = sorted((at_ns, number) for number, p in enumerate(periods) for at_ns in (p.from_ns, p.until_ns))
+    active, states = set[int](), []
+    for at_ns, together in groupby(edges, key=lambda edge: edge[0]):
+        for _, number in together:
+            active ^= {number}
+        states.append((at_ns, *_state([periods[number] for number in sorted(active)])))
+    return _periods(states, end_ns)
+
+
+def _state(active: Sequence[Stretch]) -> tuple[str, str]:
+    """Return the look and the label of the gravest condition and the role."""
+    if any(each.look == CUT for each in active):  # the cut explains the silence
+        active = [each for each in active if each.label != "no answer"]
+    parts = [each for look in CONDITIONS for each in active if each.look == look][:1]
+    if not (parts and parts[0].look == DOWN):
+        parts += (each for each in active if each.look not in CONDITIONS)
+    return " ".join(each.look for each in parts), shown(" · ".join(each.label for each in parts))

@@ -1,0 +1,228 @@
+"""What the timeline is drawn from: lanes, lag, the nemesis, and the packed operations."""
+
+import datetime
+import re
+import zlib
+
+import numpy as np
+import pytest
+from msgspec.structs import replace
+
+from faults.topology import Shape, cut_links
+from harness.api.episode import Effect, Episode, Proof
+from harness.api.events import Cause, Elected, Medium, Started, Stored, Truncated, Waiting
+from harness.api.machine import Death
+from harness.api.observer import StatusSample
+from harness.api.system import Role
+from harness.clock import Origin
+from harness.history.history import History, NemesisEvent
+from harness.history.operation import Operation, Outcome
+from harness.record.causes import RootCause
+from harness.report import pages
+from harness.report.timeline import build, lag, lanes, nemesis, operations, replay, tracks
+from harness.verdict import Verdict
+
+S, MS = 10**9, 10**6
+NODES = ("n1", "n2", "n3")
+NO_ROWS = np.array([], np.int64)
+
+
+def episode(fault="kill", node="n1", from_s=2, until_s=4, *, cut=(), shown=True):
+    return Episode(
+        id=0, fault=fault, targets=(node,), from_ns=from_s * S, until_ns=until_s * S,
+        effects=(Effect.KILLED if fault == "kill" else Effect.NETWORK_CUT,),
+        injected=(Proof(what="", shown=shown, cut=tuple(cut)),),
+    )  # fmt: skip
+
+
+def lane(node, episodes=(), **facts):
+    track = lanes.of_node(node, lanes.NodeFacts(names=NODES, **facts), episodes, 10 * S)
+    return [(period.from_ns / S, period.label) for period in track.periods]
+
+
+def started(node, at_s):
+    return Started(node=node, at_ns=at_s * S, identity="", log_epoch=0, log_offset=0, applied=0)
+
+
+def elected(node, at_s, epoch):
+    return Elected(
+        node=node, at_ns=at_s * S, epoch=epoch, cause=Cause.ELECTION, heard=NODES, log_epoch=0, log_offset=0
+    )
+
+
+def stored(node, at_s, last, epoch=1):
+    return Stored(node=node, at_ns=at_s * S, epoch=epoch, first=last, last=last, medium=Medium.DISK)
+
+
+def history_of(count, first_ns=0):
+    outcomes = (Outcome.OK, Outcome.OK, Outcome.FAIL, Outcome.INFO)
+    return History.of(
+        Operation(
+            id=n, process=0, f="add", args=(n,), call_ns=at_ns, return_ns=at_ns + MS, outcome=outcomes[n % 4]
+        )
+        for n, at_ns in enumerate(range(first_ns, first_ns + count * 10 * MS, 10 * MS))
+    )
+
+
+def test_reports_give_roles_epochs_lag_and_deletions():
+    reported = [
+        *(started(node, 0) for node in NODES), elected("n1", 0, 1), stored("n1", 1, 1), stored("n1", 2, 2),
+        elected("n2", 4, 2), started("n1", 6),
+        Truncated(node="n1", at_ns=7 * S, epoch=1, first=1, last=2, follows=2),
+    ]  # fmt: skip
+    facts = {"reported": reported, "samples": list(replay.samples(reported, NODES[:2], range(0, 10 * S, S)))}
+    assert lane("n1", [episode(from_s=3, until_s=5)], **facts) == [
+        (0, "primary · epoch 1"), (3, "down (kill)"), (6, "replica"), (7, "deletes 2 entries · replica · epoch 2"),
+    ]  # fmt: skip
+    assert lane("n2", **facts) == [(0, "replica"), (2, "behind · replica"), (4, "primary · epoch 2")]
+    assert lane("n3", **facts) == [(0, "witness")]
+    death = Death(node="n3", process="store", at_ns=S, status=1)
+    assert lane("n3", deaths=[death], **facts) == [(0, "witness"), (1, "down (died)")]
+
+
+def test_what_a_deposed_primary_writes_is_nobodys_lag():
+    reported = [
+        started("n3", 0),
+        elected("n1", 0, 1),
+        elected("n2", 1, 2),
+        stored("n1", 2, 1),
+        stored("n1", 3, 2),
+    ]
+    assert {s.lag_s for s in replay.samples(reported, NODES, range(0, 5 * S, S)) if s.node == "n3"} == {0}
+
+
+def test_samples_and_episodes_give_the_lane_of_a_database():
+    roles = (Role.PRIMARY, Role.PRIMARY, Role.PRIMARY, None, None, Role.REPLICA)
+    samples = [StatusSample(at_ns=at_s * S, node="n1", role=role) for at_s, role in enumerate(roles)]
+    assert lane("n1", [episode()], samples=samples, dropped_ns={"n1": [S, S + 1]}) == [
+        (0, "primary"), (2, "down (kill)"), (4, "no answer"),
+        (5, "rejoins and drops 2 acknowledged writes · replica"),
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    "shape,expected",
+    [
+        (Shape.ISOLATED, {"n1": "cut off"}),
+        (Shape.ONE_WAY, {"n1": "cut off one way"}),
+        (Shape.CLIENTS_CUT_OFF, {"n1": "cut off from clients"}),
+        (Shape.BRIDGE, {"n2": "cut off from n3", "n3": "cut off from n2"}),
+    ],
+)
+def test_the_links_say_who_is_cut_off_and_not_the_target(shape, expected):
+    cut = episode("partition", cut=cut_links(shape, NODES, ["n1"]))
+    assert {node: label for node in NODES for _, label in lane(node, [cut])} == expected
+
+
+def test_a_fault_without_evidence_has_a_band_and_changes_no_lane():
+    assert lane("n1", [episode(shown=False)]) == []
+    assert tracks.of_faults([episode(shown=False)], 10 * S)[0].periods[0].label == "kill n1 (no evidence)"
+
+
+def test_a_repeated_report_is_marked_once_and_a_long_one_is_shortened():
+    reported = [
+        *(Waiting(node="n1", at_ns=at, epoch=1, reason="x" * 999) for at in range(5)),
+        elected("n1", 1, 2),
+    ]
+    waits, wins = lanes.of_node("n1", lanes.NodeFacts(reported=reported), (), 10 * S).moments
+    assert (len(waits.detail), wins.detail) == (200, "n1 PRIMARY of epoch 2 (election; heard n1, n2, n3)")
+
+
+def test_a_long_run_keeps_the_peak_of_the_lag():
+    samples = [
+        StatusSample(at_ns=n, node="n1", role=Role.REPLICA, lag_s=float(n == 777)) for n in range(10_000)
+    ]
+    (line,) = lag.of(samples, {"n1": tracks.Track(kind="node", name="n1")}, 0, S).lines
+    assert len(line) <= lag.MOST_TIMES
+    assert max(line) == S
+
+
+def test_hundreds_of_faults_fit_into_a_few_rows():
+    rows = tracks.of_faults([episode(f"kind-{n % 30}", from_s=n, until_s=n + 9) for n in range(600)], 999 * S)
+    assert len(rows) == tracks.MOST_KINDS + tracks.MOST_ROWS_OF_A_KIND
+    assert sum(len(row.periods) for row in rows) == 600
+
+
+@pytest.mark.parametrize(
+    "names,expected",
+    [
+        ("start start stop stop start start", [("start", 0, 3), ("start", 4, None)]),
+        ("stop :start :stop", [("start", 1, 2)]),
+        ("kill start-partition start stop-partition start", [("kill", 0, 2), ("partition", 1, 3)]),
+        ("start start kill kill start start", [("kill", 2, 5)]),
+        ("pause bump-clock check-offsets resume reset-clock", [("pause", 0, 3), ("bump-clock", 1, 4)]),
+        (
+            "add-server add-server kill partition heal",
+            [("add-server", 0, 1), ("kill", 2, 4), ("partition", 3, 4)],
+        ),
+    ],
+)
+def test_the_names_of_a_nemesis_say_what_ends_a_fault(names, expected):
+    events = [NemesisEvent(0, at, name, None) for at, name in enumerate(names.split())]
+    assert [(each.fault, each.from_ns, each.until_ns) for each in nemesis.episodes(events)] == expected
+
+
+def test_the_still_picture_counts_every_operation_and_draws_lost_ones_apart():
+    cause = RootCause(verdict=Verdict.VIOLATED, checker="", key="", title="", lost="0-99")
+    timeline = build.of_history(history_of(400), [cause])
+    assert [count for _, count in timeline.outcomes.values()] == [150, 50, 100, 100]
+    full = float(timeline.rates.labels[-1]) * timeline.axis.end_ns / S
+    for layer, stacked in (("ok", 150), ("lost", 50), ("info", 300), ("fail", 400)):
+        x, y = (
+            np.array(re.findall(r"([\d.]+)% ([\d.]+)%", timeline.rates.polygons[f"tl-{layer}"]), float).T
+            / 100
+        )
+        assert np.diff(x) @ (1 - y[:-1]) * full == pytest.approx(stacked, rel=0.02)
+
+
+def test_findings_faults_and_the_slowest_get_the_details(monkeypatch):
+    monkeypatch.setattr(operations, "MOST_SINGLES", 50)
+    history = history_of(4000)
+    history.return_ns[3000] += 5 * MS
+    plotted = operations.Plotted.of(history, NO_ROWS)
+    rows, texts = operations.singles(
+        history, plotted, named=np.array([500]), findings_ns=[10 * S], faults_ns=[20 * S]
+    )
+    assert len(rows) == 50
+    assert {500, *range(996, 1004), *range(1996, 2004), 3000} <= set(rows)
+    assert texts[list(rows).index(500)] == "add 500\t500\t0\t"
+
+
+def test_counts_get_coarser_until_they_fit_and_lose_no_operation(monkeypatch):
+    monkeypatch.setattr(operations, "MOST_COUNTS", 200)
+    _, slice_ns, packed = operations.counted(operations.Plotted.of(history_of(4000), NO_ROWS), np.arange(10))
+    planes = np.frombuffer(zlib.decompress(packed), np.uint8).reshape(4, 4, -1)
+    assert (slice_ns, (256 ** np.arange(4) @ planes[3]).sum()) == (S, 3990)
+
+
+def test_a_history_without_operations_has_no_timeline():
+    assert build.of_history(History.of([]), ()) is None
+
+
+@pytest.mark.parametrize("call_ns", [0, 5, 1_700_000_000 * S])
+@pytest.mark.parametrize("took_ns", [None, 0, 10**17])
+def test_a_single_operation_has_a_timeline(call_ns, took_ns):
+    one = Operation(
+        id=0, process=0, f="add", call_ns=call_ns, return_ns=None if took_ns is None else call_ns + took_ns
+    )
+    assert "clip-path" in pages.render("timeline.html", timeline=build.of_history(History.of([one]), ()))
+
+
+@pytest.mark.parametrize("utc", ["2000-01-01T00:00:00.000Z", "1970-01-01T00:00:00.000Z", "soon"])
+def test_no_wall_clock_is_invented(utc):
+    history = replace(history_of(4), origin=Origin(utc=utc, monotonic_ns=0))
+    assert "UTC" not in pages.render("timeline.html", timeline=build.of_history(history, ()))
+
+
+def test_the_origin_is_exact_although_a_reading_was_interrupted():
+    class Interrupted:
+        now_ns = 7 * S
+
+        def monotonic_ns(self):
+            return self.now_ns
+
+        def utc(self):
+            self.now_ns = 8 * S + 900_000
+            return datetime.datetime(2030, 1, 1, microsecond=900, tzinfo=datetime.UTC)
+
+    assert Origin.now(Interrupted()) == Origin(utc="2030-01-01T00:00:00.000Z", monotonic_ns=8 * S)

@@ -39,7 +39,7 @@ class Past(Struct, kw_only=True):
         for cell, runs in by_cell(night.runs).items():
             self.tested_at[cell] = runs[0].started.timestamp()
             self.states[cell] = state_of(runs, night.known)
-            self.builds.update((cell, _build(run)) for run in runs if judged(run) or violations(run))
+            self.builds.update((cell, build_of(run)) for run in runs if judged(run) or violations(run))
         repeated = {(run.cell, run.summary.seed) for run in night.runs if judged(run)}
         before = self.open
         self.open = {at: each for at, each in before.items() if (at[0], each.seed) not in repeated}
@@ -73,7 +73,8 @@ def by_cell(runs: Iterable[NightRun]) -> defaultdict[str, list[NightRun]]:
     return grouped
 
 
-def _build(run: NightRun) -> str:
+def build_of(run: NightRun) -> str:
+    """Name the system that a run tested, with its version and commit."""
     return " ".join(
         filter(None, (run.summary.system, run.summary.version, run.commit and f"at {run.commit}"))
     )

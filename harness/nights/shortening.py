@@ -39,19 +39,26 @@ class ShrinkOrder(Struct, frozen=True, kw_only=True):
 
     def save(self, scenario: Scenario, *, complete: bool = False) -> None:
         """Save a scenario as the shortest so far."""
-        calls = scenario.workload_options["calls"] if scenario.workload == shrink.SCRIPT else None
-        shortest = Shortest(
-            key=self.key,
-            system=self.cell.system,
-            cell=self.cell.name,
-            machines=scenario.machines,
-            faults=len(scenario.faults),
-            operations=None if calls is None else len(calls),
-            time_limit_s=scenario.time_limit_s,
-            complete=complete,
-            scenario=scenario_file.dump(scenario),
+        shortest = measured(
+            scenario, self.key, system=self.cell.system, cell=self.cell.name, complete=complete
         )
         night_folder.save_shortest(Path(self.night), shortest)
+
+
+def measured(scenario: Scenario, key: str, *, system: str, cell: str, complete: bool = False) -> Shortest:
+    """Return the record of a scenario that shows the finding `key`."""
+    calls = scenario.workload_options["calls"] if scenario.workload == shrink.SCRIPT else None
+    return Shortest(
+        key=key,
+        system=system,
+        cell=cell,
+        machines=scenario.machines,
+        faults=len(scenario.faults),
+        operations=None if calls is None else len(calls),
+        time_limit_s=scenario.time_limit_s,
+        complete=complete,
+        scenario=scenario_file.dump(scenario),
+    )
 
 
 def shorten(order: ShrinkOrder) -> None:

@@ -97,6 +97,21 @@ class SelfTest(Struct, frozen=True, kw_only=True):
     silence: Silence | None
     seconds: float
 
+    @property
+    def verdict(self) -> Verdict:
+        """The verdict on Acked. A proven failure outranks an interrupt, and an interrupt outranks an error."""
+        if self.passed:
+            return Verdict.HOLDS
+        silence, canary = self.silence, self.canary
+        if (silence and silence.accused) or (canary and canary.seed is not None):
+            return Verdict.VIOLATED
+        missed = sum(hunt.seed is None for hunt in self.bugs)
+        if self.interrupted and self.wanted - missed >= self.needed:
+            return Verdict.INCONCLUSIVE
+        if (silence and silence.errors) or (canary and canary.errors):
+            return Verdict.ERROR
+        return Verdict.VIOLATED if self.found < self.needed else Verdict.INCONCLUSIVE
+
 
 class HuntWatcher(Protocol):
     """Receives the progress of a self-test."""

@@ -14,6 +14,7 @@ PACKAGES = ("harness", "nodes", "checkers", "faults")
 
 LAYERS = (
     {"cli", "testing"},
+    {"site"},
     {"nights"},
     {"search"},
     {"verify"},

@@ -23,7 +23,7 @@ from harness.search.machines import SearchMachines
 from harness.search.selftest import SELFTEST_FILE, Hunt, Hunter, HuntWatcher, SelfTest, SelfTestLimits
 from harness.search.shrink import describe_size
 from harness.text import brief, plural
-from harness.verdict import ExitCode, Verdict
+from harness.verdict import ExitCode, Verdict, exit_code
 from harness.verify import verification
 
 CORRECT_STORE_SEEDS = 200
@@ -107,22 +107,7 @@ def command(
         _show(display, result)
         for note in notes:
             display.say(note)
-    return _exit_code(result)
-
-
-def _exit_code(result: SelfTest) -> ExitCode:
-    """Return the exit code. A proven failure outranks an interrupt, and an interrupt outranks an error."""
-    if result.passed:
-        return ExitCode.HOLDS
-    silence, canary = result.silence, result.canary
-    if (silence and silence.accused) or (canary and canary.seed is not None):
-        return ExitCode.VIOLATED
-    missed = sum(hunt.seed is None for hunt in result.bugs)
-    if result.interrupted and result.wanted - missed >= result.needed:
-        return ExitCode.INTERRUPTED
-    if (silence and silence.errors) or (canary and canary.errors):
-        return ExitCode.ERROR
-    return ExitCode.VIOLATED if result.found < result.needed else ExitCode.INCONCLUSIVE
+    return exit_code(result.verdict, interrupted=result.interrupted)
 
 
 class _Progress(HuntWatcher):
@@ -156,7 +141,9 @@ def _show(display: Display, result: SelfTest) -> None:
     display.table("Planted bugs", ("bug", "way", "found by", *figures), rows, right=("way", *figures))
     for line in _notes(result):
         display.say(line)
-    headline = _HEADLINES.get(_exit_code(result), Coloured("FAILED", Verdict.VIOLATED))
+    headline = _HEADLINES.get(
+        exit_code(result.verdict, interrupted=result.interrupted), Coloured("FAILED", Verdict.VIOLATED)
+    )
     found = f"{result.found} of {plural(result.wanted, 'planted bug')} found"
     display.say(headline, f": {found} in {result.seconds:.0f} s")
 

@@ -1,0 +1,177 @@
+"""A batch is what one command left among the results, such as a night, condensed to what the pages show."""
+
+import hashlib
+import re
+import statistics
+from collections import defaultdict
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from pathlib import PurePath
+
+from msgspec import Struct
+
+from harness.nights.known import KnownFinding
+from harness.nights.outcome import KnownOutcome, NightChange, shown
+from harness.nights.past import build_of
+from harness.nights.records import NightRun, Shortest
+from harness.nights.states import CellState, state_of, violations
+from harness.record.causes import RootCause
+from harness.search.selftest import SelfTest
+from harness.verdict import Verdict
+from harness.verify.track_record import TrackRecord
+
+NIGHT = "night"
+
+MOST_EXAMPLES = 3
+"""A page links to this many runs of a cell in one night. The comparison offers all runs."""
+
+
+class RunLink(Struct, frozen=True, array_like=True, gc=False):
+    """A run that a page links to. `id` is unique in the batch."""
+
+    id: str
+    seed: int
+    state: CellState
+
+
+class CellMark(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
+    """The runs of one cell in one batch. `alike` of them have the gravest `state`.
+
+    `headline` and `build` describe the first example. `by_search` says that no fixed seed had the state. The
+    figures are medians, over the fixed seeds if there are any. `unresolved` says that the cell has an open
+    finding that is not known, perhaps from an earlier night.
+    """
+
+    cell: str
+    state: CellState = CellState.NOT_REACHED
+    runs: int = 0
+    alike: int = 0
+    by_search: bool = False
+    unresolved: bool = False
+    headline: str = ""
+    build: str = ""
+    seconds: float | None = None
+    rto: float | None = None
+    p99: float | None = None
+    examples: tuple[RunLink, ...] = ()
+
+
+class KeySighting(Struct, frozen=True, kw_only=True):
+    """The violations with one key in one cell of a batch. `build` and `cause` come from the `example`."""
+
+    cell: str
+    runs: int
+    build: str
+    cause: RootCause
+    example: RunLink
+
+
+class RunBatch(Struct, frozen=True, kw_only=True):
+    """One folder among the results. `kind` is `NIGHT` or the name of a command; `about` is the plan or the argv.
+
+    `kept` has the folders of the linked runs that still exist, by id. `facts` is for `comparing.unpacked`. `open`
+    lists cell and key of the findings that are open after a night.
+    """
+
+    id: str
+    name: str
+    kind: str
+    about: str
+    started: datetime
+    seconds: float | None
+    harness: str
+    verdict: Verdict
+    headline: str
+    marks: tuple[CellMark, ...] = ()
+    sightings: tuple[KeySighting, ...] = ()
+    kept: Mapping[str, str] = {}
+    facts: bytes = b""
+    shortest: tuple[Shortest, ...] = ()
+    previous: str | None = None
+    changes: tuple[NightChange, ...] = ()
+    known: tuple[KnownOutcome, ...] = ()
+    open: frozenset[tuple[str, str]] = frozenset()
+    selftest: SelfTest | None = None
+    track_record: TrackRecord | None = None
+
+    @property
+    def time(self) -> str:
+        """The start in UTC."""
+        return self.started.astimezone(UTC).isoformat(" ")[:16]
+
+    @property
+    def label(self) -> str:
+        """The name that the user chose, or else the time and the rest of the folder's name."""
+        stamp = re.match(r"\d{8}T\d{6}Z-?", self.name)
+        return f"{self.time} {self.name[stamp.end() :]}".rstrip() if stamp else self.name
+
+    @property
+    def runs(self) -> int:
+        """The number of runs."""
+        return sum(mark.runs for mark in self.marks)
+
+
+def slug(name: str) -> str:
+    """Return a name that is safe in a path and in an address. Different names give different slugs."""
+    safe = re.sub(r"[^A-Za-z0-9._-]+", "-", name)[:100].strip("._-")
+    if safe and safe == name:
+        return name
+    return f"{safe}-{hashlib.sha256(ascii(name).encode()).hexdigest()[:8]}".lstrip("-")
+
+
+def run_id(run: NightRun) -> str:
+    """Return the id of a run. The id does not change when the run is pruned."""
+    return slug(PurePath(run.summary.folder or "").name or f"{run.cell}-s{run.summary.seed}")
+
+
+def median(values: Iterable[float | None]) -> float | None:
+    """Return the median of the values that were measured."""
+    measured = [value for value in values if value is not None]
+    return statistics.median(measured) if measured else None
+
+
+def mark(
+    cell: str, runs: Sequence[NightRun], known: Sequence[KnownFinding], kept: Container[str]
+) -> CellMark:
+    """Condense the runs of a cell. Among equally grave runs, those with a `kept` id make the better examples."""
+    if not runs:
+        return CellMark(cell=cell)
+    ranked = sorted(
+        ((_link(run, known), run) for run in runs),
+        key=lambda each: (each[0].state.rank(), each[0].id not in kept, not each[1].fixed),
+    )
+    state, first = ranked[0][0].state, ranked[0][1]
+    alike = [run for link, run in ranked if link.state is state]
+    comparable = [run for run in [run for run in runs if run.fixed] or runs if not run.summary.skipped]
+    return CellMark(
+        cell=cell,
+        state=state,
+        runs=len(runs),
+        alike=len(alike),
+        by_search=not any(run.fixed for run in alike),
+        headline=shown(first, known).headline,
+        build=build_of(first),
+        seconds=median(run.seconds for run in comparable),
+        rto=median(run.summary.rto for run in comparable),
+        p99=median(run.summary.latency.p99 for run in comparable),
+        examples=tuple(link for link, _ in ranked[:MOST_EXAMPLES]),
+    )
+
+
+def sightings(
+    runs: Iterable[NightRun], known: Sequence[KnownFinding], kept: Container[str]
+) -> Iterator[KeySighting]:
+    """Group the violations of a batch by cell and key."""
+    found = defaultdict(list)
+    for run in runs:
+        for cause in violations(run):
+            found[run.cell, cause.key].append((run, cause))
+    for group in found.values():
+        run, cause = min(group, key=lambda each: run_id(each[0]) not in kept)
+        yield KeySighting(
+            cell=run.cell, runs=len(group), build=build_of(run), cause=cause, example=_link(run, known)
+        )
+
+
+def _link(run: NightRun, known: Sequence[KnownFinding]) -> RunLink:
+    return RunLink(run_id(run), run.summary.seed, state_of([run], known))

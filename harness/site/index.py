@@ -1,0 +1,191 @@
+"""The index of a folder of results: an SQLite file that holds nothing but what the folders beside it say.
+
+Each folder has a stamp, made from the sizes and times of its files, and is read again only if its stamp changes.
+The stamp of a night includes the stamps of the earlier nights' records, because a night is compared with them.
+"""
+
+import contextlib
+import functools
+import hashlib
+import sqlite3
+import zlib
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from harness.errors import AckedError, DamagedError, UsageError
+from harness.nights import night_folder, opening
+from harness.nights.past import Past
+from harness.nights.records import NightRun
+from harness.nights.states import violations
+from harness.site import reading
+from harness.site.batches import RunBatch
+from harness.text import escaped
+
+FILE = "index.sqlite"
+
+_APPLICATION = int.from_bytes(b"Ackd")
+
+_SCHEMA = """
+CREATE TABLE folders (name TEXT PRIMARY KEY, stamp TEXT, entry BLOB);
+CREATE TABLE runs (
+    batch TEXT REFERENCES folders ON DELETE CASCADE, kind TEXT, harness TEXT, cell TEXT, seed INTEGER,
+    started TEXT, system TEXT, version TEXT, system_commit TEXT, mode TEXT, machines TEXT, verdict TEXT,
+    headline TEXT, findings TEXT, acknowledged INTEGER, lost INTEGER, seconds REAL, rto REAL, p99 REAL, folder TEXT
+);
+CREATE INDEX runs_of_batch ON runs (batch);
+"""
+
+_NOT_DAMAGE = ("BUSY", "LOCKED", "FULL", "IOERR", "READONLY", "CANTOPEN", "PERM")
+
+
+class IndexEntry(Struct, frozen=True, kw_only=True):
+    """What the index knows of one folder. `past` is the packed `Past` after a night."""
+
+    stamp: str
+    batch: RunBatch | None = None
+    damaged: tuple[str, ...] = ()
+    past: bytes = b""
+
+
+@functools.cache
+def code_version() -> int:
+    """Return a checksum of the harness. Other code may read the same runs differently, or draw other pages."""
+    home = Path(__file__).parents[1]
+    paths = sorted((*home.rglob("*.py"), *home.glob("report/templates/**/*.*")))
+    return zlib.crc32(b"".join(path.read_bytes() for path in paths)) >> 1
+
+
+def stamp_of(paths: Iterable[Path], earlier: str = "") -> str:
+    """Return a text that changes whenever one of the files changes, or is replaced by a copy."""
+    digest = hashlib.sha256(ascii(earlier).encode())
+    for path in sorted(paths):
+        with contextlib.suppress(OSError):
+            status = path.lstat()
+            digest.update(ascii((path.name, status.st_size, status.st_ctime_ns, status.st_ino)).encode())
+    return digest.hexdigest()[:24]
+
+
+class RunIndex:
+    """The index of the folder `root`. `warn` receives a line when the index is rebuilt or can't be saved."""
+
+    def __init__(self, root: Path, warn: Callable[[str], None]) -> None:
+        self.root = root
+        self.entries: dict[Path, IndexEntry] = {}
+        self.folders_read = 0
+        self._warn = warn
+        self._file = root / FILE
+
+    def refresh(self, *, rebuild: bool = False) -> bool:
+        """Bring the file and `entries` up to date, and return whether anything has changed."""
+        stamps = dict(self._stamps())
+        if not rebuild and stamps == {folder: entry.stamp for folder, entry in self.entries.items()}:
+            return False
+        try:
+            with opening.locked(self.root, "index", wait=True):
+                self._refuse_foreign_file()
+                if rebuild or not self._try_update(stamps):
+                    self.entries = {}
+                    self._file.unlink(missing_ok=True)  # SQLite discards the journal of an empty database
+                    self._update(self._file, stamps)
+        except (AckedError, OSError, sqlite3.Error) as error:
+            reason = error.__cause__ or error
+            self._warn(f"{self._file}: not saved, so the next start reads the runs again: {reason}")
+            self._update(":memory:", stamps)
+        return True
+
+    def _stamps(self) -> Iterator[tuple[Path, str]]:
+        nights, earlier = night_folder.nights_in(self.root), ""
+        for folder in nights:
+            earlier = stamp_of(folder.glob(f"{night_folder.SHARDS}*"), earlier + folder.name)
+            yield folder, stamp_of(folder.glob("*"), earlier)
+        for folder in filter(reading.is_batch, sorted(set(self.root.glob("*")) - set(nights))):
+            yield folder, stamp_of((*folder.glob("*.json"), *reading.results_in(folder)))
+
+    def _refuse_foreign_file(self) -> None:
+        if self._file.is_symlink() or (self._file.exists() and not self._file.is_file()):
+            raise UsageError("it is not a regular file")
+        with contextlib.suppress(FileNotFoundError), self._file.open("rb") as file:
+            header = file.read(72)
+            if header.startswith(b"SQLite format 3") and header[68:] not in (b"", _APPLICATION.to_bytes(4)):
+                raise UsageError("Acked did not make this database")
+
+    def _try_update(self, stamps: dict[Path, str]) -> bool:
+        """Update the file. Return False if only a new file can help."""
+        try:
+            self._update(self._file, stamps)
+        except (DamagedError, sqlite3.DatabaseError, zlib.error, ValueError, TypeError) as error:
+            if any(name in getattr(error, "sqlite_errorname", "") for name in _NOT_DAMAGE):
+                raise
+            self._warn(f"{self._file}: rebuilt from the runs: {error}")
+            return False
+        return True
+
+    def _update(self, file: Path | str, stamps: dict[Path, str]) -> None:
+        with contextlib.closing(sqlite3.connect(file)) as database:
+            _prepare(database, check=not self.entries)
+            saved = dict(database.execute("SELECT name, stamp FROM folders"))
+            entries, past = {}, b""
+            for folder, stamp in stamps.items():
+                name, entry = escaped(folder.name), self.entries.get(folder)
+                if saved.pop(name, None) != stamp:
+                    entry, runs = _read(folder, stamp, past)
+                    _save(database, name, entry, runs)
+                    self.folders_read += 1
+                elif entry is None or entry.stamp != stamp:
+                    (data,) = database.execute("SELECT entry FROM folders WHERE name = ?", (name,)).fetchone()
+                    entry = msgspec.msgpack.decode(zlib.decompress(data), type=IndexEntry)
+                entries[folder], past = entry, entry.past or past
+            with database:
+                database.executemany("DELETE FROM folders WHERE name = ?", [(name,) for name in saved])
+        self.entries = entries
+
+
+def _prepare(database: sqlite3.Connection, *, check: bool) -> None:
+    database.execute("PRAGMA foreign_keys = ON")
+    if not database.execute("SELECT name FROM sqlite_master").fetchall():
+        versions = f"PRAGMA application_id = {_APPLICATION}; PRAGMA user_version = {code_version()};"
+        database.executescript(f"BEGIN; {versions} {_SCHEMA} COMMIT;")
+    elif database.execute("PRAGMA user_version").fetchall() != [(code_version(),)]:
+        raise DamagedError("another version of Acked made it")
+    elif check and database.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
+        raise DamagedError("it was damaged")
+
+
+def _read(folder: Path, stamp: str, before: bytes) -> tuple[IndexEntry, Iterable[NightRun]]:
+    reader, after = reading.BatchReader(folder), b""
+    try:
+        if any(folder.glob(f"{night_folder.SHARDS}*")):
+            past = msgspec.msgpack.decode(before, type=Past) if before else Past()
+            batch, after = reader.night(past), msgspec.msgpack.encode(past)
+        else:
+            batch = reader.command()
+        msgspec.msgpack.encode(batch)  # fails for a number or a name that the index can't hold
+    except Exception as error:  # well-formed records can still contradict each other
+        message = str(error) if isinstance(error, DamagedError) else f"{folder}: damaged: {error!r}"
+        return IndexEntry(stamp=stamp, damaged=(escaped(message),)), ()
+    return IndexEntry(
+        stamp=stamp, batch=batch, damaged=tuple(map(escaped, reader.damaged)), past=after
+    ), reader.runs
+
+
+def _save(database: sqlite3.Connection, name: str, entry: IndexEntry, runs: Iterable[NightRun]) -> None:
+    data = zlib.compress(msgspec.msgpack.encode(entry), 1)  # zlib's checksum shows damage that SQLite misses
+    with database:
+        database.execute("DELETE FROM folders WHERE name = ?", (name,))
+        database.execute("INSERT INTO folders VALUES (?, ?, ?)", (name, entry.stamp, data))
+        if batch := entry.batch:
+            rows = ((name, batch.kind, batch.harness, *_columns(run)) for run in runs)
+            database.executemany("INSERT INTO runs VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?)", rows)
+
+
+def _columns(run: NightRun) -> Iterator[object]:
+    each, keys = run.summary, " ".join(cause.key for cause in violations(run))
+    for value in (
+        run.cell, each.seed, run.started.isoformat(), each.system, each.version, run.commit, each.mode,
+        each.machines, each.verdict, each.headline, keys, each.acknowledged, each.lost, run.seconds, each.rto,
+        each.latency.p99, each.folder,
+    ):  # fmt: skip
+        yield str(value) if isinstance(value, int) else value  # as text, an integer can't overflow

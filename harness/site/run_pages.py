@@ -1,0 +1,78 @@
+"""The page of a run, as a part of the site.
+
+The `report.html` in a run's folder may come from anybody, so the site draws the page again from the run's data.
+The files that the page links to get names that end in `.txt`, so that no web server offers them as pages.
+"""
+
+from collections.abc import Iterable, Mapping
+from functools import cached_property
+from pathlib import Path
+from typing import NamedTuple, NoReturn
+from urllib.parse import unquote
+
+from msgspec.structs import astuple, replace
+
+from harness.errors import DamagedError, UsageError
+from harness.record import run_folder
+from harness.record.recording import Recording
+from harness.report import html, links
+from harness.report.links import PageLink, RunFiles
+from harness.site import reading
+from harness.site.batches import RunBatch, slug
+
+
+class _WithoutCode(Recording):
+    """A recording whose system and workload count as not installed, because loading them could run its code."""
+
+    @cached_property
+    def system(self) -> NoReturn:
+        raise UsageError("the system is loaded only with --trust")
+
+    @cached_property
+    def workload(self) -> NoReturn:
+        raise UsageError("the workload is loaded only with --trust")
+
+
+class SiteRun(NamedTuple):
+    """A run whose `folder` still exists below the folder of results `root`."""
+
+    root: Path
+    folder: Path
+    batch: RunBatch
+
+    def attachments(self) -> Mapping[str, Path]:
+        """Return the files that the page links to, by their names in the site. Raises AckedError."""
+        self._refuse_links()
+        found = (link for group in astuple(links.files_of(self.folder)) for link in group)
+        paths = {_name(link): self.folder / unquote(link.href, errors="surrogateescape") for link in found}
+        for path in paths.values():
+            if not reading.is_inside(self.root, path):
+                raise DamagedError(f"{path}: not a regular file")
+        return paths
+
+    def page(self, *, trust: bool) -> str:
+        """Return the page. Raises AckedError if the run is damaged or has been pruned."""
+        self._refuse_links()
+        recording = Recording(self.folder)
+        try:
+            if not trust:
+                recording.refuse_code()
+        except UsageError:
+            recording = _WithoutCode(self.folder)
+        page = html.load(recording)
+        files = RunFiles(**{name: _renamed(getattr(page.files, name)) for name in RunFiles.__struct_fields__})
+        back = PageLink(f"../../../batches/{self.batch.id}.html", f"{self.batch.kind} {self.batch.label}")
+        return html.render_run(replace(page, files=files, back=back))
+
+    def _refuse_links(self) -> None:
+        if not reading.is_inside(self.root, self.folder / run_folder.RESULTS_FILE):
+            raise DamagedError(f"{self.folder}: gone, or behind a symbolic link")
+        run_folder.find(self.folder)
+
+
+def _name(link: PageLink) -> str:
+    return f"{slug(link.href)}.txt"
+
+
+def _renamed(found: Iterable[PageLink]) -> tuple[PageLink, ...]:
+    return tuple(PageLink(_name(link), link.text) for link in found)

@@ -11,12 +11,14 @@ ROOT = Path(__file__).parents[2]
 NAMED = {
     "harness/api/runbook.py": "the last step of an operator's work is this fault, asked for by the run itself",
     "harness/verify/matrix.py": "the column `failover` is a story of several faults, as a textbook case is",
+    "harness/verify/comparison.py": "the cells of the comparison are scenarios, as the textbook cases are",
     "nodes/planted/catalogue": "a planted bug says which faults bring it to light",
 }
 """Where faults are named, and why."""
 
 OTHER_WORDS = {
     "harness/verify/conformance.py": "a step of the check of an adapter",
+    "harness/verdict.py": "a cell that held at its second try",
     "harness/api/disks.py": "what a disk does",
     "nodes/injectors/mapped_disk.py": "what a disk does",
     "nodes/reference/commands.py": "a command of the store",

@@ -138,11 +138,11 @@ def _check_machines(plan: Plan, cells: Sequence[Cell], hosts: HostOptions | None
         raise UsageError(
             f"machines: {plan.machines[0]} don't run on hosts; leave out --nodes-file and --node"
         )
+    for kind in plan.machines:
+        assembly.refuse_folder(plugins.load("acked.machines", kind), results)
     for cell in cells:
         named = hosts.hosts if hosts and cell.scenario.machines in on_hosts else None
         assembly.machine_kind(cell.scenario, named)
-    for kind in plan.machines:
-        assembly.refuse_folder(plugins.load("acked.machines", kind), results)
 
 
 def _show(display: Display, result: VerifyResult) -> None:

@@ -54,6 +54,7 @@ def open_shard(
         digest=hashlib.sha256(msgspec.json.encode((plan.cells, harness))).hexdigest()[:16],
         harness=harness,
         cells=tuple(each.cell for each in plan.cells),
+        fixed_seeds={each.name: each.fixed_seeds for each in plan.cells},
         known=plan.known,
         allow_skipped=plan.allow_skipped,
         started=now,
@@ -85,7 +86,9 @@ def merge(source: Path, folder: Path) -> None:
         present = {each.number: each.updated for each in _make_room(folder, shards[0])}
         old = [each for each in shards if each.number in present and each.updated <= present[each.number]]
         if len(old) < len(shards):
-            ignored = shutil.ignore_patterns(run_folder.MACHINES, *(f"shard-{each.number}-*" for each in old))
+            ignored = shutil.ignore_patterns(
+                run_folder.MACHINES, *(f"shard-{each.number}-of-*.json*" for each in old)
+            )
             with files.storing(folder):
                 shutil.copytree(source, folder, ignore=ignored, dirs_exist_ok=True)
         run_folder.point_latest(folder.parent, night_folder.nights_in(folder.parent)[-1])

@@ -28,6 +28,8 @@ class CellOutcome(NightCell, frozen=True, kw_only=True):
     state: CellState
     runs: int
     seconds: float
+    missed_seeds: tuple[int, ...] = ()
+    """The fixed seeds that had no run."""
     build: str
     example: RunSummary | None
 
@@ -91,7 +93,7 @@ def conclude(night: Night, before: Past, *, shard: tuple[int, Sequence[str]] | N
     after = copy.deepcopy(before)
     after.add(night)
     runs = by_cell(night.runs)
-    cells = [_cell(cell, runs[cell.name], night.known, after) for cell in night.cells if cell.name in names]
+    cells = [_cell(cell, runs[cell.name], night, after) for cell in night.cells if cell.name in names]
     gaps = tuple(_gaps(night, shard[0] if shard else None))
     allow_skipped = any(each.allow_skipped for each in night.shards)
     verdicts = [
@@ -127,15 +129,15 @@ def shown(run: NightRun, known: Sequence[KnownFinding]) -> RunSummary:
     return replace(summary, verdict=verdict, headline=headline, causes=tuple(rest))
 
 
-def _cell(
-    cell: NightCell, runs: Sequence[NightRun], known: Sequence[KnownFinding], after: Past
-) -> CellOutcome:
+def _cell(cell: NightCell, runs: Sequence[NightRun], night: Night, after: Past) -> CellOutcome:
+    known, seeds = night.known, {run.summary.seed for run in runs}
     state = state_of(runs, known)
     return CellOutcome(
         **asdict(cell),
         state=state,
         runs=len(runs),
         seconds=round(sum(run.seconds for run in runs), 1),
+        missed_seeds=tuple(s for s in night.shards[0].fixed_seeds.get(cell.name, ()) if s not in seeds),
         build=after.builds[cell.name] if any(judged(run) or violations(run) for run in runs) else "",
         example=next((shown(run, known) for run in runs if state_of([run], known) is state), None),
     )

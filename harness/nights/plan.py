@@ -4,7 +4,7 @@ from msgspec import Struct
 
 from harness.nights.known import KnownFinding
 from harness.nights.records import NightCell
-from harness.scenario.scenario import Scenario
+from harness.scenario.scenario import SIMULATED, Scenario
 
 DAY_S = 86_400
 
@@ -23,6 +23,11 @@ class PlannedCell(Struct, frozen=True, kw_only=True):
     def name(self) -> str:
         """The name of the cell."""
         return self.cell.name
+
+    @property
+    def least_s(self) -> float:
+        """The real time that a run takes at least."""
+        return 1.0 if self.scenario.machines == SIMULATED else self.scenario.time_limit_s
 
 
 class KeepPolicy(Struct, frozen=True, kw_only=True):
@@ -55,4 +60,4 @@ class NightPlan(Struct, frozen=True, kw_only=True):
 
     def limit_s(self, cell: PlannedCell) -> float:
         """Return the time after which a run counts as hung."""
-        return self.run_limit_s or cell.scenario.time_limit_s + max(30.0, self.budget_s / 4)
+        return self.run_limit_s or cell.least_s + max(30.0, self.budget_s / 4)

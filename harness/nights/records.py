@@ -1,6 +1,7 @@
 """What a night records. These small records stay after the folders of the runs have been pruned."""
 
 import math
+from collections.abc import Mapping
 from datetime import datetime
 from typing import Annotated
 
@@ -60,11 +61,12 @@ class Shard(Struct, frozen=True, kw_only=True):
     """
 
     number: int = 1
-    of: int = 1
+    of: Annotated[int, Meta(ge=1, le=9999)] = 1
     plan: str
     digest: str = ""
     harness: str
     cells: tuple[NightCell, ...]
+    fixed_seeds: Mapping[str, tuple[int, ...]] = {}
     known: tuple[KnownFinding, ...] = ()
     allow_skipped: bool = False
     started: Moment

@@ -12,11 +12,12 @@ from harness.nights.outcome import CellOutcome, NightFinding, NightResult
 from harness.nights.states import CellState
 from harness.report import junit, markdown, overview, summary_text
 from harness.text import plural
+from harness.verdict import Verdict
 
 JSON_FILE = "night.json"
 FILES = (JSON_FILE, junit.FILE, markdown.FILE)
 
-_NOT_REACHED = "the night ended before this cell had a run"
+_NOT_REACHED = "no run of this cell finished during the night"
 
 
 def write(folder: Path, result: NightResult) -> None:
@@ -84,6 +85,8 @@ def _sections(result: NightResult, root: Path) -> Iterator[tuple[str, list[str]]
     yield "Known findings that did not show", [f"{k.finding} ({k.issue}) {k.state}." for k in absent]
     quiet = (CellState.PASSING, CellState.KNOWN)
     yield "Cells to look at", [_trouble(cell) for cell in result.cells if cell.state not in quiet]
+    missed = (cell for cell in result.cells if cell.missed_seeds and cell.state.verdict is Verdict.HOLDS)
+    yield "Fixed seeds that did not run", [f"{c.name}: {', '.join(map(str, c.missed_seeds))}" for c in missed]
     yield "Gaps in the record", list(result.gaps)
 
 

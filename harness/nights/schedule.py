@@ -12,7 +12,6 @@ from typing import NamedTuple
 from harness.nights.past import Past
 from harness.nights.plan import PlannedCell
 from harness.nights.records import NightRun
-from harness.scenario.scenario import SIMULATED
 from harness.verdict import Verdict
 from harness.verify.matrix import seed_of
 
@@ -33,7 +32,7 @@ class _Account:
 
     def __init__(self, cell: PlannedCell, night: str, past: Past) -> None:
         self.cell = cell
-        self.due = (*cell.fixed_seeds, *past.open_seeds(cell.name))
+        self.due = (*past.open_seeds(cell.name), *cell.fixed_seeds)
         numbers = itertools.islice(itertools.count(), cell.new_seeds)
         new = (seed_of(number, f"{night}/{cell.name}") % 2**31 for number in numbers)
         self._seeds = itertools.chain(self.due, new)
@@ -42,6 +41,8 @@ class _Account:
         self.finished = self.errors = 0
         self.spent_s = 0.0
         self.retired = False
+        self.suspect = False
+        """Whether another cell of the same system has hung."""
 
     def next_seed(self) -> int | None:
         while self._next in self.taken:
@@ -52,13 +53,14 @@ class _Account:
         """Estimate the duration of a run."""
         if self.finished:
             return self.spent_s / self.finished
-        return 1.0 if self.cell.scenario.machines == SIMULATED else self.cell.scenario.time_limit_s
+        return self.cell.least_s
 
-    def rank(self) -> tuple[bool, bool, float]:
+    def rank(self) -> tuple[bool, bool, bool, float]:
         used_s = len(self.taken) * self.run_s()  # this includes the runs in progress
         return (
             bool(self.taken),
             bool(self.taken) and self.next_seed() not in self.due,
+            self.suspect and not self.taken,
             used_s / self.cell.share,
         )
 
@@ -90,3 +92,6 @@ class NightSchedule:
         account.spent_s += run.seconds
         account.errors += run.summary.verdict is Verdict.ERROR
         account.retired |= run.hung or bool(run.summary.skipped) or account.errors >= MOST_ERRORS
+        if run.hung:
+            for other in self._accounts.values():
+                other.suspect |= other.cell.cell.system == account.cell.cell.system

@@ -97,6 +97,10 @@ def command(
         raise UsageError(
             "--shard and --merge need --night NAME, with the same name for all shards of the night"
         )
+    if hosts and not any(verification.runs_on_hosts(cell.scenario.machines) for cell in plan.cells):
+        raise UsageError(
+            f"{path}: no cell runs on the hosts; add `machines: {host_options.KIND}` to an entry"
+        )
     root = results.resolve()
     with opening.locked(root, f"shard-{part[0]}-of-{part[1]}") as mine:
         if not mine:
@@ -134,6 +138,9 @@ class _Tonight:
         hold(folder)
         self.interrupts = steps.catch_signals()
         folders, now = night_folder.nights_in(folder.parent), datetime.now(UTC)
+        for path in folder.parent.glob(f"*/{night_folder.SHARDS}"):
+            if path.parent.resolve() not in folders:
+                display.say(f"{path} can't be read, so that night is neither compared nor pruned")
         for each in folders[: folders.index(folder) + 1]:
             night = night_folder.read(each)
             self._keeper.add_night(each, night)

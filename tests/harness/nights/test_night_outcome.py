@@ -98,3 +98,8 @@ def test_hostile_text_stays_text(tmp_path):
     ET.parse(tmp_path / "junit.xml")
     text = (tmp_path / "summary.md").read_text()
     assert not any(each in text for each in ("<img src=x>", "\x1b", "\u202e", "\n# ", "[a](b)"))
+
+
+def test_fixed_seeds_without_a_run_are_named(tmp_path):
+    result = conclude(night("1", run("a"), fixed_seeds={"a": (1, 2, 3)}), past())
+    assert "  a: 2, 3" in reports.lines(result, tmp_path)

@@ -1,6 +1,7 @@
 from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 from night_records import cell, night, past, run
 
 from harness.api.contract import Mode
@@ -49,7 +50,7 @@ def test_fixed_seeds_come_first_and_recur_while_new_seeds_differ():
 
 def test_a_seed_is_repeated_while_its_finding_is_open():
     cells, found = [planned("a", new_seeds=0)], night("1", run("a", "lost", seed=77))
-    assert play(cells, 9, found, night("2", cells="a")) == [("a", 1), ("a", 77)]
+    assert play(cells, 9, found, night("2", cells="a")) == [("a", 77), ("a", 1)]
     assert play(cells, 9, found, night("2", run("a", seed=77))) == [("a", 1)]
 
 
@@ -80,3 +81,8 @@ def test_a_run_needs_enough_time_and_free_machines():
 def test_shards_divide_the_cells_evenly():
     plan = NightPlan(name="p", budget_s=1, cells=tuple(map(planned, "abcdefg")))
     assert ["".join(each.name for each in plan.cells_of(n, 3)) for n in (1, 2, 3)] == ["adg", "be", "cf"]
+
+
+def test_a_system_that_hangs_lets_the_other_systems_go_first():
+    other = replace(planned("c"), cell=replace(cell("c"), system="other"))
+    assert play([*map(planned, "ab"), other], 2.5, done=[run("a", hung=True)]) == [("c", 1), ("b", 1)]

@@ -54,7 +54,7 @@ jobs:
             nights/${{ env.NIGHT }}/night.json
       - name: Build the site
         if: ${{ !cancelled() }}
-        run: .venv/bin/acked site nights --out public
+        run: .venv/bin/acked site nights --out public --trust
       - name: Upload the site
         id: site
         if: ${{ !cancelled() }}

@@ -24,7 +24,7 @@ acked-night:
     - code=0
     - .venv/bin/acked nightly acked/nightly.yaml --night "$CI_PIPELINE_IID" || code=$?
     - echo "ACKED_EXIT_CODE=$code" > acked.env
-    - .venv/bin/acked site nights --out public || exit "$((code?code:$?))"
+    - .venv/bin/acked site nights --out public --trust || exit "$((code?code:$?))"
   pages: true
   artifacts:
     when: always

@@ -1,0 +1,99 @@
+"""The ready workflows are linted, and their steps after the installation run on a night with a violation."""
+
+import configparser
+import os
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import yaml
+
+from harness.nights import plan_file
+
+ROOT = Path(__file__).parents[3]
+READY = ROOT / "docs/workflows"
+OURS = ROOT / ".github/workflows/nightly.yml"
+
+PLAN = "{budget: 1h, shrink: 0, seeds: {new: 0}, matrix: [{scenarios: s.yaml}]}"
+SCENARIO = """
+{name: s, mode: semi_sync, machines: sim, time_limit_s: 1, workload: {rate: 20},
+ settings: {bug: ack-before-replica-flush}}
+"""
+
+
+@pytest.fixture(autouse=True)
+def _checkout(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path(".venv").symlink_to(sys.prefix)
+    Path("acked").mkdir()
+    Path("acked/nightly.yaml").write_text(PLAN)
+    Path("acked/s.yaml").write_text(SCENARIO)
+
+
+def shell(script, **variables):
+    argv = ["bash", "-eo", "pipefail", "-c", script.replace("sudo ", "")]  # simulated machines need no root
+    return subprocess.run(argv, env=os.environ | variables, timeout=600, check=False).returncode
+
+
+@pytest.mark.parametrize(
+    ("schema", "paths"),
+    [("github-workflows", [READY / "github.yml", OURS]), ("gitlab-ci", [READY / "gitlab-ci.yml"])],
+)
+def test_a_workflow_follows_its_schema(schema, paths):
+    subprocess.run([sys.executable, "-m", "check_jsonschema", "--builtin-schema", schema, *paths], check=True)
+
+
+@pytest.mark.parametrize("path", [READY / "nightly.yaml", ROOT / ".ci/nightly.yaml"])
+def test_a_ready_plan_is_valid(path):
+    assert plan_file.load(path).cells
+
+
+def test_github_publishes_a_red_night_and_keeps_its_exit_code():
+    text = (READY / "github.yml").read_text().replace("${{ env.NIGHT }}", "7.1")
+    restore, night, *later = yaml.safe_load(text)["jobs"]["night"]["steps"][2:]
+    assert shell(night["run"], NIGHT="7.1") == 1
+    assert Path(restore["with"]["path"], "7.1").is_dir()
+    for step in later:
+        assert step["if"] in ("always()", "${{ !cancelled() }}")
+        if "run" in step:
+            assert shell(step["run"], NIGHT="7.1", GITHUB_STEP_SUMMARY="summary") == 0
+        else:
+            assert all(Path(path).exists() for path in step["with"]["path"].split())
+    assert "VIOLATED: 1 cell: 1 failing" in Path("summary").read_text()
+    assert Path("public/index.html").exists()
+
+
+def test_our_own_night_differs_only_in_its_installation():
+    ready = yaml.safe_load((READY / "github.yml").read_text().replace("acked/nightly", ".ci/nightly"))["jobs"]
+    ours = yaml.safe_load(OURS.read_text())["jobs"]
+    del ready["night"]["steps"][1], ours["night"]["steps"][1]
+    assert ready == {name: ours[name] for name in ready}
+
+
+def test_gitlab_publishes_a_red_night_and_keeps_its_exit_code():
+    jobs = yaml.safe_load((READY / "gitlab-ci.yml").read_text().replace("$CI_PIPELINE_IID", "7"))
+    night, reports = jobs["acked-night"], jobs["acked-night"]["artifacts"]["reports"]
+    assert shell("\n".join(night["script"])) == 0
+    for path in (
+        *night["artifacts"]["paths"],
+        *night["cache"]["paths"],
+        reports["junit"],
+        "public/index.html",
+    ):
+        assert Path(path).exists()
+    assert shell("\n".join((f". ./{reports['dotenv']}", *jobs["acked-verdict"]["script"]))) == 1
+
+
+def test_systemd_accepts_the_units_and_their_commands_work():
+    units = [Path(path.name).resolve() for path in READY.glob("acked-nightly.*")]
+    for unit in units:
+        text = (READY / unit.name).read_text()
+        unit.write_text(text.replace("/opt/acked", sys.prefix).replace("/etc/acked", "acked"))
+    linted = subprocess.run(["systemd-analyze", "verify", *units], capture_output=True, text=True, check=True)
+    assert "acked-nightly" not in linted.stderr  # an unknown setting is only a warning
+    (service := configparser.ConfigParser()).read("acked-nightly.service")
+    commands = [shlex.split(service["Service"][key]) for key in ("ExecStart", "ExecStopPost")]
+    assert [subprocess.call(argv, timeout=600) for argv in commands] == [1, 0]
+    assert Path("public/index.html").exists()

@@ -5,15 +5,17 @@ lacks the entry that took its place. So all differences of one node count under 
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
+import numpy as np
 from msgspec import Struct
+from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.steps import fault_step, last_fault, write_steps
-from checkers.evidence.text import at, listed
+from checkers.evidence.text import listed
 from harness.api import Diagnosis, StoryStep, decisive
 from harness.api.diagnosis import in_order
 from harness.history.history import OK
@@ -37,7 +39,13 @@ def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[lis
 
     A key whose difference names no write, such as a counter, joins a group if only that group's nodes deviate.
     """
-    flaws = {key: sorted(_flaws(facts, key, shown), key=_rank) for key, shown in views.items()}
+    uneven = {key: list(_uneven(facts, key, shown)) for key, shown in views.items()}
+    owed = (times for found in uneven.values() for write, times in found if _owed(facts, write))
+    gapped = {node for times in owed for node in times if not times[node]}
+    flaws = {
+        key: [flaw for write, times in found for flaw in _flaws(write, times, gapped)]
+        for key, found in uneven.items()
+    }
     worst: dict[str, _Flaw] = {}
     for flaw in sorted((flaw for found in flaws.values() for flaw in found), key=_rank):
         worst.setdefault(flaw.node, flaw)
@@ -51,37 +59,54 @@ def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[lis
     for kind, keys in groups.items():
         title = f"the nodes ended with different data in {plural(len(keys), 'key')}"
         own = sorted((flaw for key in keys for flaw in flaws[key]), key=_rank)
-        yield (
-            keys,
-            (
-                _of_writes(facts, title, kind, own, views)
-                if own
-                else _of_values(facts, title, keys[0], views[keys[0]])
-            ),
+        told = (
+            _of_writes(facts, title, kind, own, views)
+            if own
+            else _of_values(facts, title, keys[0], views[keys[0]])
         )
+        others = _changes(facts, {key: views[key] for key in keys})
+        yield keys, replace(told, operations=[*told.operations, *others])
 
 
 def _rank(flaw: _Flaw) -> tuple[int, int]:
     return _KINDS.index(flaw.kind), flaw.write.call_ns
 
 
-def _flaws(facts: RunFacts, key: str, views: Views) -> Iterator[_Flaw]:
+def _uneven(facts: RunFacts, key: str, views: Views) -> Iterator[tuple[LedgerRow, Mapping[str, int]]]:
+    """Yield the writes that the nodes don't hold equally often, each with its count on every node."""
     counts = {node: Counter(each for each in view if isinstance(each, int)) for node, view in views.items()}
     rows = facts.rows_of(key)
     for row, value in zip(rows.tolist(), facts.ledger.value[rows].tolist(), strict=True):
         times = {node: found[value] for node, found in counts.items()}
         if min(times.values()) < max(times.values()):
-            write = facts.ledger.write(row)
-            kind = _REPEATS if max(times.values()) > 1 else _KEEPS if _dropped(facts, write) else _LACKS
-            wrong = 0 if kind == _LACKS else max(times.values())
-            yield from (_Flaw(kind, node, write) for node in times if times[node] == wrong)
+            yield facts.ledger.write(row), times
 
 
-def _dropped(facts: RunFacts, write: LedgerRow) -> bool:
-    """Return whether the surviving history should lack a write."""
+def _owed(facts: RunFacts, write: LedgerRow) -> bool:
+    """Return whether a write was acknowledged, and no reported election dropped it."""
     if facts.survivor_epoch is not None and write.epoch is not None and write.offset is not None:
-        return facts.lineage.contains(facts.survivor_epoch, write.epoch, write.offset) is False
-    return bool(facts.ledger.outcome[write.row] != OK and not facts.ledger.present[write.row])
+        return facts.lineage.contains(facts.survivor_epoch, write.epoch, write.offset) is not False
+    return bool(facts.ledger.outcome[write.row] == OK)
+
+
+def _flaws(write: LedgerRow, times: Mapping[str, int], gapped: Collection[str]) -> list[_Flaw]:
+    """Blame nodes for an uneven write. The `gapped` nodes lack writes that they owe, so they prove nothing."""
+    without, most = [node for node in times if not times[node]], max(times.values())
+    if most == 1 and all(node in gapped for node in without):
+        return [_Flaw(_LACKS, node, write) for node in without]
+    return [_Flaw(_REPEATS if most > 1 else _KEEPS, node, write) for node in times if times[node] == most]
+
+
+def _changes(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[int]:
+    """Yield the increments of the counters that differ, and the writes that nodes hold in different orders."""
+    history = facts.run.history
+    yield from (each.id for each in history.take(history.rows("increment")) if each.args[0] in views)
+    for key in sorted(facts.ledger.lists.intersection(views)):
+        common = set.intersection(*map(set, views[key].values()))
+        orders = (filter(common.__contains__, dict.fromkeys(view)) for view in views[key].values())
+        moved = [values[0] for values in zip(*orders, strict=True) if len(set(values)) > 1]
+        rows = facts.rows_of(key)
+        yield from facts.ledger.id[rows[np.isin(facts.ledger.value[rows], moved)]].tolist()
 
 
 def _of_writes(
@@ -91,14 +116,14 @@ def _of_writes(
     others = listed(views[write.key].keys() - {flaw.node for flaw in flaws if flaw.write == write})
     wrong = {
         _REPEATS: f"{node} holds {write.element} more often than {others}",
-        _KEEPS: f"{node} still holds {write.element}, which the surviving history dropped",
+        _KEEPS: f"{node} holds {write.element}, which {others} dropped or never had",
         _LACKS: f"{node} lacks {write.element}, which is on {others}",
     }[flaws[0].kind]
     faults = last_fault(facts.run.episodes, [node], facts.run.stopped_ns)
     return Diagnosis(
         clause="same-data",
         title=title,
-        sentence=f"All nodes said that they had caught up, but {wrong}; the write dates from {at(write.call_ns)}.",
+        sentence=f"All nodes said that they had caught up, but {wrong}.",
         steps=in_order(
             (
                 *write_steps(facts, write),
@@ -108,7 +133,9 @@ def _of_writes(
         ),
         episodes=tuple(each.id for each in faults),
         operations=[flaw.write.id for flaw in flaws],
-        follows=("durability/exactly-once",) if kind == _REPEATS else ("durability/unique-epochs",),
+        follows=("durability/exactly-once",)
+        if kind == _REPEATS
+        else ("durability/unique-epochs", "truncation"),
         through=[(flaw.write.id,) for flaw in flaws if flaw.kind == flaws[0].kind],
     )
 

@@ -1,5 +1,6 @@
 """Words the steps that the short stories of several checkers share."""
 
+import textwrap
 from collections.abc import Collection, Iterable
 
 from checkers.evidence.facts import RunFacts
@@ -23,8 +24,13 @@ def fault_step(episode: Episode) -> StoryStep:
     for effect, texts in _FAULTS.items():
         if episode.bit and episode.targets and episode.has_effect(effect):
             return StoryStep(episode.from_ns, texts[len(episode.targets) > 1].format(nodes))
-    where = f" on {nodes}" if episode.targets else ""
-    return StoryStep(episode.from_ns, f"the fault {episode.fault} begins{where}")
+    detail = f" ({textwrap.shorten(episode.detail, 90, placeholder=' …')})" if episode.detail else ""
+    return StoryStep(episode.from_ns, f"{fault_name(episode)} begins{detail}")
+
+
+def fault_name(episode: Episode) -> str:
+    """Name a fault within a sentence."""
+    return f"the fault '{episode.fault}'" + (f" on {listed(episode.targets)}" if episode.targets else "")
 
 
 def last_fault(episodes: Iterable[Episode], nodes: Collection[str | None], by_ns: int) -> list[Episode]:

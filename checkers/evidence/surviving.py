@@ -119,13 +119,14 @@ def miss_diagnosis(
 ) -> Diagnosis:
     """Diagnose reads that missed writes. `what` says what the reads did, and `role` how the first was answered.
 
-    The misses follow from another cause if a node never applied these writes, or had lost them for a while.
+    The misses follow from another cause if a node never applied these writes, or acknowledged them too early.
     """
     read, write = misses[0]
     node, answered_ns = read.node or "a node", read.return_ns or read.call_ns
     ids = list(dict.fromkeys(each.id for each, _ in misses))
     faults = last_fault(run.episodes, [read.node, write.node], answered_ns)
     elections = [each for each in RunFacts(run).lineage.elections.values() if each.at_ns <= answered_ns][1:]
+    early = ("copies",) if all(each.node == missed.node for each, missed in misses) else ()
     acknowledger, since = write.node or "the system", ""
     written = StoryStep(write.call_ns, f"a client writes {write}")
     if write.return_ns <= read.call_ns:
@@ -146,6 +147,6 @@ def miss_diagnosis(
         ),
         episodes=tuple(each.id for each in faults),
         operations=ids,
-        follows=("convergence", "durability/list-order", "durability/atomicity", "recency"),
+        follows=("convergence", "durability/list-order", "durability/atomicity", "recency", *early),
         through=[(each.id, missed.id) for each, missed in misses],
     )

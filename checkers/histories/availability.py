@@ -11,7 +11,17 @@ import numpy as np
 
 from checkers.evidence.text import at, seconds
 from checkers.histories.text import quantiles_s
-from harness.api import BareHistory, CheckResult, Finding, Options, result_of, violation
+from harness.api import (
+    BareHistory,
+    CheckResult,
+    Diagnosis,
+    Finding,
+    Options,
+    StoryStep,
+    decisive,
+    result_of,
+    violation,
+)
 from harness.history.history import OK
 
 YEAR_S = 3.2e7
@@ -63,7 +73,19 @@ class Availability:
     def _findings(self, share: float, gap_ns: int, since_ns: int) -> Iterator[Finding]:
         if share < self._at_least:
             title = f"{share:.1%} of the operations were acknowledged; required: {self._at_least:.1%}"
-            yield violation(title)
+            sentence = "The other operations failed, or their outcome is unknown."
+            yield violation(title, diagnosis=Diagnosis(clause="share", title=title, sentence=sentence))
         if self._longest_s is not None and gap_ns > self._longest_s * 1e9:
             title = f"nothing was acknowledged for {seconds(gap_ns)} from {at(since_ns)} on"
-            yield violation(title, f"the limit is {self._longest_s:g} s")
+            limit = f"the limit is {self._longest_s:g} s"
+            steps = (
+                StoryStep(since_ns, "the time without acknowledgements begins"),
+                decisive(since_ns + round(self._longest_s * 1e9), "the limit passes"),
+                StoryStep(since_ns + gap_ns, "the time without acknowledgements ends"),
+            )
+            sentence = f"That is the longest such gap in the history, and {limit}."
+            yield violation(
+                title,
+                limit,
+                diagnosis=Diagnosis(clause="longest-gap", title=title, sentence=sentence, steps=steps),
+            )

@@ -15,12 +15,12 @@ from msgspec import Struct
 from numpy.typing import NDArray
 
 from checkers.arrays import Ints, Mask
-from checkers.histories.text import describe, with_examples
+from checkers.histories.text import describe, first_case, with_examples
 from harness.api import BareHistory, CheckResult, Options, Verdict, doubt, result_of
 from harness.history.columns.identity import identified, ranked
 from harness.history.columns.values import Kind, children
 from harness.history.history import OK, History
-from harness.text import plural
+from harness.text import plural, share_of
 
 TRANSFERS = ("transfer",)
 READS = ("read",)
@@ -71,7 +71,15 @@ class Bank:
             count = counts[anomaly] = int(mask.sum())
             reads = zip(balances.rows[mask], balances.sums[mask], strict=True)
             examples = (f"{describe(history, row)}: total {found}" for row, found in reads)
-            findings += with_examples(Verdict.VIOLATED, f"{plural(count, 'read')} {what}", examples, count)
+            rows, title = balances.rows[mask], f"{share_of(count, len(mask), 'read')} showed the bank {what}"
+            cases = (
+                (f"showed the bank {what}; the balances added up to {found}", [row])
+                for row, found in zip(rows, balances.sums[mask], strict=True)
+            )
+            diagnosis = first_case(history, anomaly, title, cases, rows)
+            findings += with_examples(
+                Verdict.VIOLATED, f"{plural(count, 'read')} {what}", examples, count, diagnosis
+            )
         if self._total is None and len(whole) < 2 and not findings:
             findings = [doubt("fewer than two reads to compare, and no total is given")]
         wrong = history.id[balances.rows[np.any([mask for mask, _ in defects.values()], axis=0)]].tolist()

@@ -7,7 +7,7 @@ For each read it is enough to look at the shown write that was called last: the 
 completed before that call. So a read costs O(its length), and many small reads are judged in one batch.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -16,7 +16,7 @@ from msgspec import Struct
 from checkers.arrays import Ints
 from checkers.histories.elements import ReadBatch, SetIndex, distinct, index_sets
 from checkers.histories.recognized import access
-from checkers.histories.text import describe, shown, with_examples
+from checkers.histories.text import describe, first_case, shown, with_examples
 from harness.api import BareHistory, CheckResult, Verdict, doubt, result_of
 from harness.text import plural
 
@@ -54,8 +54,15 @@ class CausalReverse:
         index = index_sets(evidence.history, WRITES, READS)
         found = list(_reversals(index))
         title = f"{plural(len(found), 'read')} showed a write but missed an earlier one"
+        diagnosis = first_case(
+            evidence.history,
+            "write-order",
+            title,
+            (_case(index, each) for each in found),
+            [each.row for each in found],
+        )
         findings = with_examples(
-            Verdict.VIOLATED, title, (_example(index, each) for each in found), len(found)
+            Verdict.VIOLATED, title, (_example(index, each) for each in found), len(found), diagnosis
         )
         if not len(index.rows):
             findings = [doubt("nothing was read")]
@@ -106,6 +113,13 @@ def _known(batch: ReadBatch) -> tuple[Ints, Ints]:
         return of, shown
     _, once = np.unique(pairs, return_index=True)
     return of[once], shown[once]
+
+
+def _case(index: SetIndex, reversal: Reversal) -> tuple[str, Sequence[int]]:
+    numbers = [int(reversal.missing[0]), reversal.later]
+    first, later = (shown(index.value(each)) for each in numbers)
+    what = f"showed {later} but not {first}, which had been acknowledged before {later} was written"
+    return what, [*index.elements.add[numbers], reversal.row]
 
 
 def _example(index: SetIndex, reversal: Reversal) -> str:

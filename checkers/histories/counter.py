@@ -21,7 +21,7 @@ from checkers.histories.calls import MalformedOperationError
 from checkers.histories.initial import InitialValues
 from checkers.histories.objects import by_object, objects
 from checkers.histories.recognized import access
-from checkers.histories.text import describe, with_examples
+from checkers.histories.text import describe, first_case, with_examples
 from checkers.linearizability.columns import identity
 from harness.api import (
     BareHistory,
@@ -160,18 +160,35 @@ def _impossible(found: list[_Bounds]) -> set[int]:
 
 
 def _findings(history: History, found: list[_Bounds], by_failed: set[int]) -> list[Finding]:
-    examples = [
-        f"{describe(history, row)}; expected {least} to {most}"
-        + ", unless failed operations took effect" * (row in by_failed)
+    wrong = [
+        each
         for bounds in found
-        for row, least, most in zip(
-            *(column[_wrong(bounds)].tolist() for column in (bounds.rows, bounds.least, bounds.most)),
+        for each in zip(
+            *(
+                column[_wrong(bounds)].tolist()
+                for column in (bounds.rows, bounds.read, bounds.least, bounds.most)
+            ),
             strict=True,
         )
     ]
-    return with_examples(
-        Verdict.VIOLATED, f"{plural(len(examples), 'read')} impossible", examples, len(examples)
+    examples = (
+        f"{describe(history, row)}; expected {least} to {most}"
+        + ", unless failed operations took effect" * (row in by_failed)
+        for row, _, least, most in wrong
     )
+    cases = (
+        (f"read {read}, although the changes until then allowed only {least} to {most}", [row])
+        for row, read, least, most in wrong
+    )
+    reads = plural(len(wrong), "read")
+    diagnosis = first_case(
+        history,
+        "impossible-read",
+        f"{reads} showed an impossible value of a counter",
+        cases,
+        [row for row, *_ in wrong],
+    )
+    return with_examples(Verdict.VIOLATED, f"{reads} impossible", examples, len(wrong), diagnosis)
 
 
 def _amounts(history: History) -> _Amounts:

@@ -13,7 +13,7 @@ import numpy as np
 
 from checkers.arrays import Ints, Mask
 from checkers.histories.micro import READ, WRITE
-from checkers.histories.text import describe, with_examples
+from checkers.histories.text import describe, first_case, with_examples
 from checkers.histories.transactions import MicroOps, has_micro_ops, micro_ops
 from harness.api import BareHistory, CheckResult, Verdict, doubt, result_of
 from harness.history.columns.identity import Ranked, paired, ranked
@@ -47,7 +47,16 @@ class LongFork:
         forks = _forks(micro, reads) if once else []
         examples = (f"{describe(history, one)}; {describe(history, other)}" for one, other in forks)
         title = f"{plural(len(forks), 'group')} of keys with two reads that saw writes in opposite orders"
-        findings = with_examples(Verdict.VIOLATED, title, examples, len(forks))
+        cases = (
+            (
+                f"saw a write that operation {history.id[one]} missed, and missed a write that it saw",
+                (one, other),
+            )
+            for one, other in forks
+        )
+        headline = f"reads saw writes in opposite orders in {plural(len(forks), 'group')} of keys"
+        diagnosis = first_case(history, "one-order", headline, cases, [row for fork in forks for row in fork])
+        findings = with_examples(Verdict.VIOLATED, title, examples, len(forks), diagnosis)
         if not once:
             findings = [doubt("a key is written more than once: reads can't be ordered")]
         elif not len(reads):

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Set
 from typing import Any
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from checkers.histories.isolation import RunTransactions
@@ -46,7 +47,7 @@ from harness.api import (
 from harness.api.runbook import PROMOTE
 from harness.api.workload import takes
 from harness.history.history import History
-from harness.text import plural, tallied
+from harness.text import lost_of, plural, tallied
 
 CHECKERS: tuple[type[Checker[RecordedRun]], ...] = (
     Durability, PhantomReads, Convergence, Recency, Staleness, Sessions, Linearizable, RunTransactions,
@@ -115,7 +116,24 @@ def _finding(checker: Checker[RecordedRun], result: CheckResult, weakest: Record
 def _condensed(result: CheckResult, verdict: Verdict, title: str) -> Finding:
     """Combine a result's first titles into one finding. Without the contract, no loss is called forbidden."""
     titles = (each.title.removesuffix(": forbidden") for each in result.findings)
-    return Finding(verdict=verdict, title=title, lines=tuple(titles)[:EXAMPLES])
+    told = next((each.diagnosis for each in result.findings if each.verdict is Verdict.VIOLATED), UNSET)
+    if told is not UNSET:
+        told = replace(
+            told,
+            clause=f"{result.checker}/{told.clause}",
+            follows=tuple(f"{RunHistory.name}/{each}" for each in told.follows),
+        )
+        if told.lost:  # the contract is made up, so the story must not rest on it
+            told = replace(
+                told,
+                title=lost_of(result.figures["lost"], result.figures["acknowledged"]),
+                steps=tuple(replace(step, kind="") for step in told.steps),
+            )
+        if verdict is not Verdict.VIOLATED:
+            told = replace(
+                told, sentence="Only the run's folder shows whether its mode and its faults permit that."
+            )
+    return Finding(verdict=verdict, title=title, lines=tuple(titles)[:EXAMPLES], diagnosis=told)
 
 
 def _strictest(history: History, request: Request) -> RecordedRun:

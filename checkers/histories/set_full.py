@@ -16,7 +16,7 @@ Jepsen's set-full checker differs in three ways. It lets duplicates pass. It ign
 And it reports a loss even if the missing read overlaps a read that shows the element.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -26,10 +26,10 @@ from checkers.arrays import Ints, Mask
 from checkers.histories.elements import NEVER, Elements, SetIndex, SetRead, index_sets
 from checkers.histories.initial import InitialValues
 from checkers.histories.recognized import access
-from checkers.histories.text import describe, moment, quantiles_s, shown, with_examples
+from checkers.histories.text import describe, first_case, moment, quantiles_s, shown, with_examples
 from harness.api import BareHistory, CheckResult, Finding, Options, Verdict, doubt, result_of
 from harness.api.checker import LINEARIZABLE
-from harness.text import plural
+from harness.text import plural, share_of
 
 ADDS = ("add", "insert", "write")
 READS = ("read", "get", "peek")
@@ -141,11 +141,20 @@ def _fates(elements: Elements, seen: _Observed) -> _Fates:
 
 def _findings(index: SetIndex, seen: _Observed, fates: _Fates, *, linearizable: bool) -> Iterator[Finding]:
     history = index.history
-    for mask, what in ((fates.lost, "lost"), (fates.stale & linearizable, "missing in a later read")):
+    adds = index.elements.add
+    for mask, clause, what in (
+        (fates.lost, "lost", "lost"),
+        (fates.stale & linearizable, "stale", "missing in a later read"),
+    ):
         numbers = np.flatnonzero(mask).tolist()
         examples = (_example(index, fates, number, int(seen.missed_row[number])) for number in numbers)
         title = f"{plural(len(numbers), 'element')} {what}"
-        yield from with_examples(Verdict.VIOLATED, title, examples, len(numbers))
+        headline = (
+            f"{share_of(len(numbers), len(adds), 'element')} {'was' if len(numbers) == 1 else 'were'} {what}"
+        )
+        cases = (_case(index, fates, number, int(seen.missed_row[number])) for number in numbers)
+        diagnosis = first_case(history, clause, headline, cases, adds[mask])
+        yield from with_examples(Verdict.VIOLATED, title, examples, len(numbers), diagnosis)
     for verdict, repeats, what in (
         (Verdict.VIOLATED, seen.repeated, "duplicated"),
         (Verdict.INCONCLUSIVE, seen.again, "shown as often as added: wrong for a set, right for a list"),
@@ -154,12 +163,37 @@ def _findings(index: SetIndex, seen: _Observed, fates: _Fates, *, linearizable: 
             f"{describe(history, row)}: shows {shown(index.value(number))} {times} times"
             for number, (row, times) in repeats.items()
         )
-        yield from with_examples(verdict, f"{plural(len(repeats), 'element')} {what}", examples, len(repeats))
+        count = plural(len(repeats), "element")
+        cases = (
+            (
+                f"showed {times} copies of {shown(index.value(number))}, more than were added",
+                (adds[number], row),
+            )
+            for number, (row, times) in repeats.items()
+        )
+        diagnosis = first_case(history, "duplicated", f"reads showed {count} more than once", cases)
+        yield from with_examples(verdict, f"{count} {what}", examples, len(repeats), diagnosis)
     examples = (
         f"{describe(history, row)}: {plural(count, 'element')} {why}" for row, count, why in seen.unexpected
     )
     title = f"{plural(len(seen.unexpected), 'read')} with elements that nobody can have added"
-    yield from with_examples(Verdict.VIOLATED, title, examples, len(seen.unexpected))
+    cases = ((f"showed {plural(count, 'element')} {why}", [row]) for row, count, why in seen.unexpected)
+    headline = f"{plural(len(seen.unexpected), 'read')} showed elements that nobody can have added"
+    yield from with_examples(
+        Verdict.VIOLATED,
+        title,
+        examples,
+        len(seen.unexpected),
+        first_case(history, "unexpected", headline, cases),
+    )
+
+
+def _case(index: SetIndex, fates: _Fates, number: int, row: int) -> tuple[str, Sequence[int]]:
+    known = moment(index.history, int(fates.known_ns[number]))
+    return f"read the set without {shown(index.value(number))}, which had been in it at {known}", (
+        index.elements.add[number],
+        row,
+    )
 
 
 def _example(index: SetIndex, fates: _Fates, number: int, row: int) -> str:

@@ -1,14 +1,16 @@
 """Formats operations, examples and quantiles for the results of history checkers."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Any
 
 import numpy as np
+from msgspec import UNSET, UnsetType
 
 from checkers.arrays import Ints
 from checkers.evidence.text import at
-from harness.api import Finding, Verdict
+from harness.api import Diagnosis, Finding, StoryStep, Verdict, decisive
+from harness.api.diagnosis import in_order
 from harness.history.history import OUTCOMES, History
 
 EXAMPLES = 5
@@ -29,9 +31,7 @@ def shown(value: Any) -> str:
 
 def describe(history: History, row: int) -> str:
     """Describe an operation: who did what, when, and with which outcome. A negative id marks initial contents."""
-    first = int(history.args[row])
-    args = [_cell(history, cell) for cell in range(first, first + int(history.arity[row]))]
-    what = " ".join((history.names[int(history.f[row])], *args))
+    what = _call(history, row)
     if history.id[row] < 0:
         return f"{what}, before the test"
     place, returned = int(history.node[row]), int(history.return_ns[row])
@@ -50,12 +50,70 @@ def moment(history: History, time_ns: int) -> str:
     return at(time_ns) if history.timed else f"line {time_ns}"
 
 
-def with_examples(verdict: Verdict, title: str, examples: Iterable[str], total: int) -> list[Finding]:
+def with_examples(
+    verdict: Verdict,
+    title: str,
+    examples: Iterable[str],
+    total: int,
+    diagnosis: Diagnosis | UnsetType = UNSET,
+) -> list[Finding]:
     """Return one finding that lists the first of `total` examples, or no finding if there are none."""
     lines = list(islice(examples, EXAMPLES))
     if total > len(lines):
         lines.append(f"and {total - len(lines)} more")
-    return [Finding(verdict=verdict, title=title, lines=tuple(lines))] if total else []
+    told = diagnosis if verdict is Verdict.VIOLATED else UNSET
+    return [Finding(verdict=verdict, title=title, lines=tuple(lines), diagnosis=told)] if total else []
+
+
+def first_case(
+    history: History,
+    clause: str,
+    title: str,
+    cases: Iterable[tuple[str, Sequence[int]]],
+    wrong: Sequence[int] | Ints = (),
+) -> Diagnosis | UnsetType:
+    """Return a diagnosis that tells the first of the cases, if there is one.
+
+    A case is the rest of a sentence about an operation, and the rows of the story, which end with that operation.
+    `wrong` has the rows of all operations that went wrong.
+    """
+    for what, (*before, row) in islice(cases, 1):
+        answered_ns, who = int(history.return_ns[row]), f"operation {history.id[row]}"
+        steps = [_step(history, each) for each in before if each >= 0]
+        return Diagnosis(
+            clause=clause,
+            title=title,
+            sentence=f"At {moment(history, answered_ns)} {who} {what}.",
+            steps=in_order(
+                (
+                    *steps,
+                    StoryStep(
+                        max(0, int(history.call_ns[row])),
+                        f"process {history.process[row]} calls {who}: {_call(history, row)}",
+                    ),
+                    decisive(max(0, answered_ns), f"{who} {what}"),
+                )
+            ),
+            operations=history.id[[row, *wrong]].tolist(),
+        )
+    return UNSET
+
+
+def _step(history: History, row: int) -> StoryStep:
+    if history.id[row] < 0:
+        return StoryStep(0, describe(history, row))
+    answer = f" {_cell(history, int(history.value[row]))}" if history.value[row] >= 0 else ""
+    what = f"{_call(history, row)}: {OUTCOMES[int(history.outcome[row])]}{answer}"
+    return StoryStep(
+        int(max(history.call_ns[row], history.return_ns[row])),
+        f"operation {history.id[row]} of process {history.process[row]}, {what}",
+    )
+
+
+def _call(history: History, row: int) -> str:
+    first = int(history.args[row])
+    args = [_cell(history, cell) for cell in range(first, first + int(history.arity[row]))]
+    return " ".join((history.names[int(history.f[row])], *args))
 
 
 def _cell(history: History, cell: int) -> str:

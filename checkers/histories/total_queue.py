@@ -21,7 +21,7 @@ from checkers.arrays import Ints, Mask
 from checkers.histories.elements import NEVER
 from checkers.histories.initial import InitialValues
 from checkers.histories.objects import NO_CELL, Objects, objects
-from checkers.histories.text import describe, shown, with_examples
+from checkers.histories.text import describe, first_case, shown, with_examples
 from harness.api import BareHistory, CheckResult, Finding, Options, Verdict, doubt, result_of
 from harness.history.columns.identity import identified, paired
 from harness.history.columns.values import Kind, spanned
@@ -34,6 +34,13 @@ DRAINS = ("drain",)
 KNOWN = (*ENQUEUES, *DEQUEUES, *DRAINS)
 EMPTY = ("empty", "exhausted")
 """A failed dequeue found the queue empty if its error contains one of these words."""
+
+_FATES = {
+    "lost": "was missing when the queue was emptied",
+    "left": "may still be in the queue",
+    "duplicated": "came out more often than it went in",
+    "unexpected": "nobody can have enqueued",
+}
 
 
 class Flow(Struct, frozen=True, kw_only=True):
@@ -127,11 +134,17 @@ class TotalQueue:
         maybe = f"; {plural(doubtful, 'dequeue')} of unknown outcome may have taken them" if doubtful else ""
         failed = (flow.tried == 0) & (flow.row >= 0)
         twice = Verdict.HOLDS if self._at_least_once else Verdict.VIOLATED
-        for mask, verdict, what, row in (
-            (gone, lost, f"dequeued less often than enqueued{maybe}", flow.row),
-            (stuck, Verdict.INCONCLUSIVE, "left in a queue that nobody emptied", flow.row),
-            (excess, twice, "dequeued more often than enqueued", flow.taken_by),
-            (odd, Verdict.VIOLATED, "dequeued though nobody can have enqueued them", flow.taken_by),
+        for clause, mask, verdict, what, row in (
+            ("lost", gone, lost, f"dequeued less often than enqueued{maybe}", flow.row),
+            ("left", stuck, Verdict.INCONCLUSIVE, "left in a queue that nobody emptied", flow.row),
+            ("duplicated", excess, twice, "dequeued more often than enqueued", flow.taken_by),
+            (
+                "unexpected",
+                odd,
+                Verdict.VIOLATED,
+                "dequeued though nobody can have enqueued them",
+                flow.taken_by,
+            ),
         ):
             codes = np.flatnonzero(mask)
             if len(codes):
@@ -144,9 +157,13 @@ class TotalQueue:
                     )
                     for code in codes.tolist()
                 )
-                yield from with_examples(
-                    verdict, f"{plural(len(codes), 'element')} {what}", examples, len(codes)
-                )
+                count, first = plural(len(codes), "element"), codes[0]
+                did = "enqueued" if row is flow.row else "dequeued"
+                sentence = f"{did} {shown(history.values.get(int(flow.cell[first])))}, which {_FATES[clause]}"
+                case = sentence, list(dict.fromkeys((flow.row[first], row[first])))
+                headline = f"{count} {'was' if len(codes) == 1 else 'were'} {what}"
+                diagnosis = first_case(history, clause, headline, [case], row[codes])
+                yield from with_examples(verdict, f"{count} {what}", examples, len(codes), diagnosis)
         if not flow.acknowledged.any():
             yield doubt("nothing was enqueued")
 

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from checkers.arrays import Ints
-from checkers.histories.text import describe, shown, with_examples
+from checkers.histories.text import describe, first_case, shown, with_examples
 from harness.api import BareHistory, CheckResult, Verdict, doubt, result_of
 from harness.history.columns.identity import identified
 from harness.history.history import OK, History
@@ -48,7 +48,13 @@ class UniqueIds:
             )
 
         title = f"{plural(len(again), 'identifier')} handed out more than once"
-        findings = with_examples(Verdict.VIOLATED, title, map(example, again.tolist()), len(again))
+        pairs = (rows[found.codes == code][:2] for code in again)
+        cases = (
+            (f"got the same identifier as operation {history.id[one]}", (one, other)) for one, other in pairs
+        )
+        headline = f"the system handed out {plural(len(again), 'identifier')} more than once"
+        diagnosis = first_case(history, "duplicated", headline, cases, rows[np.isin(found.codes, again)])
+        findings = with_examples(Verdict.VIOLATED, title, map(example, again.tolist()), len(again), diagnosis)
         if not len(rows):
             findings = [doubt("no identifier was handed out")]
         return result_of(

@@ -70,13 +70,14 @@ def _diagnosis(failing: Sequence[Window], objects: int) -> Diagnosis:
     window, count = failing[0], len(failing)
     stuck = next(each for each in window.operations if each.id == window.stuck)
     others = [each for each in window.required if each is not stuck]
+    told = [each for each in window.operations if each is not stuck and (each.place or each.story)] or others
     noun = _NOUNS.get(window.model, "object") if len({each.model for each in failing}) == 1 else "object"
     share = (
         f"the {noun}" if objects == 1 else share_of(count, objects, noun if count == objects else "object")
     )
     where = "" if window.key is None else f" on {window.key}"
     if len(others) == 1:
-        why = f"contradicts operation {others[0].id} ({others[0].text})"
+        why = f"fits into no order with operation {others[0].id} ({others[0].text})"
     elif others:
         why = f"fits into no order with {len(others)} other operations"
     else:
@@ -91,7 +92,7 @@ def _diagnosis(failing: Sequence[Window], objects: int) -> Diagnosis:
             (
                 *(
                     StoryStep(each.return_ns or each.call_ns, f"process {each.process}: {each.text}")
-                    for each in others[-STORIES:]
+                    for each in told[-STORIES:]
                 ),
                 decisive(
                     stuck.return_ns,

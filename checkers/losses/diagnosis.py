@@ -3,26 +3,25 @@
 With reports the story names the holders and the election. Without them it has only what clients and faults showed.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 import numpy as np
 from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fates import CopyLoss
-from checkers.evidence.steps import becomes_primary, fault_step
+from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.steps import becomes_primary, fault_name, fault_step
 from checkers.evidence.text import at, listed, seconds
-from checkers.losses.classification import Breach, LossStatus
+from checkers.losses.classification import Breach, Classification, LossStatus
 from checkers.losses.classifier import LostElement
 from harness.api import Cause, Diagnosis, Elected, Episode, Started, Stored, StoryStep, Truncated, decisive
 from harness.api.diagnosis import in_order
-from harness.text import lost_of
+from harness.api.episode import POWER_LOST
+from harness.text import lost_of, plural
 
 FAULTS = 3
 """A story mentions at most this many faults."""
-
-_BROKEN_COPIES = ("copies", "retention", "truncation", "durability/unique-epochs")
-_BROKEN_STATE = ("durability/atomicity", "convergence")
 
 
 def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
@@ -39,8 +38,9 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         sentence, steps = _dropped(facts, first, found.election, one=len(ids) == 1)
     else:
         sentence, steps = _vanished(facts, first, faults, one=len(ids) == 1)
-    follows = _BROKEN_COPIES if found.election else (*_BROKEN_STATE, *_BROKEN_COPIES)
-    forbidden = found.status is LossStatus.FORBIDDEN
+    if found.election and (more := len(np.unique(ledger.epoch[np.isin(ledger.id, ids)])) - 1):
+        sentence += f" Writes of {plural(more, 'later epoch')} were lost in the same way."
+    follows, through = _explained_by(found, ids)
     return Diagnosis(
         clause=f"{found.status}-loss",
         title=f"{lost_of(len(ids), ledger.operations(ledger.acknowledged()))}, and {ruling}",
@@ -49,10 +49,25 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         episodes=tuple(dict.fromkeys((*found.episodes, *(each.id for each in faults)))),
         operations=ids,
         lost=True,
-        follows=follows if forbidden else (),
-        through=list(zip(ids)) if forbidden else (),
+        follows=follows,
+        through=through,
         consequence=(len(ids), "acknowledged write was lost", "acknowledged writes were lost"),
     )
+
+
+def _explained_by(
+    found: Classification, ids: Sequence[int]
+) -> tuple[tuple[str, ...], Sequence[Sequence[int]]]:
+    """Return the causes that would explain a group of losses, and the writes that such a cause must concern.
+
+    A damaged state spreads by snapshots, so other checkers see only a part of it. One common write is enough then.
+    """
+    logs = ("retention", "truncation", "durability/unique-epochs")
+    if found.status is not LossStatus.FORBIDDEN:
+        return (), ()
+    if found.how == Breach.NOT_IN_STATE:
+        return ("durability/atomicity", "convergence", *logs), [ids]
+    return ("copies", *logs, *(() if found.election else ("convergence",))), list(zip(ids))
 
 
 def _faults(facts: RunFacts, lost: LostElement) -> list[Episode]:
@@ -98,7 +113,7 @@ def _dropped(
             late = seconds(lost.write.call_ns - election.at_ns)
             old = facts.primary_of(lost.write) or "a node"
             sentence = f"{won}, but {late} later the old primary, {old}, still accepted new writes."
-        case _ if found.how == "failover-suffix":
+        case "failover-suffix":
             sentence = f"{won} before {writes} had reached {election.node} or any node that it heard."
         case _:
             sentence = f"{won} without {writes}: {found.reason}."
@@ -139,34 +154,33 @@ def _vanished(
         return f"The final state of {survivor} lacks {writes}, which no election had dropped.", [missing]
     if found.copies:
         return f"The final state of {survivor} lacks {writes}: {found.reason}.", [missing]
-    struck = (
-        f"{each.fault}{f' on {listed(each.targets)}' if each.targets else ''} at {at(each.from_ns)}"
-        for each in sorted(faults, key=lambda each: each.from_ns)
-    )
-    after = f"After the fault{'s' * (len(faults) > 1)} {' and '.join(struck)}," if faults else "In the end"
-    if primary in (None, survivor):
-        sentence = (
-            f"{after} {survivor} lacked {writes} that {'it' if primary else 'the system'} had acknowledged"
-        )
-    else:
-        sentence = f"{after} {survivor} was the primary, without {writes} that {primary} had acknowledged"
-    if found.how == Breach.COPY_REMAINED:
-        sentence += ", although the faults had destroyed fewer copies than promised"
-    elif found.status is LossStatus.UNPROVED:
-        sentence += f"; {found.reason}"
-    return f"{sentence}.", [*_takeover(facts, lost), missing]
+    acked_ns = lost.write.end_ns
+    writes = f"a write at {at(acked_ns)}" if one else f"the first of these writes at {at(acked_ns)}"
+    during = [each for each in faults if each.from_ns <= acked_ns <= (each.until_ns or acked_ns)]
+    later = [each for each in faults if each.from_ns > acked_ns]
+    sentence = f"{primary or 'The system'} acknowledged {writes}"
+    if during:
+        sentence += f", during {fault_name(min(during, key=lambda each: each.from_ns))}"
+    why = f" The evidence does not decide: {found.reason}." if found.status is LossStatus.UNPROVED else ""
+    if successor := _successor(facts, lost):
+        text = f"{successor.node} acknowledges writes in place of {primary}"
+        steps = [decisive(successor.end_ns, text, found.how), _missing(facts, lost)]
+        sentence += f"; by {at(successor.end_ns)} {successor.node} had taken over"
+        return f"{sentence}, and the write did not survive.{why}", steps
+    if later and later[0].has_effect(*POWER_LOST) and found.how:
+        missing = replace(missing, kind=f"{found.how}+power-cut")
+    after = f"after {fault_name(later[0])} at {at(later[0].from_ns)}," if later else "in the end"
+    return f"{sentence}; {after} {survivor} lacked the write.{why}", [missing]
 
 
-def _takeover(facts: RunFacts, lost: LostElement) -> Iterator[StoryStep]:
-    """Yield the first acknowledgement by another node after the lost write."""
+def _successor(facts: RunFacts, lost: LostElement) -> LedgerRow | None:
+    """Return the next write that survived, if another node acknowledged it."""
     ledger = facts.ledger
-    later = ledger.acknowledged() & ledger.present & (ledger.return_ns > lost.write.end_ns)
-    rows = np.flatnonzero(later & (ledger.node >= 0) & (ledger.node != ledger.node[lost.write.row]))
-    if lost.write.node is not None and len(rows):
-        write = ledger.write(int(rows[ledger.return_ns[rows].argmin()]))
-        yield StoryStep(
-            write.end_ns, f"{write.node} acknowledges writes in place of {lost.write.node}", "new-primary"
-        )
+    rows = np.flatnonzero(ledger.acknowledged() & ledger.present & (ledger.call_ns > lost.write.end_ns))
+    if lost.write.node is None or not len(rows):
+        return None
+    write = ledger.write(int(rows[ledger.return_ns[rows].argmin()]))
+    return None if write.node in (None, lost.write.node) else write
 
 
 def _missing(facts: RunFacts, lost: LostElement) -> StoryStep:

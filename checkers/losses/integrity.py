@@ -214,6 +214,7 @@ def _impossible_counters(facts: RunFacts) -> Iterator[Finding]:
 def _miscounted(facts: RunFacts, key: str, final: int, possible: range, failed: int) -> Diagnosis:
     """Diagnose a counter. An excess follows from failed writes that took effect only if they can add up to it."""
     least, most = possible.start, possible.stop - 1
+    history, refused = facts.run.history, 0 < final - most <= failed
     if final < least:
         clause, title = "counted-increments", "a counter lacks acknowledged increments"
         bound = f"the acknowledged increments that must have survived add up to {least:,}"
@@ -230,7 +231,10 @@ def _miscounted(facts: RunFacts, key: str, final: int, possible: range, failed: 
                 facts.read_ns(key), f"the final read of {facts.run.survivor} shows that {key} is {final:,}"
             ),
         ),
-        follows=("durability/failed-writes",) if 0 < final - most <= failed else (),
+        follows=("durability/failed-writes",) if refused else ("convergence",) if final < least else (),
+        through=()
+        if refused
+        else [[each.id for each in history.take(history.rows("increment")) if each.args[0] == key]],
     )
 
 

@@ -16,35 +16,29 @@ got its answer:
 This checker can't judge a system that reports nothing. The durability checker still judges its losses.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import islice
 
-import numpy as np
 from msgspec.structs import replace
 
 from checkers.arrays import Mask
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.holders import Copies, Holders, count_copies
-from checkers.evidence.incidents import active_episodes
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.steps import fault_step
-from checkers.evidence.text import at, listed, names, rest
+from checkers.evidence.shortfalls import late_copies, shortfalls
+from checkers.evidence.text import at, names, rest
 from harness.api import (
     CheckResult,
-    Diagnosis,
     Finding,
     Medium,
     RecordedRun,
-    StoryStep,
     Verdict,
-    decisive,
     doubt,
     not_judged,
     result_of,
     undecided,
 )
-from harness.api.diagnosis import in_order
-from harness.text import plural, share_of
+from harness.text import plural
 
 STORIES = 10
 """The number of acknowledgements that get a story. The others are only counted."""
@@ -86,72 +80,11 @@ class CopiesAtAck:
 
 
 def _findings(facts: RunFacts, copies: Copies) -> Iterator[Finding]:
-    own = _where(copies, lambda each: each.primary not in each.disk | each.unknown)
-    for mask in (own, copies.short & ~own):
-        if mask.any():
-            diagnosis = _diagnosis(facts, copies, mask, own=mask is own)
-            for finding in _stories(
-                facts, copies, mask, Verdict.VIOLATED, "acknowledged with too few copies"
-            ):
-                yield replace(finding, diagnosis=diagnosis)
+    for mask, diagnosis in shortfalls(facts, copies):
+        for finding in _stories(facts, copies, mask, Verdict.VIOLATED, "acknowledged with too few copies"):
+            yield replace(finding, diagnosis=diagnosis)
     yield from _stories(
         facts, copies, copies.unproved, Verdict.INCONCLUSIVE, "acknowledged with copies that can't be proved"
-    )
-
-
-def _where(copies: Copies, test: Callable[[Holders], bool]) -> Mask:
-    """Return the rows with too few copies whose holders pass a test."""
-    passed: Mask = np.array([*map(test, copies.patterns), False])[copies.pattern]
-    return copies.short & passed
-
-
-def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, *, own: bool) -> Diagnosis:
-    """Diagnose writes that lacked the primary's `own` copy, or else those of replicas.
-
-    If a primary does not wait for a replica, some writes still reach that replica's memory in time. So a missing
-    flush is the cause only if it explains all writes. The same goes for degraded operation.
-    """
-    ledger, contract = facts.ledger, facts.contract
-    unsent = mask & _where(copies, lambda each: not replace(each, disk=each.memory).perhaps_enough(contract))
-    told = unsent if unsent.any() and not own else mask
-    full = told & ~ledger.degraded
-    write = ledger.write(int((full if full.any() else told).argmax()))
-    holders = copies.holders(write.row)
-    promise = "on the primary and on every node in sync" if holders.demand else contract.promise
-    if own:
-        kind, state = "primary-not-flushed", "before the write was on its own disk"
-    elif told is unsent:
-        kind, state = "replica-not-awaited", f"when only {listed(holders.memory)} had reported a copy"
-    else:
-        kind, state = (
-            "replica-not-flushed",
-            f"when {listed(holders.memory - holders.disk)} had the write only in memory",
-        )
-    what = f"{write.element}{' as degraded' * write.degraded} {state}"
-    late = (
-        StoryStep(at_ns, f"{node} flushes the write")
-        for at_ns, node, medium in _late(facts, write, holders)
-        if medium is Medium.DISK
-    )
-    faults = active_episodes(
-        (each for each in facts.run.episodes if each.bit), since_ns=write.call_ns, until_ns=write.end_ns
-    )[-2:]
-    count = share_of(ledger.operations(mask), ledger.operations(ledger.acknowledged()), "acknowledged write")
-    return Diagnosis(
-        clause="degraded-ack" if holders.demand else "full-ack",
-        title=f"{count} had fewer copies than {contract.mode} promises",
-        sentence=f"At {at(write.end_ns)} {holders.primary} acknowledged {what}; "
-        f"{contract.mode} promises a copy {promise}.",
-        steps=in_order(
-            (
-                *map(fault_step, faults),
-                StoryStep(write.call_ns, f"a client writes {write.element}"),
-                decisive(write.end_ns, f"{holders.primary} acknowledges {what}", kind),
-                *islice(late, 2),
-            )
-        ),
-        episodes=tuple(each.id for each in faults),
-        operations=[write.id, *ledger.id[mask].tolist()],
     )
 
 
@@ -162,16 +95,6 @@ def _stories(facts: RunFacts, copies: Copies, mask: Mask, verdict: Verdict, what
         yield Finding(verdict=verdict, title=f"{write.element} was {what}", lines=lines)
     if others := [(write.epoch, write.offset) for write in writes]:
         yield rest(verdict, what, others)
-
-
-def _late(facts: RunFacts, write: LedgerRow, holders: Holders) -> list[tuple[int, str, Medium]]:
-    """Return the copies that nodes reported after the acknowledgement, by time."""
-    stored = (
-        (facts.reports.when_stored(node, medium, write.epoch, write.offset) or 0, node, medium)
-        for node in set(facts.contract.nodes) - holders.disk
-        for medium in Medium
-    )
-    return sorted(each for each in stored if each[0] > write.end_ns)
 
 
 def _story(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterator[str]:
@@ -191,7 +114,7 @@ def _story(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterator[str]
     yield f"reported by then: on the disks of {names(holders.disk)}"
     if contract.medium is Medium.MEMORY:
         yield f"and in the memory of {names(holders.memory)}"
-    for at_ns, node, medium in _late(facts, write, holders):
+    for at_ns, node, medium in late_copies(facts, write, holders):
         delay_ms = (at_ns - returned_ns) / 1e6
         yield f"{at(at_ns)}: {node} stored the write ({medium}), {delay_ms:.3f} ms after the answer"
     for node in sorted(holders.unknown):

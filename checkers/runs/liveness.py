@@ -22,13 +22,13 @@ can't happen in a simulation. There such a death is a violation, unless a fault 
 
 from collections.abc import Sequence
 
-from checkers.evidence.steps import becomes_primary, fault_step
+from checkers.evidence.steps import fault_step
 from checkers.evidence.text import at, names
 from harness.api import (
+    Applied,
     CheckResult,
     Damaged,
     Death,
-    Degraded,
     Diagnosis,
     Effect,
     Elected,
@@ -127,18 +127,10 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Episo
         steps = [decisive(death.at_ns, death.description)]
     else:
         healed_ns = max((each.until_ns or 0 for each in faults), default=0)
-        said = _last_word(run)
-        sentence = f"All faults were healed by {at(healed_ns)}" if faults else "No fault struck the cluster"
-        sentence += (
-            f"; in the last report on roles, at {at(said[0].at_ns or 0)}, {said[0].text}."
-            if said
-            else ", so the cluster had to recover by itself."
-        )
-        steps = [
-            *said,
-            *([StoryStep(healed_ns, "the last fault is healed")] if faults else ()),
-            decisive(None, title),
-        ]
+        healed = f"All faults were healed by {at(healed_ns)}" if faults else "No fault struck the cluster"
+        sentence = f"{healed}, but {_stuck(run)}."
+        steps = [StoryStep(healed_ns, "the last fault is healed")] if faults else []
+        steps.append(decisive(None, title))
     return Diagnosis(
         clause=clause,
         title=title,
@@ -149,19 +141,25 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Episo
     )
 
 
-def _last_word(run: RecordedRun) -> list[StoryStep]:
-    """Return the last report on who is primary and how well protected, as a list that may be empty."""
-    for event in reversed(_before_rescue(run)):
-        match event:
-            case Waiting():
-                return [StoryStep(event.at_ns, f"{event.node} says: {event.reason}")]
-            case SteppedDown():
-                return [StoryStep(event.at_ns, f"{event.node} steps down: {event.reason}")]
-            case Degraded() if run.protected is False:
-                return [StoryStep(event.at_ns, f"{event.node} goes on with fewer copies")]
-            case Elected():
-                return [StoryStep(event.at_ns, becomes_primary(event))]
-    return []
+def _stuck(run: RecordedRun) -> str:
+    """Say where the cluster was stuck, by the last reports of its nodes if there are any."""
+    events = _before_rescue(run)
+    if not run.recovered or run.rescue:
+        last = next((each for each in reversed(events) if isinstance(each, Waiting | Elected)), None)
+        if isinstance(last, Waiting):
+            return (
+                f"the last report on an election, at {at(last.at_ns)}, comes from {last.node}: {last.reason}"
+            )
+        return (
+            f"no node became primary after {last.node} at {at(last.at_ns)}" if last else "no node took writes"
+        )
+    if run.protected is False:
+        return f"{run.survivor} went on marking its acknowledgements as degraded"
+    applied = {each.node: each.offset for each in events if isinstance(each, Applied)}
+    if len(set(applied.values())) < 2:
+        return "the nodes never reported the same position in the log"
+    behind, *_, ahead = sorted(applied, key=applied.__getitem__)
+    return f"{behind} stopped at entry {applied[behind]} while {ahead} reached entry {applied[ahead]}"
 
 
 def _excuse(run: RecordedRun) -> str | None:

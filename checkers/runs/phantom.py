@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.sightings import Sighting, Sightings
-from checkers.evidence.steps import fault_step, write_steps
+from checkers.evidence.steps import fault_step, last_fault, write_steps
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at
 from checkers.losses.by_faults import WriteTrace
 from checkers.losses.classification import LossStatus
@@ -126,7 +126,8 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
     )
     unanswered = found.how == _UNACKNOWLEDGED
     what = "had seen unacknowledged writes that were lost" if unanswered else "had seen the lost writes"
-    faults = [each for each in facts.run.episodes if each.id in found.episodes[:1]]
+    before = last_fault(facts.run.episodes, [seen.node], seen.return_ns)
+    faults = [each for each in facts.run.episodes if each.id in found.episodes[:1] or each in before]
     return Diagnosis(
         clause=f"{found.status}-phantom",
         title=f"{plural(reads, 'read')} showed {plural(len(ids), 'write')} that did not last",
@@ -142,7 +143,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
                 ),
             )
         ),
-        episodes=found.episodes,
+        episodes=tuple(each.id for each in faults),
         operations=ids,
         follows=(f"durability/{found.status}-loss", "convergence"),
         through=_with_predecessors(facts, writes) if unanswered else list(zip(ids)),

@@ -14,6 +14,7 @@ can write to the disk, or if the node's process died earlier on a real machine.
 from collections.abc import Iterator, Sequence
 
 from checkers.evidence.facts import RunFacts
+from checkers.evidence.shortfalls import DISK_ERROR
 from checkers.evidence.steps import fault_step, last_fault
 from checkers.evidence.text import at
 from harness.api import (
@@ -41,7 +42,7 @@ from harness.api.diagnosis import in_order
 from harness.api.episode import POWER_LOST, UNSOUND_DISK
 from harness.text import plural
 
-_AFTER = {Effect.BIT_FLIPPED: "after-a-flipped-bit", Effect.DISK_FAILED: "after-a-disk-error"}
+_AFTER = {Effect.BIT_FLIPPED: "after-a-flipped-bit", Effect.DISK_FAILED: DISK_ERROR}
 
 
 class Retention:
@@ -132,6 +133,7 @@ class _DurableLog:
 
     def _refusal(self, title: str, event: Damaged) -> Diagnosis:
         faults = last_fault(self._episodes, [self._node], event.at_ns)
+        failed = self._struck(event.at_ns, (Effect.DISK_FAILED,))
         return Diagnosis(
             clause="readable-disk",
             title=title,
@@ -140,10 +142,15 @@ class _DurableLog:
                 (
                     *self._last_report(),
                     *map(fault_step, faults),
-                    decisive(event.at_ns, f"{self._node} refuses its disk: {event.reason}"),
+                    decisive(
+                        event.at_ns,
+                        f"{self._node} refuses its disk: {event.reason}",
+                        DISK_ERROR if failed else "",
+                    ),
                 )
             ),
             episodes=tuple(each.id for each in faults),
+            follows=(f"copies/ack/{DISK_ERROR}",) if failed else (),
         )
 
     def _shortened(self, started: Started) -> Diagnosis:

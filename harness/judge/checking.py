@@ -142,11 +142,21 @@ def judge_history(
             results[name] = guarded(name, partial(_check, checker, limited))
         except SettingError as error:
             raise _refusal(f"--{error.field}", error) from error
-    return Judgement.of(
+    judgement = Judgement.of(
         tuple(results.values()),
         operations=len(evidence.history),
         chosen=tuple(each.name for each in chosen),
     )
+    return (
+        judgement
+        if evidence.history.timed
+        else replace(judgement, causes=tuple(map(_untimed, judgement.causes)))
+    )
+
+
+def _untimed(cause: RootCause) -> RootCause:
+    """Drop the times of a cause's steps, which are only line numbers."""
+    return replace(cause, steps=tuple(replace(step, at_ns=None) for step in cause.steps))
 
 
 def for_histories(

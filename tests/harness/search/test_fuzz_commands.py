@@ -239,7 +239,7 @@ def test_a_finding_is_replayed_exactly_and_shrunk(acked: Acked, tmp_path: Path) 
         2,
         2,
     )
-    assert told["violations"][0][0].startswith("copies/full-ack/")
+    assert told["violations"][0][0].startswith("copies/ack/")
     run = str(next(Path(told["folder"]).glob("seed-*")))
     code, out, _ = acked("shrink", run, "--json")
     small = json.loads(out)

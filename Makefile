@@ -13,7 +13,7 @@ VENV := .venv
 READY := $(VENV)/ready
 RUN := $(VENV)/bin/python -m
 
-.PHONY: verify test databases test-long kills mutation vm schemas clean
+.PHONY: verify test databases test-long kills grouping mutation vm schemas clean
 .DELETE_ON_ERROR:
 
 verify: $(READY)
@@ -47,6 +47,10 @@ KILLS ?= 250
 kills: $(READY)
 	@.ci/host test
 	ACKED_KILLS=$(KILLS) $(RUN) pytest tests/nodes/ssh/test_killed_harness.py $(PYTEST_ARGS)
+
+# How well the findings of each planted bug fall into one group (docs/causes.md): ARGS="BUG BUG".
+grouping: $(READY)
+	@$(RUN) tests.detection.grouping runs/grouping $(ARGS)
 
 # Mutation testing of the checkers: ARGS="--minutes 60 --only transactions".
 mutation: $(READY)

@@ -25,6 +25,10 @@ def fault_step(episode: Episode) -> StoryStep:
         if episode.bit and episode.targets and episode.has_effect(effect):
             return StoryStep(episode.from_ns, texts[len(episode.targets) > 1].format(nodes))
     detail = f" ({textwrap.shorten(episode.detail, 90, placeholder=' …')})" if episode.detail else ""
+    if episode.bit and episode.targets and episode.has_effect(Effect.NETWORK_CUT):
+        return StoryStep(
+            episode.from_ns, f"the network begins to drop traffic of {nodes}: {episode.fault}{detail}"
+        )
     return StoryStep(episode.from_ns, f"{fault_name(episode)} begins{detail}")
 
 

@@ -177,7 +177,11 @@ def _findings(history: History, found: list[_Bounds], by_failed: set[int]) -> li
         for row, _, least, most in wrong
     )
     cases = (
-        (f"read {read}, although the changes until then allowed only {least} to {most}", [row])
+        (
+            f"read {read}, although the changes until then allowed only {least}"
+            + f" to {most}" * (most > least),
+            [row],
+        )
         for row, read, least, most in wrong
     )
     reads = plural(len(wrong), "read")

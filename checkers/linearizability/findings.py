@@ -33,12 +33,12 @@ def findings(*results: ObjectResults, more: ExtraLines = no_lines) -> tuple[Find
 
     `more` adds lines to a window's finding.
     """
-    failing, violations = [window for result in results for window in result.windows], []
-    if failing:
-        diagnosis = _diagnosis(failing, sum(len(result.objects) for result in results))
-        violations = [
-            replace(_finding(window, more(window)), diagnosis=diagnosis) for window in failing[:STORIES]
-        ]
+    failing = [window for result in results for window in result.windows]
+    objects = sum(len(result.objects) for result in results)
+    violations = [
+        replace(_finding(window, more(window)), diagnosis=_diagnosis(failing, place, objects))
+        for place, window in enumerate(failing[:STORIES])
+    ]
     reasons = dict.fromkeys(reason for result in results for reason in result.reasons)
     undecided = (Finding(verdict=Verdict.INCONCLUSIVE, title=reason) for reason in reasons)
     return (*violations, *undecided)
@@ -65,9 +65,10 @@ def _plain(value: Any) -> Any:
     raise NotImplementedError(f"{type(value).__name__} can't be written into a certificate")
 
 
-def _diagnosis(failing: Sequence[Window], objects: int) -> Diagnosis:
-    """Tell the first window: the operation that fits nowhere, and the last few that were called before it."""
-    window, count = failing[0], len(failing)
+def _diagnosis(failing: Sequence[Window], place: int, objects: int) -> Diagnosis:
+    """Tell one window. The last window that gets a finding also stands for those that get none."""
+    window, count = failing[place], len(failing)
+    own = failing[place:] if place == STORIES - 1 else [window]
     stuck = next(each for each in window.operations if each.id == window.stuck)
     others = [each for each in window.required if each is not stuck]
     told = [each for each in window.operations if each is not stuck and (each.place or each.story)] or others
@@ -100,10 +101,10 @@ def _diagnosis(failing: Sequence[Window], objects: int) -> Diagnosis:
                 ),
             )
         ),
-        operations=[stuck.id, *(each.id for found in failing for each in found.required)],
-        through=[[each.id for each in found.required] for found in failing],
+        operations=[stuck.id, *(each.id for found in own for each in found.required)],
+        through=[[each.id for each in found.required] for found in own],
         consequence=(
-            count,
+            len(own),
             f"{noun} is therefore not linearizable",
             f"{noun}s are therefore not linearizable",
         ),

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cache, partial
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, UnsetType
 from msgspec.structs import replace
 
 from harness import memory, plugins
@@ -24,6 +24,7 @@ from harness.api.checker import (
     Descriptive,
     Evidence,
     Exclusive,
+    Finding,
     FitsWorkloads,
     KnowsLevels,
     KnowsOperations,
@@ -33,6 +34,7 @@ from harness.api.checker import (
     not_judged,
     undecided,
 )
+from harness.api.diagnosis import Diagnosis
 from harness.api.workload import ChoosesCheckers
 from harness.errors import SettingError, UsageError
 from harness.judge import folding
@@ -210,6 +212,11 @@ def _check(checker: Checker[Any], evidence: Evidence) -> CheckResult:
             raise TypeError(
                 f"{checker.name} returned {result!r:.100}; expected a harness.api.checker.CheckResult"
             )
+        for each in result.findings:
+            if not isinstance(each, Finding) or not isinstance(each.diagnosis, Diagnosis | UnsetType):
+                raise TypeError(
+                    f"{checker.name} found {each!r:.100}; expected a Finding, with a Diagnosis or none"
+                )
         return result
 
     if isinstance(evidence, RecordedRun):

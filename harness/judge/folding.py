@@ -83,12 +83,12 @@ def _symptoms(index: int, check: CheckResult) -> Iterator[_Symptom]:
     allowed = _GRAVEST_FIRST[_GRAVEST_FIRST.index(check.verdict) :]
     yield from (each for each in found.values() if each.verdict in allowed)
     if check.verdict not in (Verdict.HOLDS, *(verdict for verdict, _ in found)):
-        yield _Symptom(check.checker, check.verdict, Diagnosis(clause="", title=check.summary))
+        yield _Symptom(check.checker, check.verdict, Diagnosis(clause="", title=str(check.summary)))
 
 
 def steps_of(lines: Sequence[str]) -> tuple[StoryStep, ...]:
     """Return the first lines of a finding as a story."""
-    return tuple(StoryStep(None, line) for line in lines[:STEPS])
+    return tuple(StoryStep(None, str(line)) for line in lines[:STEPS])
 
 
 def _undiagnosed(check: CheckResult, first: Finding) -> Diagnosis:
@@ -100,7 +100,7 @@ def _undiagnosed(check: CheckResult, first: Finding) -> Diagnosis:
     if more:
         sentence += f", and {plural(len(more), 'more finding')}{', such as' * (len(more) > 1)}: {more[0]}"
     steps = () if first.verdict is Verdict.ERROR else steps_of(first.lines)
-    return Diagnosis(clause="", title=first.title, sentence=f"{sentence}.", steps=steps)
+    return Diagnosis(clause="", title=str(first.title), sentence=f"{sentence}.", steps=steps)
 
 
 def _explanation(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | None:

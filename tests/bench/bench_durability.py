@@ -27,6 +27,7 @@ from harness.history.operation import Invocation, Reply
 from harness.history.reading.read import read_recorded
 from harness.history.recorder import Recorder
 from harness.history.spool import Spool
+from harness.judge.folding import fold
 from harness.workloads.store import append
 
 NODES = ("n1", "n2", "n3")
@@ -108,7 +109,7 @@ def judge(path: Path, count: int, name: str) -> None:
     loaded_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     checker = next(kind for kind in CHECKERS if kind.__name__ == name)()
     before = time.monotonic()
-    result = checker.check(run)
+    (result,), _ = fold([checker.check(run)])
     took = time.monotonic() - before
     peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     print(

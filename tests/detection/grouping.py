@@ -1,0 +1,72 @@
+"""Measures how well the keys of causes group the findings of each planted bug, and prints a Markdown table.
+
+    python -m tests.detection.grouping FOLDER [BUG ...]
+
+The violated runs stay in FOLDER. A later call only judges them again, so a change of the keys is cheap to measure.
+"""
+
+import sys
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from harness.judge.runs import analyse
+from harness.record.causes import RootCause
+from harness.record.recording import Recording
+from harness.search import aims
+from harness.search.attempts import attempt
+from harness.search.search import Search
+from harness.verdict import Verdict
+
+RUNS = 10
+SEEDS = 300
+"""The search for a bug ends after `RUNS` violated runs, or after `SEEDS` seeds."""
+
+GOAL = 0.95
+
+Runs = Sequence[Sequence[RootCause]]
+
+
+def violated_runs(bug: str, folder: Path, runs: int = RUNS) -> Runs:
+    """Return the violated causes of each run in `folder`/`bug`. Search for such runs if that folder is missing."""
+    if not (folder / bug).exists():
+        search, unfinished = Search(aims.planted(aims.of(bug)), first=1, limit=SEEDS), folder / f"{bug}.part"
+        unfinished.mkdir(parents=True, exist_ok=True)
+        while runs and (request := search.next()):
+            result = attempt(request, keep=unfinished)
+            search.take(result)
+            runs -= bool(result.violations)
+        unfinished.rename(folder / bug)
+    results = (analyse(Recording(run)) for run in sorted((folder / bug).iterdir()))
+    causes = ([each for each in result.causes if each.verdict is Verdict.VIOLATED] for result in results)
+    return list(filter(None, causes))
+
+
+def largest_group(runs: Runs) -> tuple[str, float]:
+    """Return the key with the most findings, and its share of all findings."""
+    findings = Counter(cause.key for causes in runs for cause in causes for _ in cause.findings)
+    ((key, count),) = findings.most_common(1)
+    return key, count / findings.total()
+
+
+def table(folder: Path, bugs: Sequence[str]) -> Iterator[str]:
+    """Yield the lines of the table, with the bugs of one group next to each other."""
+    found = {bug: runs for bug in bugs if (runs := violated_runs(bug, folder))}
+    groups = {bug: largest_group(runs) for bug, runs in found.items()}
+    yield "| largest group | bug | findings in it | runs with no other cause |"
+    yield "| --- | --- | ---: | ---: |"
+    for bug, (key, share) in sorted(groups.items(), key=lambda item: (item[1][0], item[0])):
+        alone = sum([cause.key for cause in causes] == [key] for causes in found[bug])
+        mark = "**" * (share < GOAL)
+        yield f"| `{key}` | `{bug}` | {mark}{int(100 * share)} %{mark} | {alone} of {len(found[bug])} |"
+    yield ""
+    for what, full in ((f"{RUNS} violated runs", True), ("fewer runs", False)):
+        shares = [share for bug, (_, share) in groups.items() if (len(found[bug]) >= RUNS) is full]
+        yield f"Of the {len(shares)} bugs with {what}, {sum(share >= GOAL for share in shares)} reach the goal."
+    yield f"The largest groups have {len({key for key, _ in groups.values()})} different keys."
+    if missing := [f"`{bug}`" for bug in aims.bugs() if bug not in found]:
+        yield f"Not measured: {', '.join(missing)}."
+
+
+if __name__ == "__main__":
+    print(*table(Path(sys.argv[1]), sys.argv[2:] or list(aims.bugs())), sep="\n")

@@ -39,7 +39,11 @@ def fault_name(episode: Episode) -> str:
 
 def last_fault(episodes: Iterable[Episode], nodes: Collection[str | None], by_ns: int) -> list[Episode]:
     """Return the last fault that had struck one of the nodes by a time, as a list that may be empty."""
-    struck = [each for each in episodes if each.from_ns <= by_ns and any(n in nodes for n in each.targets)]
+    struck = [
+        each
+        for each in episodes
+        if each.bit and each.from_ns <= by_ns and any(n in nodes for n in each.targets)
+    ]
     return sorted(struck, key=lambda each: each.from_ns)[-1:]
 
 

@@ -11,7 +11,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
-from msgspec import Struct
+from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from checkers.arrays import Ints
 from checkers.histories.elements import ReadBatch, SetIndex, distinct, index_sets
@@ -61,6 +62,9 @@ class CausalReverse:
             (_case(index, each) for each in found),
             [each.row for each in found],
         )
+        if diagnosis is not UNSET:
+            missed = [evidence.history.id[index.elements.add[each.missing[:1]]].tolist() for each in found]
+            diagnosis = replace(diagnosis, follows=("set-full",), through=missed)
         findings = with_examples(
             Verdict.VIOLATED, title, (_example(index, each) for each in found), len(found), diagnosis
         )

@@ -120,8 +120,8 @@ def _condensed(result: CheckResult, verdict: Verdict, title: str) -> Finding:
     if told is not UNSET:
         told = replace(
             told,
-            clause=f"{result.checker}/{told.clause}",
-            follows=tuple(f"{RunHistory.name}/{each}" for each in told.follows),
+            clause=f"{result.checker}/{told.clause.removeprefix('forbidden-')}",
+            follows=tuple(f"{RunHistory.name}/{each.replace('forbidden-', '')}" for each in told.follows),
         )
         if told.lost:  # the contract is made up, so the story must not rest on it
             told = replace(

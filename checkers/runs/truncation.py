@@ -58,7 +58,9 @@ class Truncation:
         findings = [finding for cut in cuts if (finding := _judged(facts, cut)) is not None]
         findings.sort(key=lambda finding: finding.verdict is not Verdict.VIOLATED)
         wrong = sum(finding.verdict is Verdict.VIOLATED for finding in findings)
-        summary = f"of {plural(len(cuts), 'cut')}, {wrong or 'none'} removed writes that the new primary held"
+        summary = (
+            f"of {plural(len(cuts), 'cut')}, {wrong or 'none'} removed writes that the current primary held"
+        )
         if unproved := len(findings) - wrong:
             summary += f"; {unproved} undecided"
         figures = {"cuts": len(cuts), "wrong": wrong, "unproved": unproved}

@@ -67,6 +67,7 @@ def _diagnosis(result: IsolationResult, found: AnomalyReport) -> Diagnosis:
         )
         for step, after in zip(story.steps, (*story.steps[1:], story.steps[0]), strict=True)
     ]
+    graver = [each.anomaly for each in result.found[: result.found.index(found)]]
     ids = [[step.id for step in each.steps] for each in found.stories]
     return Diagnosis(
         clause=str(found.anomaly),
@@ -76,10 +77,9 @@ def _diagnosis(result: IsolationResult, found: AnomalyReport) -> Diagnosis:
         sentence=f"{sentence}.",
         steps=in_order(steps[-STEPS:]),
         operations=[id_ for each in ids for id_ in each],
-        follows=tuple(
-            f"{result.workload}/{each.anomaly}"
-            for each in result.found[: result.found.index(found)]
-            if result.consistency in ruled_out([each.anomaly])
+        follows=(
+            *(f"{result.workload}/{each}" for each in graver if result.consistency in ruled_out([each])),
+            "long-fork",
         ),
         through=ids,
         consequence=(

@@ -49,7 +49,7 @@ def verdicts(tmp_path, capsys, check):
         command_line.main(("check", str(folder), "--json"))
         again = json.loads(capsys.readouterr().out)["checks"]
         assert [(each["checker"], each["verdict"], each["summary"]) for each in again] == [
-            (each.checker, each.verdict, each.summary) for each in run.checks
+            (each.checker, each.verdict if each.applies else None, each.summary) for each in run.checks
         ]
         shutil.copy(history, tmp_path / "copy")
         for target in targets:

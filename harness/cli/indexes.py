@@ -32,5 +32,5 @@ def refreshed(named: Sequence[Path], *, anew: bool) -> list[RunIndex]:
     roots = {root.resolve(): root for root in named or (Path("nights"), Path("runs"))}
     indexes = [RunIndex(root, warn) for root in roots.values()]
     for index in indexes:
-        index.refresh(rebuild=anew and index.root.is_dir())
+        index.refresh(rebuild=anew)
     return indexes

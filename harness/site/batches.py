@@ -5,7 +5,7 @@ import re
 import statistics
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from pathlib import PurePath
 
 from msgspec import Struct
@@ -16,6 +16,7 @@ from harness.nights.past import build_of
 from harness.nights.records import NightRun, Shortest
 from harness.nights.states import CellState, state_of, violations
 from harness.record.causes import RootCause
+from harness.report import summary_text
 from harness.search.selftest import SelfTest
 from harness.verdict import Verdict
 from harness.verify.track_record import TrackRecord
@@ -97,7 +98,7 @@ class RunBatch(Struct, frozen=True, kw_only=True):
     @property
     def time(self) -> str:
         """The start in UTC."""
-        return self.started.astimezone(UTC).isoformat(" ")[:16]
+        return self.started.isoformat(" ")[:16]
 
     @property
     def label(self) -> str:
@@ -143,13 +144,14 @@ def mark(
     state, first = ranked[0][0].state, ranked[0][1]
     alike = [run for link, run in ranked if link.state is state]
     comparable = [run for run in [run for run in runs if run.fixed] or runs if not run.summary.skipped]
+    first_try = first.summary.first_try if state is CellState.FLAKY else None
     return CellMark(
         cell=cell,
         state=state,
         runs=len(runs),
         alike=len(alike),
         by_search=not any(run.fixed for run in alike),
-        headline=shown(first, known).headline,
+        headline=summary_text.first_try(first_try) if first_try else shown(first, known).headline,
         build=build_of(first),
         seconds=median(run.seconds for run in comparable),
         rto=median(run.summary.rto for run in comparable),

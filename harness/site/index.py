@@ -75,13 +75,17 @@ class RunIndex:
         self.root = root
         self.entries: dict[Path, IndexEntry] = {}
         self.folders_read = 0
+        self._seen: dict[Path, str] | None = None
         self._warn = warn
         self._file = root / FILE
 
     def refresh(self, *, rebuild: bool = False) -> bool:
         """Bring the file and `entries` up to date, and return whether anything has changed."""
+        if not self.root.is_dir():
+            changed, self.entries, self._seen = bool(self.entries), {}, None
+            return changed
         stamps = dict(self._stamps())
-        if not rebuild and stamps == {folder: entry.stamp for folder, entry in self.entries.items()}:
+        if not rebuild and stamps == self._seen:
             return False
         try:
             with opening.locked(self.root, "index", wait=True):
@@ -94,6 +98,7 @@ class RunIndex:
             reason = error.__cause__ or error
             self._warn(f"{self._file}: not saved, so the next start reads the runs again: {reason}")
             self._update(":memory:", stamps)
+        self._seen = stamps
         return True
 
     def _stamps(self) -> Iterator[tuple[Path, str]]:
@@ -145,11 +150,14 @@ class RunIndex:
 
 def _prepare(database: sqlite3.Connection, *, check: bool) -> None:
     database.execute("PRAGMA foreign_keys = ON")
-    if not database.execute("SELECT name FROM sqlite_master").fetchall():
+    schema = [text for (text,) in database.execute("SELECT sql FROM sqlite_master") if text]
+    if not schema:
         versions = f"PRAGMA application_id = {_APPLICATION}; PRAGMA user_version = {code_version()};"
         database.executescript(f"BEGIN; {versions} {_SCHEMA} COMMIT;")
     elif database.execute("PRAGMA user_version").fetchall() != [(code_version(),)]:
         raise DamagedError("another version of Acked made it")
+    elif not {each.strip() for each in _SCHEMA.split(";")[:-1]} <= set(schema):
+        raise DamagedError("its tables were changed")
     elif check and database.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
         raise DamagedError("it was damaged")
 

@@ -79,7 +79,7 @@ class BatchReader:
             name=night.name,
             kind=batches.NIGHT,
             about=result.plan,
-            started=result.started,
+            started=result.started.astimezone(UTC),
             seconds=result.seconds,
             harness=result.harness,
             verdict=result.verdict,

@@ -20,6 +20,8 @@ from harness.report.links import PageLink, RunFiles
 from harness.site import reading
 from harness.site.batches import RunBatch, slug
 
+_UNTRUSTED = "the scenario names code, so the site shows the promise and the nodes' reports only with --trust"
+
 
 class _WithoutCode(Recording):
     """A recording whose system and workload count as not installed, because loading them could run its code."""
@@ -60,6 +62,8 @@ class SiteRun(NamedTuple):
         except UsageError:
             recording = _WithoutCode(self.folder)
         page = html.load(recording)
+        if isinstance(recording, _WithoutCode):
+            page = replace(page, result=replace(page.result, warnings=(*page.result.warnings, _UNTRUSTED)))
         files = RunFiles(**{name: _renamed(getattr(page.files, name)) for name in RunFiles.__struct_fields__})
         back = PageLink(f"../../../batches/{self.batch.id}.html", f"{self.batch.kind} {self.batch.label}")
         return html.render_run(replace(page, files=files, back=back))

@@ -1,0 +1,219 @@
+"""`acked site` and `acked serve`, on the folders of real nights and runs."""
+
+import contextlib
+import errno
+import http.client
+import json
+import shutil
+import threading
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from night_records import day, run
+from site_results import BUG, CELL, assert_whole, indexed, publish, real_nights, save, site_of
+
+from harness import files
+from harness.cli import command_line
+from harness.errors import FolderError, UsageError
+from harness.record import run_folder
+from harness.record.summary import VerifyResult
+from harness.search.selftest import Hunt, SelfTest
+from harness.site.serving import SiteServer
+from harness.verdict import Verdict
+from harness.verify.track_record import CaseOutcome, TrackRecord
+
+BAD = f"bad/{CELL}-s1"
+SCRIPT = "<script>alert('foreign')</script>"
+
+
+@pytest.fixture
+def root(tmp_path_factory, tmp_path):
+    return shutil.copytree(real_nights(tmp_path_factory.getbasetemp()), tmp_path / "nights", symlinks=True)
+
+
+@pytest.fixture
+def bad(root):
+    return root / f"bad/cells/{CELL}-s1"
+
+
+@pytest.fixture
+def out(tmp_path):
+    return tmp_path / "site"
+
+
+def command_folder(folder, command, file, record, on=0):
+    folder.mkdir(parents=True)
+    files.write_json(folder / "run.json", run_folder.describe(0, ("acked", command), day(on)))
+    files.write_json(folder / file, record)
+    return folder
+
+
+def test_the_site_has_all_kinds_of_runs_and_is_whole_after_a_move(bad, out, tmp_path, monkeypatch, capsys):
+    shutil.copytree(bad, tmp_path / "runs/bad")
+    cell = replace(run("one").summary, folder="/moved/from/here/cells/one")
+    usual = {"seed": 1, "interrupted": False, "allow_skipped": False, "expect_no_loss": False, "seconds": 1}
+    result = VerifyResult(verdict=Verdict.HOLDS, headline="", cells=(cell,), not_run=(), folder="", **usual)
+    shutil.copytree(
+        bad, command_folder(tmp_path / "runs/a #b?", "verify", "verify.json", result) / "cells/one"
+    )
+    monkeypatch.chdir(tmp_path)
+    assert command_line.main(["site", "--json"]) == 0
+    printed = json.loads(capsys.readouterr().out)
+    assert [printed[name] for name in ("nights", "runs", "run_pages", "damaged")] == [2, 4, 4, []]
+    assert_whole(moved := out.rename(tmp_path / "moved"))
+    assert (moved / "runs" / BAD / "history.jsonl.txt").read_bytes() == (bad / "history.jsonl").read_bytes()
+    (group,) = site_of(Path("runs")).groups.values()
+    assert group.state == "outside the nights" and BUG in group.shortest[0].scenario
+
+
+def test_without_results_the_site_says_so_and_a_wrong_folder_is_refused(out, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    assert command_line.main(["site", "--rebuild"]) == 0
+    assert_whole(out)
+    assert list(tmp_path.iterdir()) == [out] and "No night has run yet" in (out / "index.html").read_text()
+    save(tmp_path, 0, run("a"))
+    for words, message in (("typo", "no such folder"), ("n0", "name its parent"), ("--out n0", "not a site")):
+        assert command_line.main(["site", *words.split()]) == 64
+        assert message in capsys.readouterr().err
+
+
+def test_an_update_draws_only_new_runs_and_removes_only_its_own_files(root, bad, out, tmp_path):
+    publish(out, root)
+    page = out / f"runs/good/{CELL}-s1/report.html"
+    before = page.stat().st_mtime_ns
+    theirs = [out / "CNAME", tmp_path / "outside"]
+    for path in theirs:
+        path.touch()
+    with (out / ".acked-site").open("a") as listed:
+        listed.write(f"../outside\n{theirs[1]}\n")
+    shutil.rmtree(bad)
+    assert not publish(out, root).damaged
+    assert page.stat().st_mtime_ns == before and all(path.exists() for path in theirs)
+    assert not (out / "runs/bad").exists()
+    save(root, 0, run("a"))
+    (out / "cells/a.html").touch()
+    with pytest.raises(UsageError, match=r"a\.html: Acked did not make this file"):
+        publish(out, root)
+
+
+def test_after_a_full_disk_the_next_call_finishes_and_bad_runs_get_room_first(root, out, monkeypatch):
+    def full(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    with monkeypatch.context() as patched, pytest.raises(FolderError, match="No space left"):
+        patched.setattr(shutil, "copyfileobj", full)
+        publish(out, root)
+    assert len(publish(out, root).runs) == 2
+    size = sum(path.stat().st_size for path in (out / "runs" / BAD).iterdir())
+    assert list(publish(out, root, most_bytes=size).runs) == [BAD]
+
+
+@pytest.mark.parametrize(
+    "damage", [lambda path: path.write_text("[\n[\n"), lambda path: path.symlink_to(__file__)]
+)
+def test_a_damaged_run_is_named_and_keeps_its_verdict(root, bad, out, damage):
+    (bad / "history.jsonl").unlink()
+    damage(bad / "history.jsonl")
+    site = publish(out, root)
+    assert "history.jsonl" in site.damaged[0] and not (out / "runs/bad").exists()
+    assert site.cells[CELL].standing == "failing"
+
+
+def test_a_record_cannot_point_out_of_its_night(bad, tmp_path):
+    places = (str(bad), f"../../nights/bad/cells/{bad.name}", "link")
+    for number, place in enumerate(places):
+        pointing = replace(run("a"), summary=replace(run("a").summary, folder=place))
+        (save(tmp_path / "foreign", number, pointing) / "link").symlink_to(bad)
+    assert not site_of(tmp_path / "foreign").runs
+
+
+def test_foreign_pages_are_not_published_and_foreign_code_needs_trust(root, bad, out, tmp_path):
+    (bad / "logs/n1").mkdir(parents=True, exist_ok=True)
+    for name in ("report.html", "logs/n1/page.html", "logs/n1/a #\udcff.svg"):
+        (bad / name).write_text(SCRIPT)
+    (tmp_path / "theirs.py").write_text(f"open({str(tmp_path / 'ran')!r}, 'w').close()")
+    code = dict.fromkeys(("system", "workload"), f"{tmp_path}/theirs.py:Theirs")
+    files.write_json(bad / "scenario.json", json.loads((bad / "scenario.json").read_text()) | code)
+    assert BAD in publish(out, root).runs and not (tmp_path / "ran").exists()
+    assert [path.suffix for path in (out / "runs" / BAD).iterdir() if SCRIPT in path.read_text()] == [
+        ".txt"
+    ] * 2
+    assert "only with --trust" in (out / "runs" / BAD / "report.html").read_text()
+    publish(out, root, trust=True)
+    assert (tmp_path / "ran").exists()
+
+
+def test_the_latest_selftest_and_calibration_fill_in_the_catalogues(tmp_path):
+    def rows(page):
+        return site_of(tmp_path).pages[page]().split('<tr data-state="')[1:]
+
+    def selftest(on, seed, blind=()):
+        hunt = Hunt(name=BUG, way=1, summary="", seeds=3, seconds=1, errors=0, seed=seed, checker="copies")
+        usual = {
+            "interrupted": False,
+            "wanted": 1,
+            "needed": 1,
+            "waiting": (),
+            "canary": None,
+            "silence": None,
+        }
+        test = SelfTest(passed=False, machines="sim", blind=blind, found=0, bugs=(hunt,), seconds=1, **usual)
+        command_folder(tmp_path / f"test-{on}", "selftest", "selftest.json", test, on)
+        return rows("planted-bugs.html")[0]
+
+    assert {row[:12] for row in rows("planted-bugs.html") + rows("track-record.html")} == {"not run here"}
+    assert "found by copies" in selftest(0, 3)
+    assert "found by copies" in selftest(1, None, blind=("copies",))
+    assert "✘ not found" in selftest(2, None)
+    cases = {"02b-postgresql-driver-timeout": CaseOutcome(verdict=Verdict.HOLDS, row={"version": "15.1"})}
+    command_folder(
+        tmp_path / "c", "calibrate", "track-record.json", TrackRecord(verdict=Verdict.HOLDS, cases=cases)
+    )
+    first, second, *_ = rows("track-record.html")
+    assert "✔ as documented" in first and "version: 15.1" in first and "not run here" in second
+
+
+@pytest.fixture
+def server(root):
+    with SiteServer([indexed(root)], 0, trust=False) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread.start()
+        yield server
+        server.shutdown()
+        thread.join()
+
+
+def get(server, address, **headers):
+    with contextlib.closing(http.client.HTTPConnection(*server.server_address)) as connection:
+        connection.request("GET", address, headers=headers)
+        response = connection.getresponse()
+        return response.status, response.read().decode(), response.headers
+
+
+def test_the_server_has_the_same_files_as_the_static_site(server, root, out):
+    publish(out, root)
+    for path in filter(Path.is_file, out.rglob("[!.]*")):
+        assert get(server, f"/{path.relative_to(out)}")[:2] == (200, path.read_text())
+
+
+def test_the_server_answers_only_on_loopback_and_to_its_own_name(server):
+    host, port = server.server_address
+    assert host == "127.0.0.1" and get(server, "/?state=flaky", Host="localhost:1")[0] == 200
+    for name in ("", "evil.example", f"localhost.evil.example:{port}", "127.0.0.1@evil.example"):
+        assert get(server, "/", Host=name)[0] == 403
+    with pytest.raises(UsageError, match="in use; --port 0"):
+        SiteServer([], port, trust=False)
+
+
+def test_the_server_sends_only_linked_files_and_only_as_text(server, bad, tmp_path):
+    for tail in ("../../../index.sqlite", "..%2f..%2fnight.json", "run.json", "", "%00", __file__):
+        assert get(server, f"/runs/{BAD}/{tail}")[0] == get(server, f"/../{tail}")[0] == 404
+    address = f"/runs/{BAD}/history.jsonl.txt"
+    headers = get(server, address)[2]
+    assert (headers.get_content_type(), headers["X-Content-Type-Options"]) == ("text/plain", "nosniff")
+    (tmp_path / "secret").write_text("swordfish")
+    (bad / "history.jsonl").unlink()
+    (bad / "history.jsonl").symlink_to(tmp_path / "secret")
+    status, text, _ = get(server, address)
+    assert status == 500 and "not a regular file" in text and "swordfish" not in text

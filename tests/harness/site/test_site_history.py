@@ -1,0 +1,121 @@
+"""What the site concludes from many nights about a cell and about a finding."""
+
+import pytest
+from msgspec.structs import replace
+from night_records import run
+from site_results import save, site_of
+
+from harness.nights import night_folder
+from harness.nights.known import KnownFinding
+from harness.nights.records import Shortest
+from harness.site import batches, cells, trends
+from harness.verdict import Verdict
+
+KNOWN = (KnownFinding(finding="old", issue="DB-7", reason="It is by design."),)
+RUNS = {
+    ".": [run("a")],
+    "X": [run("a", "lost")],
+    "k": [run("a", "old")],
+    "S": [run("a"), run("a", "lost", seed=9)],
+    "?": [run("a", doubt=True)],
+    "!": [run("a", verdict=Verdict.ERROR, error="no start")],
+    "~": [replace(run("a"), summary=replace(run("a").summary, flaky=True))],
+    "_": [],
+    "b": [run("b")],
+}
+
+
+def nights(root, letters, *, commits=True):
+    for number, letter in enumerate(letters):
+        commit, planned = f"c{number}" if commits else "", "b" if letter == "b" else "a"
+        save(root, number, *RUNS[letter], cells=planned, known=KNOWN, commit=commit)
+    return site_of(root)
+
+
+@pytest.mark.parametrize(
+    "letters,standing,good,bad",
+    [
+        (".", "passing", None, None),
+        ("_", "not reached", None, None),
+        ("X", "failing", None, "n0"),
+        ("..XX", "failing", "n1", "n2"),
+        (".X.X", "failing", "n2", "n3"),
+        (".!X?_X", "failing", "n0", "n2"),
+        (".X!_", "failing", "n0", "n1"),
+        (".S.", "failing", "n0", "n1"),
+        (".kX", "failing", "n1", "n2"),
+        (".kk", "known", "n0", "n1"),
+        (".?!", "error", "n0", "n1"),
+        (".XX.", "passing", None, None),
+        ("X.X.", "flaky", None, None),
+        ("~.........", "flaky", None, None),
+        ("~..........", "passing", None, None),
+        (".b", "not planned", None, None),
+    ],
+)
+def test_the_state_and_the_first_bad_night_of_a_cell(tmp_path, letters, standing, good, bad):
+    site = nights(tmp_path, letters)
+    cell = site.cells["a"]
+    assert cell.standing == standing
+    assert [each and each.night.name for each in (cell.last_good, cell.first_bad)] == [good, bad]
+    assert standing.upper() in site.pages["cells/a.html"]()
+    assert ("<h2>First bad night" in site.pages["index.html"]()) == (standing in ("failing", "error"))
+
+
+def test_a_recovery_without_a_new_version_is_flaky(tmp_path):
+    assert nights(tmp_path, ".X.", commits=False).cells["a"].standing == "flaky"
+
+
+def test_cells_that_broke_together_are_told_once_with_both_versions(tmp_path):
+    save(tmp_path, 0, run("a"), run("b"), run("c"), commit="abc")
+    save(tmp_path, 1, run("a", "x"), run("b", "x"), run("c", "x", seed=9), commit="def", harness="2.0")
+    site = site_of(tmp_path)
+    assert [[cell.name for cell in each] for each in cells.regressions(site.cells.values())] == [
+        ["a", "b"],
+        ["c"],
+    ]
+    page = site.pages["index.html"]()
+    assert "db at abc</td><td><mark>db at def" in page and "1.0</td><td><mark>2.0" in page
+    assert page.count("the defect may be older") == 1
+
+
+@pytest.mark.parametrize(
+    "letters,state,counts",
+    [
+        (".XS", "open", [(1, 2), (1, 1)]),
+        ("X!_", "open", [(0, 1), (1, 1)]),
+        ("S.", "open", [(0, 1), (1, 2)]),
+        ("k", "known", [(1, 1)]),
+        ("k.", "no longer occurs", [(0, 1), (1, 1)]),
+        ("Xb", "no longer tested", [(1, 1)]),
+    ],
+)
+def test_the_state_and_the_frequency_of_a_finding(tmp_path, letters, state, counts):
+    site = nights(tmp_path, letters)
+    (group,) = site.groups.values()
+    assert (group.state, [each[1:] for each in group.by_batch]) == (state, counts)
+    page = site.pages[f"findings/{group.key}.html"]()
+    assert state.upper() in page
+    assert ("Known as DB-7:</b> It is by design." in page) == ("k" in letters)
+
+
+def test_a_finding_shows_the_shortest_scenario_of_all_nights(tmp_path):
+    usual = {
+        "key": "lost",
+        "system": "db",
+        "cell": "a",
+        "machines": "sim",
+        "time_limit_s": 1,
+        "complete": True,
+    }
+    for number, faults in enumerate((3, 1, 2)):
+        shortest = Shortest(faults=faults, operations=None, scenario=f"name: a\nseed: {faults}\n", **usual)
+        night_folder.save_shortest(save(tmp_path, number, run("a", "lost")), shortest)
+    assert ">name: a\nseed: 1\n</pre>" in site_of(tmp_path).pages["findings/lost.html"]()
+
+
+def test_figures_come_from_fixed_seeds_and_a_night_without_one_is_a_gap():
+    assert batches.mark("a", [run("a", rto=1.0), run("a", seed=7, rto=9.0)], (), ()).rto == 1.0
+    duration, rto, p99 = trends.of([(None, False, (0, value, None)) for value in (4, 2, None, 1)])
+    assert (rto.top, rto.path, p99.path) == ("4.00 s", "M12.5 75.0h0M62.5 50.0h0L87.5 0.0h0", "")
+    assert {point.y for point in duration.points} == {100}

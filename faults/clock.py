@@ -28,17 +28,14 @@ def _strike(draws: Draws, nodes: int) -> Strike:
 
 
 class ClockDrift(BaseFault):
-    """Lets all clocks of the targets run too fast or too slow, the monotonic ones and all timers too.
-
-    Options: `ppm`, by how many millionths (default 20,000; negative: too slow).
-    """
+    """Lets all clocks of the targets run too fast or too slow, the monotonic ones and all timers too."""
 
     needs: tuple[type, ...] = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
     in_search = Drawn(strike=_strike, place=13)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options, ("ppm",))
+        Options(options, {"ppm": "by how many millionths the clocks run too fast; below 0: too slow"})
         ppm = options.get("ppm", 20_000)
         if not isinstance(ppm, int) or isinstance(ppm, bool) or not 0 < abs(ppm) <= 900_000:
             raise SettingError("ppm", f"ppm is a whole number from -900000 to 900000, but not 0, not {ppm!r}")
@@ -70,10 +67,7 @@ class ClockDrift(BaseFault):
 
 
 class ClockJump(BaseFault):
-    """Sets the wall clocks of the targets forward or back, and at the heal by as much the other way.
-
-    Options: `by_s`, by how many seconds (default 3600; negative: back).
-    """
+    """Sets the wall clocks of the targets forward or back, and at the heal by as much the other way."""
 
     needs: tuple[type, ...] = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
@@ -87,7 +81,7 @@ class ClockJump(BaseFault):
     )
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options, ("by_s",))
+        Options(options, {"by_s": "by how many seconds the clocks jump forward; below 0: back"})
         by_s = options.get("by_s", 3600)
         if not isinstance(by_s, int | float) or isinstance(by_s, bool) or not 0.001 <= abs(by_s) <= 1e8:
             raise SettingError(

@@ -29,9 +29,8 @@ class FailoverCommand(BaseFault):
     effects = (Effect.FAILED_OVER,)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._within_s = Options(options, ("command", "within_s")).number(
-            "within_s", 120, above=0, below=86_400
-        )
+        meanings = {"command": "the program and its arguments", "within_s": "how long the failover may take"}
+        self._within_s = Options(options, meanings).number("within_s", 120, above=0, below=86_400)
         command = options.get("command")
         if (
             not isinstance(command, list)

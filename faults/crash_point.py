@@ -1,9 +1,4 @@
-"""Kills and power cuts that strike at a chosen step on the way to an acknowledgement.
-
-Options: `at`, the step (`harness.api.Point`); `count`, at which of its occurrences after the injection
-(default 1); `within_s`, how long to wait for it (default 2). Needs machines that can look into a process's
-steps, as simulated ones and those in namespaces can.
-"""
+"""Kills and power cuts that strike at a chosen step on the way to an acknowledgement."""
 
 from collections.abc import Collection, Mapping
 from typing import Any
@@ -33,12 +28,17 @@ class CrashPoint(Struct, frozen=True, kw_only=True):
         return f"{name} did not reach step {self.at} {self.count} times within {self.within_s:g} s"
 
 
-def read(options: Mapping[str, Any], *others: str) -> CrashPoint | None:
+def read(options: Mapping[str, Any], **others: str) -> CrashPoint | None:
     """Return the step that the options name; None if there is none. `others` are the fault's further options."""
-    given = Options(options, ("at", "count", "within_s", *others))
+    meanings = {
+        "at": f"strike at this step of the target's work, on local or simulated machines: {', '.join(Point)}",
+        "count": "at which occurrence of the step",
+        "within_s": "how long to wait for the step",
+    }
+    given = Options(options, meanings | others)
     count, within_s = given.whole("count", 1, least=1), given.number("within_s", 2.0, above=0, below=30)
     if "at" not in options:
-        for name in sorted(options.keys() - others):
+        for name in sorted(options.keys() - others.keys()):
             raise SettingError(name, f"{name} needs the option `at`, which names the step", tuple(Point))
         return None
     return CrashPoint(at=Point(given.choice("at", "", list(Point))), count=count, within_s=within_s)

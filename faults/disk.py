@@ -121,7 +121,7 @@ class DiskDetached(BaseFault):
 
 
 class BitRot(BaseFault):
-    """Flips bits of durable data. Option: `bits`, how many (default 1).
+    """Flips bits of durable data.
 
     The heal does not repair the data. A node may refuse to start on the damaged disk; it then gets a blank one.
     """
@@ -130,7 +130,7 @@ class BitRot(BaseFault):
     in_search = Drawn(place=15, real=True, covered=False)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._bits = Options(options, ("bits",)).whole("bits", 1, least=1)
+        self._bits = Options(options, {"bits": "how many bits flip"}).whole("bits", 1, least=1)
         self._rotten: set[str] = set()
         self.effects = (Effect.BIT_FLIPPED if self._bits == 1 else Effect.DISK_DAMAGED,)
 
@@ -214,7 +214,7 @@ class CacheLoss(BaseFault):
 
 
 class LostFlush(CacheLoss):
-    """Like `CacheLoss`, but the last flushes are lost, too. Option: `flushes`, how many (default 1).
+    """Gives the disks a write cache that lies. The heal cuts the power, which loses the last flushes.
 
     No contract covers such a disk. A node may refuse to start on it; the node then gets a blank one.
     """
@@ -223,7 +223,12 @@ class LostFlush(CacheLoss):
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        super().__init__(options, lost_flushes=Options(options, ("flushes",)).whole("flushes", 1, least=1))
+        super().__init__(
+            options,
+            lost_flushes=Options(options, {"flushes": "how many flushes are lost"}).whole(
+                "flushes", 1, least=1
+            ),
+        )
 
     async def _start(self, world: World, name: str) -> Proof:
         await super()._start(world, name)

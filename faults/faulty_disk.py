@@ -152,14 +152,14 @@ def _strike_long(draws: Draws, nodes: int) -> Strike:
 
 
 class DiskFull(BrokenDisk):
-    """There is no more room on the disk. Options: `free_kb`, what is still free (default 0)."""
+    """Leaves no more room on the disks of the targets."""
 
     fault = DiskFault.FULL
     effects = (Effect.DISK_FAILED,)
     in_search = Drawn(strike=_strike_long, place=12, aimless=True)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        free_kb = Options(options, ("free_kb",)).whole("free_kb", 0)
+        free_kb = Options(options, {"free_kb": "how much room is left"}).whole("free_kb", 0)
         super().__init__({}, amount=free_kb * 1024, shown_by=None if free_kb else lambda probe: probe.full)
 
 
@@ -169,7 +169,7 @@ def _strike_slowly(draws: Draws, nodes: int) -> Strike:
 
 
 class SlowDisk(BrokenDisk):
-    """Each flush takes longer. Options: `delay_ms` (default 100)."""
+    """Makes each flush take longer."""
 
     fault = DiskFault.SLOW
     effects = (Effect.SLOWED,)
@@ -177,7 +177,9 @@ class SlowDisk(BrokenDisk):
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        delay_ms = Options(options, ("delay_ms",)).number("delay_ms", 100, above=0, below=10_000)
+        delay_ms = Options(options, {"delay_ms": "the extra time of each flush"}).number(
+            "delay_ms", 100, above=0, below=10_000
+        )
         delay_ns = round(delay_ms * _MS)
         super().__init__({}, amount=delay_ns, shown_by=lambda probe: probe.took_ns >= delay_ns)
 

@@ -51,11 +51,7 @@ def _cut(shape: Shape, target: str | None = None, **options: str) -> Variant:
 
 
 class Partition(BaseFault):
-    """Cuts the links that a shape of the network leaves out (`faults.topology.Shape`).
-
-    Options: `shape`, `seed` for what the shape leaves open, and with the shape `one-way` a `direction`:
-    `mute` (the target is not heard) or `deaf` (it does not hear).
-    """
+    """Cuts links of the network, so that some nodes or clients cannot reach each other."""
 
     needs: tuple[type, ...] = (Switch,)
     effects = (Effect.NETWORK_CUT,)
@@ -79,7 +75,14 @@ class Partition(BaseFault):
     )
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(options, ("shape", "seed", "direction"))
+        read = Options(
+            options,
+            {
+                "shape": "who can still talk to whom",
+                "seed": "draws what the shape leaves open",
+                "direction": "with the shape one-way: nobody hears a mute target, and a deaf one hears nobody",
+            },
+        )
         self._shape = Shape(read.choice("shape", Shape.HALVES, list(Shape)))
         self._direction = Direction(read.choice("direction", Direction.MUTE, list(Direction)))
         self._seed = read.whole("seed", 0)

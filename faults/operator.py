@@ -35,16 +35,13 @@ def _strike(draws: Draws, nodes: int) -> Strike:
 
 
 class Promote(BaseFault):
-    """Makes the target the primary by the operator's word (`harness.api.system.Promotes`).
-
-    Option: `force` overrides the system's refusals (default false). Nothing is undone at the heal.
-    """
+    """Makes the target the primary, as an operator would. The heal undoes nothing."""
 
     needs: tuple[type, ...] = (Promotes,)
     in_search = Drawn(strike=_strike, place=6, real=True, operated=True, aimless=True)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._force = Options(options, ("force",)).flag("force", False)
+        self._force = Options(options, {"force": "override the system's refusals"}).flag("force", False)
         self.effects = (Effect.PROMOTED, *((Effect.FORCED,) if self._force else ()))
 
     def target(self) -> str | None:
@@ -83,16 +80,16 @@ class Promote(BaseFault):
 
 
 class Operate(BaseFault):
-    """Calls a method of the system once for each target (`harness.api.system.Operable`).
+    """Calls a method of the system once for each target, to do what an operator does.
 
-    Options: `method`, and its keyword arguments `args`. The system's `operations` give the effects. A method that
-    they do not list has unknown effects, so it may excuse any loss. The heal undoes nothing.
+    The system's `operations` give the effects. A method that they do not list has unknown effects, so it may
+    excuse any loss. The heal undoes nothing.
     """
 
     needs: tuple[type, ...] = ()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(options, ("method", "args"))
+        read = Options(options, {"method": "the name of the method", "args": "its keyword arguments"})
         self._method = read.text("method")
         self._args = read.mapping("args")
 

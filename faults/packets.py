@@ -33,6 +33,8 @@ from harness.text import plural
 
 _MS = 1_000_000
 _PROBES = 5
+_CLIENTS = {"clients": "include the links between the targets and the clients"}
+
 _DEFAULT = PacketFaults(
     delay_ns=20 * _MS, jitter_ns=20 * _MS, loss=0.02, duplicate=0.01, reorder=0.05
 )  # a bad day on a line across a continent
@@ -57,9 +59,8 @@ def _strike(draws: Draws, nodes: int) -> Strike:
 class Flaky(BaseFault):
     """Delays, drops, duplicates, reorders and throttles packets.
 
-    Options: `delay_ms`, `jitter_ms`; the shares `loss`, `duplicate` and `reorder`; `rate_kbps`; `clients`. By
-    default the links get a little of everything except throttling. Probes prove the delay, and packet counters
-    prove the rest.
+    Without options, packets come 20 to 40 ms late, 2 % are lost, 1 % come twice and 5 % are overtaken. With any
+    option but `clients`, the links get only what is set. Probes prove the delay, and packet counters the rest.
     """
 
     needs: tuple[type, ...] = (TrafficShaper,)
@@ -74,7 +75,16 @@ class Flaky(BaseFault):
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = Options(
-            options, ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "rate_kbps", "clients")
+            options,
+            {
+                "delay_ms": "the delay of each packet",
+                "jitter_ms": "a further random delay of up to this much",
+                "loss": "the share of packets that are dropped",
+                "duplicate": "the share of packets that arrive twice",
+                "reorder": "the share of packets that are overtaken",
+                "rate_kbps": "the bandwidth; 0: no limit",
+                **_CLIENTS,
+            },
         )
         self._clients = read.flag("clients", False)
         given = PacketFaults(
@@ -164,8 +174,7 @@ def _draw_clog(draws: Draws, nodes: int) -> Strike:
 class Clog(BaseFault):
     """Holds back all packets of the targets, and releases them in one burst at the heal.
 
-    Options: `clients`, `swizzle_ms`, `seed`. With `swizzle_ms`, the targets are clogged one by one, that far
-    apart, and released in another order (FoundationDB's "swizzle"). `seed` draws both orders.
+    The "swizzle" comes from FoundationDB.
     """
 
     needs: tuple[type, ...] = (Cloggable,)
@@ -173,7 +182,14 @@ class Clog(BaseFault):
     in_search = Drawn(strike=_draw_clog, place=8)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(options, ("clients", "swizzle_ms", "seed"))
+        read = Options(
+            options,
+            {
+                "swizzle_ms": "clog the targets one by one, this far apart, and release them in another order",
+                "seed": "draws both orders",
+                **_CLIENTS,
+            },
+        )
         self._clients = read.flag("clients", False)
         self._pause_s = 0.0
         if "swizzle_ms" in options:
@@ -233,14 +249,14 @@ class Clog(BaseFault):
 
 
 class Reset(BaseFault):
-    """Breaks all connections at one instant, as a firewall that forgets them does. Options: `clients`."""
+    """Breaks all connections at one instant, as a firewall that forgets them does."""
 
     needs: tuple[type, ...] = (ResetsConnections,)
     effects = (Effect.NETWORK_CUT,)
     in_search = Drawn(place=9)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._clients = Options(options, ("clients",)).flag("clients", False)
+        self._clients = Options(options, _CLIENTS).flag("clients", False)
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         cluster = able(world.cluster, ResetsConnections)

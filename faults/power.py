@@ -21,10 +21,7 @@ from harness.api.planning import Column, Drawn, aimed_at
 
 
 class PowerCut(BaseFault):
-    """Cuts the power of all targets at the same time, and restores it at the heal.
-
-    Options: those of `faults.crash_point`, by which each target loses its power at a step of its work.
-    """
+    """Cuts the power of all targets at the same time, and restores it at the heal."""
 
     effects = (Effect.KILLED, Effect.MEMORY_LOST)
     in_search: Drawn | None = Drawn(strike=crash_point.strike, place=3, real=True, crash=True)

@@ -42,9 +42,8 @@ class _ProcessFault(BaseFault):
 class Kill(_ProcessFault):
     """Kills every process of the targets at once. The heal starts the system again.
 
-    Unlike a power cut, a kill keeps the page cache and closes connections. The options of `faults.crash_point`
-    kill at a step of the work. The option `process` kills only the processes of that name. If nothing has
-    restarted these by the heal, the heal restarts the whole node.
+    Unlike a power cut, a kill keeps the page cache and closes connections. If `process` names a process and
+    nothing has restarted it by the heal, the heal restarts the whole node.
     """
 
     effects: tuple[Effect, ...] = (Effect.KILLED,)
@@ -52,7 +51,7 @@ class Kill(_ProcessFault):
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=1)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._point = crash_point.read(options, "process")
+        self._point = crash_point.read(options, process="kill only the processes of this name")
         self._process = Options(options, tuple(options)).text("process", "")
         if self._process and self._point:
             raise SettingError("process", "a crash at a step kills all processes: leave out process or at")
@@ -177,18 +176,20 @@ def _strike_slowly(draws: Draws, nodes: int) -> Strike:
 
 
 class Slow(_ProcessFault):
-    """Slows the targets down by stopping and continuing their processes, like a busy or swapping host.
-
-    Options: `share`, the part of the time in which they are stopped (default 0.5); `period_s`, the length of one
-    cycle (default 0.2).
-    """
+    """Slows the targets down by stopping and continuing their processes, like a busy or swapping host."""
 
     needs: tuple[type, ...] = (Pausable,)
     effects = (Effect.SLOWED,)
     in_search = Drawn(strike=_strike_slowly, place=2, real=True, covered=False)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(options, ("share", "period_s"))
+        read = Options(
+            options,
+            {
+                "share": "the part of the time in which they are stopped",
+                "period_s": "the length of one cycle",
+            },
+        )
         self._share = read.number("share", 0.5, above=0.05, below=0.95)
         self._period_s = read.number("period_s", 0.2, above=0.01, below=_LONGEST_PERIOD_S)
         self._slowed: dict[str, _StopAndGo] = {}

@@ -35,7 +35,13 @@ class Availability:
     descriptive = True
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(options, ("at_least", "longest_gap_s"))
+        read = Options(
+            options,
+            {
+                "at_least": "the share of operations that must be acknowledged",
+                "longest_gap_s": "the longest allowed time without an acknowledgement",
+            },
+        )
         self._at_least = read.share("at_least", 0.0)
         self._longest_s = (
             read.number("longest_gap_s", 1.0, above=0, below=YEAR_S) if "longest_gap_s" in options else None

@@ -43,7 +43,7 @@ class Bank:
     accepts = (BareHistory,)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(options, ("total", "negative"))
+        read = Options(options, {"total": "the sum of all balances", "negative": "allow balances below 0"})
         self._total = read.whole("total", 0) if "total" in options else None
         self._negative = read.flag("negative", False)
 

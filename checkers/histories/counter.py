@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from checkers.arrays import Ints, Mask
 from checkers.histories.calls import MalformedOperationError
-from checkers.histories.initial import InitialValues
+from checkers.histories.initial import START_OPTION, InitialValues
 from checkers.histories.objects import by_object, objects
 from checkers.histories.recognized import access
 from checkers.histories.text import describe, first_case, with_examples
@@ -69,7 +69,7 @@ class CounterBounds:
     accepts = (BareHistory,)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options, ("start",))
+        Options(options, START_OPTION)
         self._start = InitialValues(self.name, options)
 
     def fits(self, evidence: BareHistory) -> bool:

@@ -11,6 +11,8 @@ from checkers.linearizability.models.formatting import spelled
 from harness.api import Operation, Outcome, SettingError
 from harness.history.history import History, joined
 
+START_OPTION = {"start": "what the objects held before the test: one value, or a mapping from keys to values"}
+
 BEFORE = -1
 """The time, the process and the id of an operation that stands for initial contents."""
 

@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 from checkers.arrays import Ints, Mask
 from checkers.evidence.involved import connected
 from checkers.evidence.keys import list_transactions, why_not_ordered
+from checkers.histories.initial import START_OPTION
 from checkers.histories.micro import APPEND, READ, WRITE
 from checkers.histories.transactions import MicroOps, has_micro_ops, micro_ops
 from checkers.transactions import (
@@ -77,16 +78,13 @@ class _Isolation:
 
 
 class ListAppendIsolation(_Isolation):
-    """Checks the isolation of transactions that append values to lists, and read whole lists.
-
-    The option `start` says what lists held before the test began: a list, or a mapping from keys to lists.
-    """
+    """Checks the isolation of transactions that append values to lists, and read whole lists."""
 
     name = "list-append"
     writes = APPEND
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options, (START,))
+        Options(options, START_OPTION)
         self.start = options.get(START)
         lists = self.start.values() if isinstance(self.start, Mapping) else (self.start or [],)
         if not all(isinstance(each, list) for each in lists):
@@ -94,21 +92,21 @@ class ListAppendIsolation(_Isolation):
 
 
 class RwRegisterIsolation(_Isolation):
-    """Checks the isolation of transactions that write values to registers, and read them.
-
-    The option `start` gives the initial value, or a mapping from keys to values. Three more options add
-    assumptions about the order of a register's versions, at any consistency level:
-
-    - `wfr_keys`: a transaction's write follows the version that it read.
-    - `sequential_keys`: each client sees the versions in order.
-    - `linearizable_keys`: all clients see the versions in real-time order.
-    """
+    """Checks the isolation of transactions that write values to registers, and read them."""
 
     name = "rw-register"
     writes = WRITE
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(options, (START, *Inferences.__struct_fields__))
+        read = Options(
+            options,
+            {
+                **START_OPTION,
+                "wfr_keys": "assume that a transaction's write follows the version that it read",
+                "sequential_keys": "assume that each client sees a register's versions in order",
+                "linearizable_keys": "assume that all clients see a register's versions in real-time order",
+            },
+        )
         self.start = options.get(START)
         self.infer = Inferences(**{name: read.flag(name, False) for name in Inferences.__struct_fields__})
 

@@ -21,7 +21,7 @@ from checkers.histories.calls import (
     registers,
     whole_calls,
 )
-from checkers.histories.initial import InitialValues
+from checkers.histories.initial import START_OPTION, InitialValues
 from checkers.histories.locks import ambiguous, owned_calls
 from checkers.histories.origins import origins
 from checkers.histories.recognized import model_for
@@ -62,14 +62,10 @@ LOCKS = (Mutex.name, ReentrantMutex.name)
 
 
 class Linearizable:
-    """Checks that every operation appears to happen at one instant between its call and its return.
+    """Checks that each object behaves as if every operation happened at one instant.
 
-    The options apply only to bare histories.
-
-    - `failed_cas`: a compare-and-set that failed without an error proves that the value differed. That is true of
-      Jepsen's clients, but others may fail for any reason.
-    - `orders`: also certify a pass, with an order of each object's operations.
-    - `start`: the initial value of all objects, or a mapping from keys to values.
+    The options apply only to bare histories. `failed_cas` is true of Jepsen's clients, but others may fail for any
+    reason.
     """
 
     name = "linearizable"
@@ -79,7 +75,14 @@ class Linearizable:
     history_options = ("failed_cas", "orders", "start")
 
     def __init__(self, options: Mapping[str, Any] = {}) -> None:
-        read = Options(options, self.history_options)
+        read = Options(
+            options,
+            {
+                "failed_cas": "a compare-and-set that failed without an error proves that the value differed",
+                "orders": "also certify a pass, with an order of each object's operations",
+                **START_OPTION,
+            },
+        )
         self._failed_cas = read.flag("failed_cas", False)
         self._orders = read.flag("orders", False)
         self._start = InitialValues(self.name, options)

@@ -24,7 +24,7 @@ from msgspec import Struct
 
 from checkers.arrays import Ints, Mask
 from checkers.histories.elements import NEVER, Elements, SetIndex, SetRead, index_sets
-from checkers.histories.initial import InitialValues
+from checkers.histories.initial import START_OPTION, InitialValues
 from checkers.histories.recognized import access
 from checkers.histories.text import describe, first_case, moment, quantiles_s, shown, with_examples
 from harness.api import BareHistory, CheckResult, Finding, Options, Verdict, doubt, result_of
@@ -80,7 +80,8 @@ class SetFull:
     levels = LINEARIZABLE
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._linearizable = Options(options, ("linearizable", "start")).flag("linearizable", False)
+        meanings = {"linearizable": "a stale read is a violation, too", **START_OPTION}
+        self._linearizable = Options(options, meanings).flag("linearizable", False)
         self._start = InitialValues(self.name, options)
 
     def fits(self, evidence: BareHistory) -> bool:

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from checkers.arrays import Ints, Mask
 from checkers.histories.elements import NEVER
-from checkers.histories.initial import InitialValues
+from checkers.histories.initial import START_OPTION, InitialValues
 from checkers.histories.objects import NO_CELL, Objects, objects
 from checkers.histories.text import describe, first_case, shown, with_examples
 from harness.api import BareHistory, CheckResult, Finding, Options, Verdict, doubt, result_of
@@ -68,7 +68,8 @@ class TotalQueue:
     accepts = (BareHistory,)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._at_least_once = Options(options, ("at_least_once", "start")).flag("at_least_once", False)
+        meanings = {"at_least_once": "allow an element to leave the queue more than once", **START_OPTION}
+        self._at_least_once = Options(options, meanings).flag("at_least_once", False)
         self._start = InitialValues(self.name, options)
 
     def fits(self, evidence: BareHistory) -> bool:

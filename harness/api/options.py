@@ -1,15 +1,53 @@
 """Reads and validates the options that a scenario gives to a plug-in."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
+
+import msgspec
+from msgspec import Struct
 
 from harness.errors import SettingError
 
 
-class Options:
-    """The options of one entry; every reader raises SettingError for a value that is not allowed."""
+class OptionField(Struct):
+    """An option, as `acked faults NAME` and its sister commands show it. A `default` of None means "not set"."""
 
-    def __init__(self, options: Mapping[str, Any], allowed: Sequence[str] = ()) -> None:
+    name: str
+    default: Any = None
+    required: bool = False
+    meaning: str = ""
+    allowed: tuple[str, ...] = ()
+
+
+class OptionSurvey(dict[str, Any]):
+    """Empty options that note what a plug-in asks of them, so a listed default is always the one in use."""
+
+    def __init__(self) -> None:
+        self.fields: dict[str, OptionField] = {}
+
+    def field(self, name: str) -> OptionField:
+        """Return the notes on an option."""
+        return self.fields.setdefault(name, OptionField(name))
+
+    def get(self, name: str, default: Any = None) -> Any:
+        """Note the default of an option, and return it."""
+        self.field(name).default = msgspec.to_builtins(default, enc_hook=repr)
+        return default
+
+    def __missing__(self, name: str) -> Any:
+        raise SettingError(name, f"{name} is missing")
+
+
+class Options:
+    """The options of one entry; every reader raises SettingError for a value that is not allowed.
+
+    `allowed` has the names of the options. Make it a mapping to give each name a meaning, which listings show.
+    """
+
+    def __init__(self, options: Mapping[str, Any], allowed: Collection[str] = ()) -> None:
+        if isinstance(options, OptionSurvey):
+            for field in map(options.field, allowed):
+                field.meaning = allowed[field.name] if isinstance(allowed, Mapping) else field.meaning
         for name in options:
             if name not in allowed:
                 raise SettingError(str(name), f"unknown option {name!r}", tuple(allowed))
@@ -18,6 +56,8 @@ class Options:
     def choice(self, name: str, default: str, allowed: Sequence[str]) -> str:
         """Return one of `allowed`."""
         value = self._options.get(name, default)
+        if isinstance(self._options, OptionSurvey):
+            self._options.field(name).allowed = tuple(allowed)
         if value not in allowed:
             raise SettingError(name, f"{name} cannot be {value!r}", tuple(allowed))
         return str(value)

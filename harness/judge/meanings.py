@@ -8,7 +8,7 @@ from harness.judge import log_patterns, soundness
 
 _GROUP = "acked.checkers"
 
-_OF_THE_HARNESS: Mapping[str, str] = {
+OF_THE_HARNESS: Mapping[str, str] = {
     soundness.NAME: "Checks that the evidence can prove something: operations succeeded, and any faults acted.",
     log_patterns.NAME: "Searches the nodes' logs for messages that must not appear.",
     "expectations": "Checks what the scenario's author expects of the run, beyond the promise of the mode.",
@@ -18,7 +18,7 @@ _OF_THE_HARNESS: Mapping[str, str] = {
 def meaning(checker: str) -> str:
     """Return the first sentence of the checker's docstring, or "" if the checker is not installed."""
     if checker not in plugins.installed(_GROUP):  # the name may be a file, which a report must not execute
-        return _OF_THE_HARNESS.get(checker, "")
+        return OF_THE_HARNESS.get(checker, "")
     try:
         docstring = plugins.load(_GROUP, checker).__doc__ or ""
     except AckedError:

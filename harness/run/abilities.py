@@ -53,12 +53,17 @@ def lacking(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system
     for step, fault in plan:
         for ability in fault.needs:
             if not offered(ability, cluster, system):
-                needed = _TEXTS.get(ability, f"the ability {ability.__name__}")
+                needed = describe(ability)
                 reasons[f"{step.fault} needs {needed}, but {_why(ability, cluster, system)}"] = None
     return "; ".join(reasons) or None
 
 
-def offered(ability: type, cluster: Cluster, system: System) -> bool:
+def describe(ability: type) -> str:
+    """Return an ability in words."""
+    return _TEXTS.get(ability, f"the ability {ability.__name__}")
+
+
+def offered(ability: type, cluster: Cluster, system: System | None) -> bool:
     """Return whether the cluster, the system or every machine has an ability that is not listed as missing."""
     machines: Iterable[Any] = cluster.machines.values()
     return ability.__name__ not in cluster.missing and (

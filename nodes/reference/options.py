@@ -91,8 +91,8 @@ def settings_from(options: Mapping[str, Any]) -> NodeSettings:
     fields: dict[str, Any] = {}
     for name in NUMBERS:
         if (value := options.get(name)) is not None:
-            factor = {"_ms": MS, "_kb": 1024}.get(name[-3:], 1)
-            fields[name.replace("_ms", "_ns").replace("_kb", "_bytes")] = value * factor
+            field, factor = _field_of(name)
+            fields[field] = value * factor
     for name, kind in (
         ("mode", Mode),
         ("failover", Failover),
@@ -102,6 +102,18 @@ def settings_from(options: Mapping[str, Any]) -> NodeSettings:
         if value := options.get(name):
             fields[name] = kind(value)
     return NodeSettings(name=options["name"], members=tuple(options["member"]), **fields)
+
+
+def default_of(name: str) -> int:
+    """Return the default of a numeric option."""
+    field, factor = _field_of(name)
+    default: Any = NodeSettings.__dataclass_fields__[field].default
+    return int(default) // factor
+
+
+def _field_of(name: str) -> tuple[str, int]:
+    """Return the field of `NodeSettings` behind a numeric option, and the factor between their units."""
+    return name.replace("_ms", "_ns").replace("_kb", "_bytes"), {"_ms": MS, "_kb": 1024}.get(name[-3:], 1)
 
 
 def _names(text: str) -> list[str]:

@@ -23,6 +23,7 @@ from harness.api.events import (
     Waiting,
 )
 from harness.api.machine import Cluster, Machine, OwnFiles
+from harness.api.options import OptionField, OptionSurvey
 from harness.api.system import NodeStatus, Role, SystemConfig
 from harness.errors import NodeError, OperationFailed, SettingError
 from harness.history.operation import Reply
@@ -32,7 +33,7 @@ from nodes import packing, planted
 from nodes.loading import OWN_CODE, load
 from nodes.planted import variant
 from nodes.reference.client import Address, RefusedError, StoreClient, UnknownError
-from nodes.reference.options import NUMBERS, settings_from
+from nodes.reference.options import NUMBERS, default_of, settings_from
 from nodes.reference.settings import Member
 from nodes.systems.kept_connections import KeptConnections
 
@@ -66,24 +67,28 @@ _CHOICES = {
     "failover": tuple(kind.value for kind in Failover),
     "visibility": tuple(kind.value for kind in Visibility),
 }
-_OTHERS = ("sync_set", "retries", "code", "bug")
+_TIMEOUT_MS = 900
+_OTHERS = {
+    "failover": (Failover.AUTOMATIC, "who chooses a new primary"),
+    "visibility": (Visibility.ON_ACK, "when a write becomes readable"),
+    "sync_set": (None, "the sync set of sync (otherwise all nodes), or the pair of hybrid (the first two)"),
+    "retries": (True, "whether clients retry an operation of unknown outcome; the store applies it once"),
+    "timeout_ms": (_TIMEOUT_MS, "the time-out of a client's operation"),
+    "code": (None, "a folder with a changed nodes/reference, which nodes and clients then run"),
+    "bug": (None, "the name of a planted bug"),
+}
+"""The default and the meaning of each setting that is not among the store's `NUMBERS`."""
 
 
 class ReferenceSystem:
-    """The reference store as a `System`. With mirror failover, the last node is the witness.
-
-    The settings are the store's own options, and these:
-
-    - `retries`: whether clients retry an operation of unknown outcome. The store applies it once.
-    - `timeout_ms`: the time-out of a client's operation.
-    - `code`: a folder with a changed `nodes/reference`, which nodes and clients then run.
-    - `bug`: the name of a planted bug.
-    """
+    """The reference store as a `System`. With mirror failover, the last node is the witness."""
 
     def __init__(self, config: SystemConfig) -> None:
         self._config = config
         self._settings = dict(config.settings)
         _check(self._settings, config)
+        if isinstance(config.settings, OptionSurvey):
+            _describe(config.settings)
         self._failover = Failover(self._settings.get("failover", "automatic"))
         mirror = self._failover is Failover.MIRROR
         self._data = config.nodes[:-1] if mirror else config.nodes
@@ -184,7 +189,7 @@ class ReferenceSystem:
             code.StoreClient(
                 self._addresses,
                 only=node,
-                timeout_s=self._settings.get("timeout_ms", 900) / 1000,
+                timeout_s=self._settings.get("timeout_ms", _TIMEOUT_MS) / 1000,
                 session=f"p{process}" if node is None and self._settings.get("retries", True) else None,
                 first=process,
             ),
@@ -351,6 +356,12 @@ _EVENTS: dict[str, type[NodeEvent]] = {
 """The events by the store's names for them. The fields have the same names too, except for `at`."""
 
 
+def _describe(survey: OptionSurvey) -> None:
+    numbers = {name: (default_of(name), meaning) for name, meaning in NUMBERS.items()}
+    for name, (default, meaning) in (*_OTHERS.items(), *numbers.items()):
+        survey.fields[name] = OptionField(name, default, meaning=meaning, allowed=_CHOICES.get(name, ()))
+
+
 def _check(settings: Mapping[str, Any], config: SystemConfig) -> None:
     for field, value in settings.items():
         if field in _RANGES:
@@ -377,7 +388,7 @@ def _check(settings: Mapping[str, Any], config: SystemConfig) -> None:
             if "code" in settings:
                 raise SettingError(field, "a bug is planted in the store as it is, not in other code")
         else:
-            raise SettingError(field, "there is no such setting", (*_RANGES, *_CHOICES, *_OTHERS))
+            raise SettingError(field, "there is no such setting", (*NUMBERS, *_OTHERS))
     if settings.get("failover") == Failover.MIRROR and len(config.nodes) != 3:
         raise SettingError("failover", "mirror needs three nodes: a pair and a witness")
     if config.mode in (Mode.ASYNC, Mode.QUORUM) and settings.get("degrade_after_ms"):

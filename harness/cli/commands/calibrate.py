@@ -13,11 +13,11 @@ import click
 from harness import files, plugins
 from harness.cli import live, options, steps
 from harness.cli.cells import CellProgress
-from harness.cli.display import Display, print_json, print_result
+from harness.cli.display import Display, print_json
 from harness.errors import UsageError
 from harness.run.interrupts import Interrupts
 from harness.scenario import overrides
-from harness.verdict import ExitCode, Verdict, exit_code
+from harness.verdict import Verdict, exit_code
 from harness.verify import calibration, track_record, verification
 from harness.verify.calibration import Calibration
 from harness.verify.verification import CellResult
@@ -32,7 +32,6 @@ _CONCLUSIONS = {
 
 @click.command(help=__doc__)
 @click.argument("wanted", metavar="[CASE]...", nargs=-1)
-@click.option("--list", "listing", is_flag=True, help="List the cases, and run nothing.")
 @click.option("--short", is_flag=True, help="Only the cases that CI runs.")
 @click.option("--install", is_flag=True, help="First fetch the exact releases that the cases need.")
 @click.option("--soak", type=options.SECONDS, metavar="S", help="Run each safe configuration for this long.")
@@ -47,7 +46,6 @@ _CONCLUSIONS = {
 def command(
     *,
     wanted: tuple[str, ...],
-    listing: bool,
     short: bool,
     install: bool,
     soak: float | None,
@@ -63,10 +61,6 @@ def command(
         raise UsageError("--resume would give every commit of a bisection the first commit's verdict")
     changes = [overrides.of_set(assignment) for assignment in assignments]
     cases = calibration.cases(wanted, short=short, soak_s=soak, changes=changes)
-    if listing:
-        lines = (f"{case.name}: {case.known.setting}; {case.known.fault}" for case in cases)
-        print_result({case.name: case.known for case in cases}, lines, as_json=as_json)
-        return ExitCode.HOLDS
     display = Display(stderr=as_json)
     if install:
         scenarios = (case.scenario for case in cases if case.scenario)

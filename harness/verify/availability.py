@@ -1,0 +1,139 @@
+"""Finds out on which kinds of machines a fault or a scenario works on this host, by asking the machines themselves.
+
+Each kind is tried in a child process, because `enter` may move a process into other namespaces for good. Nothing
+contacts the user's hosts or virtual machines.
+"""
+
+import asyncio
+import contextlib
+import multiprocessing
+import signal
+from collections.abc import Mapping
+from multiprocessing.connection import Connection
+from pathlib import Path
+
+from msgspec import Struct
+
+from harness import plugins
+from harness.api import Cluster, ClusterConfig, KeepsConnections, MachineKind, OwnLoop
+from harness.api.hosts import Host, Hosts, OnHosts
+from harness.errors import AckedError
+from harness.run import abilities
+from harness.scenario import assembly
+from harness.scenario.scenario import EXTERNAL, MOST_NODES, Scenario
+from harness.scratch import Scratch
+from harness.verify.verification import is_exclusive
+
+Subject = Scenario | tuple[type, ...]
+"""A scenario, or the abilities of machines that a fault needs."""
+
+
+class Availability(Struct, frozen=True):
+    """Whether something works on one kind of machines. None means that only a run can tell."""
+
+    works: bool | None
+    why: str = ""
+
+
+def by_machines(subjects: Mapping[str, Subject]) -> dict[str, dict[str, Availability]]:
+    """Return the availability of each subject on each installed kind of machines."""
+    found = {kind: _ask_child(kind, subjects) for kind in plugins.installed("acked.machines")}
+    return {name: {kind: found[kind][name] for kind in found} for name in subjects}
+
+
+def _ask_child(kind: str, subjects: Mapping[str, Subject]) -> Mapping[str, Availability]:
+    context = multiprocessing.get_context("fork")
+    here, there = context.Pipe(duplex=False)
+    with Scratch() as folder, here:
+        child = context.Process(target=_answer, args=(kind, subjects, folder, there))
+        with there:
+            child.start()
+        try:
+            answers: Mapping[str, Availability] = here.recv()
+        except EOFError:
+            return dict.fromkeys(subjects, Availability(None, "the process that tried these machines died"))
+        finally:
+            child.kill()
+            child.join()
+    return answers
+
+
+def _answer(name: str, subjects: Mapping[str, Subject], folder: Path, parent: Connection) -> None:
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent ends this process
+    try:
+        with plugins.blaming(f"the machines {name}"):
+            trial = _MachineTrial(name, folder)
+            trial.kind.enter()
+            loop = trial.kind.new_event_loop if isinstance(trial.kind, OwnLoop) else None
+            with asyncio.Runner(loop_factory=loop) as runner:
+                answers = {each: runner.run(trial.judge(subject)) for each, subject in subjects.items()}
+    except AckedError as error:
+        answers = dict.fromkeys(subjects, Availability(False, " ".join(str(error).split())))
+    parent.send(answers)
+
+
+class _MachineTrial:
+    """Tries subjects on one kind of machines, and starts the machines only once for each build of a system."""
+
+    def __init__(self, name: str, folder: Path) -> None:
+        kind: MachineKind = plugins.load("acked.machines", name)
+        unnamed = Hosts(hosts=(Host(host="127.0.0.1"),) * MOST_NODES)
+        self.kind = kind.on_hosts(unnamed) if isinstance(kind, OnHosts) else kind
+        self._remote, self._folder = is_exclusive(name), folder
+        self._clusters: dict[int, Cluster] = {}
+        self._refusals: dict[object, str | None] = {}
+
+    async def judge(self, subject: Subject) -> Availability:
+        """Return whether these machines can run a scenario, or have the abilities."""
+        scenario = subject if isinstance(subject, Scenario) else None
+        build = scenario and (scenario.system, *map(scenario.settings.get, ("version", "build")))
+        if scenario and scenario.machines == EXTERNAL:  # its set-up would write to the user's database
+            return Availability(None, "the case needs a database of your own")
+        if not self._remote and build not in self._refusals:
+            self._refusals[build] = await self._start(scenario)
+        try:
+            why = self._refusals.get(build) or self._lacking(subject)
+        except AckedError as error:
+            why = str(error)
+        if why:
+            return Availability(False, why)
+        return (
+            Availability(None, "depends on the hosts, which only a run asks")
+            if self._remote
+            else Availability(True)
+        )
+
+    def _lacking(self, subject: Subject) -> str | None:
+        nodes = subject.nodes if isinstance(subject, Scenario) else 1
+        cluster = self._clusters[nodes] = self._clusters.get(nodes) or self._cluster(nodes)
+        if not isinstance(subject, Scenario):
+            reasons = (
+                cluster.missing.get(each.__name__, f"the fault needs {abilities.describe(each)}")
+                for each in subject
+                if not abilities.offered(each, cluster, None)
+            )
+            return next(reasons, None)
+        system = assembly.system(subject)
+        plan = [(step, assembly.fault(step, system)) for step in subject.faults]
+        feasible = abilities.feasible(plan, cluster=cluster, system=system)
+        return abilities.lacking(feasible, cluster=cluster, system=system)
+
+    async def _start(self, scenario: Scenario | None) -> str | None:
+        """Start the machines and let the system look for its programs. Return what went wrong."""
+        try:
+            async with contextlib.AsyncExitStack() as afterwards:
+                cluster = self._cluster(scenario.nodes if scenario else 1)
+                afterwards.push_async_callback(cluster.down)
+                await cluster.up()
+                if scenario:
+                    system = assembly.system(scenario)
+                    if isinstance(system, KeepsConnections):
+                        afterwards.push_async_callback(system.disconnect)
+                    with plugins.blaming(scenario.system):
+                        await system.setup(cluster)
+        except AckedError as error:
+            return str(error)
+        return None
+
+    def _cluster(self, nodes: int) -> Cluster:
+        return self.kind(ClusterConfig(names=assembly.node_names(nodes), folder=self._folder))

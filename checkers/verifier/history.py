@@ -81,7 +81,8 @@ def read_history(path: Path) -> RawHistory:
     except OSError as error:
         raise Refused(f"{path}: {error.strerror or error}") from error
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-        raise Refused(f"{path}:{number}: damaged line: {error!r}") from error
+        why = error if type(error) is ValueError else "it is not in the format of history.jsonl"
+        raise Refused(f"{path}:{number}: damaged line: {why}") from error
     return RawHistory(calls)
 
 

@@ -2,6 +2,7 @@
 
 import inspect
 import json
+import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import TypeVar
 
@@ -12,18 +13,21 @@ from harness.cli.display import print_result
 from harness.errors import SettingError, UsageError
 from harness.scenario.problems import hint
 from harness.verdict import ExitCode
-from harness.verify.availability import Availability
+from harness.verify.availability import MachineSupport
 
 T = TypeVar("T")
 
+SYSTEM = "only with"
+"""The label of the fact that says what a fault needs of the system. The list shows it, too."""
+
 
 class CatalogueEntry(Struct, frozen=True, kw_only=True):
-    """One fault, mode, checker or case. The first paragraph of the `description` is its summary."""
+    """One fault, mode, checker or case. The first sentence of the `description` is its summary."""
 
     name: str
     description: Sequence[str]
     facts: Mapping[str, str] = {}
-    machines: Mapping[str, Availability] = {}
+    machines: Mapping[str, MachineSupport] = {}
     fields: Sequence[OptionField] = ()
 
 
@@ -43,7 +47,7 @@ def paragraphs(plugin: object) -> list[str]:
 
 
 def surveyed(make: Callable[[OptionSurvey], T]) -> tuple[T | None, list[OptionField]]:
-    """Build a plug-in without options. Return it, or None if it requires an option, and the options it asked for."""
+    """Build a plug-in without options. Return it, or None if it requires an option, and its options."""
     survey, made = OptionSurvey(), None
     try:
         made = make(survey)
@@ -66,7 +70,9 @@ def _overview(command: str, entries: Sequence[CatalogueEntry]) -> Iterator[str]:
         ]
         where = f"  (here: {', '.join(kinds) or 'no machines'})" if entry.machines else ""
         yield entry.name + where
-        yield f"    {entry.description[0]}"
+        yield "    " + re.sub(r"\. [A-Z].*", ".", entry.description[0])
+        if SYSTEM in entry.facts:
+            yield f"    Only with {entry.facts[SYSTEM]}."
     yield ""
     reasons: dict[str, set[str]] = {}
     for entry in entries:
@@ -81,7 +87,7 @@ def _overview(command: str, entries: Sequence[CatalogueEntry]) -> Iterator[str]:
 def _details(entry: CatalogueEntry) -> Iterator[str]:
     yield entry.name
     yield from (f"  {paragraph}" for paragraph in entry.description)
-    words = {True: "works", False: "no: ", None: "perhaps: "}
+    words = {True: "works", False: "not here: ", None: "perhaps: "}
     machines = {kind: words[each.works] + each.why for kind, each in entry.machines.items()}
     for title, rows in (("In short", entry.facts), ("Machines on this host", machines)):
         if rows:

@@ -4,6 +4,7 @@ With `--json`, standard output carries exactly one JSON object, even after an er
 """
 
 import ast
+import errno
 import importlib
 import itertools
 import json
@@ -15,12 +16,16 @@ from pathlib import Path
 import click
 
 from harness.errors import AckedError, UsageError
+from harness.jargon import plain
 from harness.text import escaped
 from harness.verdict import ExitCode, Verdict
 
 _COMMANDS = {
     file.stem.replace("_", "-"): file for file in sorted(Path(__file__).parent.glob("commands/[a-z]*.py"))
 }
+
+_BAD_PATH = (errno.EACCES, errno.ELOOP, errno.ENAMETOOLONG)
+"""Even a test for the existence of a path raises these errors, so any command can meet them."""
 
 _BISECT: dict[int, int] = {ExitCode.INCONCLUSIVE: 125, ExitCode.ERROR: 128, ExitCode.USAGE: 128}
 """125 skips a commit. 128 and above, an interrupt too, end the bisection."""
@@ -71,15 +76,19 @@ def main(args: Sequence[str]) -> int:
     except click.ClickException as error:
         context = error.ctx if isinstance(error, click.UsageError) else None
         command = context.command_path if context else "acked"
-        click.echo(escaped(f"{command}: {' '.join(error.format_message().split())}"), err=True)
-        return _fail(args, ExitCode.USAGE, error.format_message())
+        click.echo(escaped(f"{command}: {' '.join(plain(error.format_message()).split())}"), err=True)
+        return _fail(args, ExitCode.USAGE, plain(error.format_message()))
     except (click.Abort, KeyboardInterrupt):
         return interrupted(args)
     except AckedError as error:
-        for line in str(error).splitlines():
+        for line in plain(error).splitlines():
             click.echo(escaped(f"acked: {line}"), err=True)
-        return _fail(args, ExitCode.USAGE if isinstance(error, UsageError) else ExitCode.ERROR, str(error))
+        return _fail(args, ExitCode.USAGE if isinstance(error, UsageError) else ExitCode.ERROR, plain(error))
     except Exception as error:
+        if isinstance(error, OSError) and error.filename and error.errno in _BAD_PATH:
+            message = plain(f"{error.filename}: {error.strerror}")
+            click.echo(escaped(f"acked: {message}"), err=True)
+            return _fail(args, ExitCode.USAGE, message)
         traceback.print_exc()
         click.echo("acked: this is a defect of the harness, please report it with the lines above", err=True)
         return _fail(args, ExitCode.ERROR, f"{type(error).__name__}: {error}")

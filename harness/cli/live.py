@@ -8,6 +8,7 @@ from pathlib import Path
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.cli.display import LiveView
+from harness.nights import night_folder
 from harness.record import progress, run_folder
 from harness.record.progress import RunProgress
 from harness.report.summary_text import milliseconds
@@ -83,6 +84,17 @@ def cells_view(folder: Path, total: int | None = None) -> CellsView:
     return CellsView(folder, head)
 
 
+def night_view(folder: Path) -> CellsView:
+    """Return the view of a night's running cells."""
+
+    def head(_: int) -> str:
+        shards = [each for each in night_folder.shards_in(folder) if not each.finished]
+        end_s = max((each.updated.timestamp() + each.budget_s - each.spent_s for each in shards), default=0)
+        return f"night {folder.name}: at most {duration(end_s - time.time())} left"
+
+    return CellsView(folder, head)
+
+
 def duration(seconds: float) -> str:
     """Return a time such as "7 s", "3 min 20 s" or "2 h 5 min"."""
     minutes, rest = divmod(max(0, math.ceil(seconds)), 60)
@@ -93,10 +105,11 @@ def duration(seconds: float) -> str:
 
 def _in_short(name: str, now: RunProgress) -> Iterator[str]:
     yield _head(name, now)
-    if now.nodes and now.acknowledged:
+    if now.acknowledged:
         yield f"{now.rate:,.0f} operations/s, {now.acknowledged} acknowledged, latency {_latency(now)}"
         yield f"lost so far: {_lost(now)}"
         yield f"active faults: {', '.join(now.faults) or 'none'}"
+    if now.nodes:
         yield ", ".join(f"{each.node} {_role(each, ' ')}" for each in now.nodes)
 
 

@@ -9,7 +9,7 @@ _WORD = re.compile(
         (?<=:\ )(?:sudo\ )?(?:acked|pip\ install|apt-get)\ [^;]*;?                    # a command after a label
       | (?:(?<=\bpage:\ )|(?<=\breport:\ )|(?<=\bcertificate:\ )|(?<=\bkept\ in\ ))\S*/[^;]*;?   # a path
       | [^\ `]*`[^`]*`[^\ ]*
-      | [^\ ]*\d\ (?:s|ms|%)(?!\w)[^\ ]*                                              # a number with its unit
+      | (?:p\d\d\ )?\(?[\d.,]*\d\ [a-z]{1,12}\b[,.;:)]*(?=\ |$)                      # a number with its unit
       | [^\ ]+
     )""",
     re.VERBOSE,

@@ -120,7 +120,7 @@ def find(run: Path) -> Path:
     The folder may be untrusted. Links, pipes and devices in it raise DamagedError, because reading them could
     expose other files or never end.
     """
-    folder = run.resolve()
+    folder = Path(os.path.realpath(run))  # `resolve` raises RuntimeError for a loop of links
     if folder.is_file():
         folder = folder.parent
     if not folder.is_dir():

@@ -64,6 +64,8 @@ class ProgressLog(Observer):
     @override
     def on_phase(self, name: str) -> None:
         self._phase, self._phase_ns = name, self._clock.now_ns()
+        if name == "judge":  # nobody asks the nodes any more
+            self._nodes.clear()
         self._write()
 
     @override

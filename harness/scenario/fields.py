@@ -49,11 +49,18 @@ class Validator:
         """Record a mistake at the position of a value's key."""
         self.problems.append(Problem(node.key_where or node.where, node.path, message))
 
-    def reject_unknown(self, table: YamlNode, allowed: Collection[str]) -> None:
-        """Record each key that is not allowed."""
+    def reject_unknown(
+        self, table: YamlNode, allowed: Collection[str], homes: Mapping[str, str] = {}
+    ) -> None:
+        """Record each key that is not allowed. `homes` names the field that a misplaced key belongs to."""
+        advice = ""
         for key in table.keys:
-            if key not in allowed:
-                self.reject_key(table[key], f"unknown field{hint(key, allowed)}")
+            if key in allowed:
+                advice = f"; if it belongs to '{key}', indent its line" if table[key].value is None else ""
+            elif key in homes:
+                self.reject_key(table[key], f"this is {homes[key]}.{key}: indent it below `{homes[key]}:`")
+            else:
+                self.reject_key(table[key], f"unknown field{advice}{hint(key, allowed)}")
 
     def require(self, table: YamlNode, key: str, advice: str) -> None:
         """Record a missing key."""
@@ -150,7 +157,7 @@ def number(*, least: float | None = None, above: float | None = None, most: floa
             and (value > above if least is None else value >= least)
         ):
             return float(value)
-        raise InvalidValue(f"{node} is not allowed; allowed: a number {lower}, at most {most:g}")
+        raise InvalidValue(f"{node} is not allowed; allowed: a number {lower}, at most {most:.10g}")
 
     return read
 

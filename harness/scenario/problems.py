@@ -47,6 +47,9 @@ def hint(wrong: str, allowed: Iterable[str]) -> str:
     names = tuple(allowed)
     if not names:
         return ""
+    name, colon, value = wrong.partition(":")
+    if colon and name in names:
+        return f"; put a space after the colon: `{name}: {value}`"
     near = nearest(wrong, names)
     return (f"; did you mean '{near}'?" if near else ";") + f" allowed: {', '.join(names)}"
 

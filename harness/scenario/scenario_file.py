@@ -132,7 +132,7 @@ def dump(scenario: Scenario) -> str:
 
 def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     """Read everything except the faults. An invalid field gets its default, so that validation can continue."""
-    validator.reject_unknown(root, FIELDS)
+    validator.reject_unknown(root, FIELDS, homes=dict.fromkeys(_WORKLOAD, "workload"))
     values = validator.read_all(root, FIELDS)
     if "workload" in root.keys:
         values |= _read_workload(root["workload"], validator)

@@ -18,7 +18,6 @@ _MOST_REPAIRS = 40
 
 _KEY = r"^( *(?:- +)?[\w./-]+)"
 _SLIPS = (
-    (r"\t", "  ", "replace each tab in {line} with spaces"),
     (r"\xa0", " ", "replace each non-breaking space in {line} with an ordinary one"),
     (r"^( *-)(?=[^ -])", r"\1 ", "put a space after the dash in {line}"),
     (_KEY + r":(?=\S)", r"\1: ", "put a space after the colon in {line}"),
@@ -34,7 +33,11 @@ _SLIPS = (
     (r"^([^#]*\[[^#]*).*", r"\1]", "close the [ in {line} with ]"),
     (r"([]}]) *$", "", "remove the last {word} in {line}"),
     (_KEY + r": +- .*", r"\1:", "begin the list below {line}, with each dash on a line of its own"),
-    (_KEY + r": +(?![{[ ])(?:.*:(?: |$)|\W).*", r"\1: x", "put the whole value of '{word}' in {line} in quotes"),
+    (
+        _KEY + r": +(?![{[ ])(?:.*:(?: |$)|\W).*",
+        r"\1: x",
+        "put the whole value of '{word}' in {line} in quotes",
+    ),
 )
 """Mistakes within a line: a pattern, its replacement, and the advice."""
 
@@ -54,7 +57,9 @@ def advise(text: str, error: yaml.MarkedYAMLError, *, numbered: bool) -> tuple[i
     unpaired = [row for row in filled if lines[row].count('"') % 2 or lines[row].count("'") % 2]
     suspects = dict.fromkeys((stuck, *filled[-1:], opened, *unpaired[-1:], *filled[-2:]))
     best, reached = _in_general(error, stuck, opened), float(stuck)
-    if len(text) <= _MOST_CHARACTERS:
+    if "'\\t'" in (error.problem or ""):
+        best = _Repair(stuck, "", "replace each tab in {line} with spaces")
+    elif len(text) <= _MOST_CHARACTERS:
         repairs = itertools.chain(_slips(lines, tuple(suspects)), _indentations(lines, [*filled, stuck]))
         for repair in itertools.islice(repairs, _MOST_REPAIRS):
             row = _reached([*lines[: repair.row], repair.text, *lines[repair.row + 1 :]])
@@ -67,24 +72,35 @@ def _slips(lines: Sequence[str], suspects: Sequence[int]) -> Iterator[_Repair]:
     for (pattern, replacement, advice), row in itertools.product(_SLIPS, suspects):
         if len(lines[row]) <= 500 and (found := re.search(pattern, lines[row])):
             word = found[1].lstrip(" -") if found.groups() else ""
-            yield _Repair(row, re.sub(pattern, replacement, lines[row]), advice.format(line="{line}", word=word))
+            yield _Repair(
+                row, re.sub(pattern, replacement, lines[row]), advice.format(line="{line}", word=word)
+            )
 
 
 def _indentations(lines: Sequence[str], rows: Sequence[int]) -> Iterator[_Repair]:
-    """Yield other indentations for the last of the `rows`, and for the one before it. The likeliest comes first."""
+    """Yield other indentations for the last of the `rows` and the one before it, the likeliest first."""
     *earlier, stuck = rows
     if not earlier:
         return
     depth, before = _depth(lines[stuck]), earlier[-1]
-    moves = [(stuck, each) for row in reversed(earlier) for each in (_depth(lines[row], " -"), _depth(lines[row]))]
+    moves = [
+        (stuck, each) for row in reversed(earlier) for each in (_depth(lines[row], " -"), _depth(lines[row]))
+    ]
     moves.sort(key=lambda move: abs(move[1] - depth))
-    # The line before is the wrong one if it leaves its parent empty, or if it is the indented start of the file.
+    # The line before is the wrong one if it leaves its parent empty, or if it stands out between two equal lines.
     parent = lines[earlier[-2]].partition(" #")[0].rstrip() if earlier[1:] else ""
     orphan = parent.endswith(":") and _depth(lines[before], " -") <= _depth(parent, " -")
-    moves.insert(0 if orphan or (not parent and not depth) else len(moves), (before, depth))
+    between = _depth(parent) == depth and not parent.endswith(":")
+    moves.insert(0 if orphan or between else len(moves), (before, depth))
+    if between:
+        moves.insert(0, (before, _depth(parent, " -")))
     for row, wanted in dict.fromkeys(moves):
         now = _depth(lines[row])
-        advice = f"indent {{line}} by {wanted} spaces, not {now}" if wanted else "remove the spaces at the start of {line}"
+        advice = (
+            f"indent {{line}} by {wanted} spaces, not {now}"
+            if wanted
+            else "remove the spaces at the start of {line}"
+        )
         if wanted != now:
             yield _Repair(row, " " * wanted + lines[row][now:], advice)
     yield _Repair(stuck, f"{' ' * depth}- {lines[stuck][depth:]}", "begin {line} with a dash and a space")
@@ -96,7 +112,9 @@ def _in_general(error: yaml.MarkedYAMLError, stuck: int, opened: int) -> _Repair
         return _Repair(opened, "", "check the quotation marks and backslashes in {line}")
     if "flow" in context:
         return _Repair(opened, "", "check the brackets, commas and colons that begin in {line}")
-    return _Repair(stuck, "", "check the indentation and the colons of {line}; text with punctuation needs quotes")
+    return _Repair(
+        stuck, "", "check the indentation and the colons of {line}; text with punctuation needs quotes"
+    )
 
 
 def _depth(line: str, indent: str = " ") -> int:

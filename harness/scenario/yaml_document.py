@@ -13,6 +13,7 @@ from typing import Any
 import yaml
 
 from harness.scenario.problems import Problem, ScenarioError
+from harness.scenario.yaml_advice import advise
 
 MAX_SIZE_BYTES = 250_000
 MAX_NODES = 10_000
@@ -81,9 +82,8 @@ def read(text: str, source: str, *, lines: bool = True) -> YamlNode:
     try:
         node = composer.document(yaml.parse(text, Loader=yaml.SafeLoader))
     except yaml.MarkedYAMLError as error:
-        where = composer.where(error.problem_mark or error.context_mark)
-        message = ": ".join(filter(None, ("not YAML", error.context, error.problem)))
-        raise ScenarioError([Problem(where, "", message)]) from error
+        line, advice = advise(text, error, numbered=lines)
+        raise ScenarioError([Problem(f"{source}:{line}" if lines else source, "", advice)]) from error
     except yaml.reader.ReaderError as error:
         line = text.count("\n", 0, error.position) + 1
         where = f"{source}:{line}" if lines else source

@@ -1,4 +1,4 @@
-"""Finds out on which kinds of machines a fault or a scenario works on this host, by asking the machines themselves.
+"""Finds out on which kinds of machines a fault or a scenario works on this host, by asking the machines.
 
 Each kind is tried in a child process, because `enter` may move a process into other namespaces for good. Nothing
 contacts the user's hosts or virtual machines.
@@ -20,7 +20,7 @@ from harness.api.hosts import Host, Hosts, OnHosts
 from harness.errors import AckedError
 from harness.run import abilities
 from harness.scenario import assembly
-from harness.scenario.scenario import EXTERNAL, MOST_NODES, Scenario
+from harness.scenario.scenario import EXTERNAL, MOST_NODES, SIMULATED, Scenario
 from harness.scratch import Scratch
 from harness.verify.verification import is_exclusive
 
@@ -28,20 +28,20 @@ Subject = Scenario | tuple[type, ...]
 """A scenario, or the abilities of machines that a fault needs."""
 
 
-class Availability(Struct, frozen=True):
+class MachineSupport(Struct, frozen=True):
     """Whether something works on one kind of machines. None means that only a run can tell."""
 
     works: bool | None
     why: str = ""
 
 
-def by_machines(subjects: Mapping[str, Subject]) -> dict[str, dict[str, Availability]]:
+def by_machines(subjects: Mapping[str, Subject]) -> dict[str, dict[str, MachineSupport]]:
     """Return the availability of each subject on each installed kind of machines."""
     found = {kind: _ask_child(kind, subjects) for kind in plugins.installed("acked.machines")}
     return {name: {kind: found[kind][name] for kind in found} for name in subjects}
 
 
-def _ask_child(kind: str, subjects: Mapping[str, Subject]) -> Mapping[str, Availability]:
+def _ask_child(kind: str, subjects: Mapping[str, Subject]) -> Mapping[str, MachineSupport]:
     context = multiprocessing.get_context("fork")
     here, there = context.Pipe(duplex=False)
     with Scratch() as folder, here:
@@ -49,9 +49,9 @@ def _ask_child(kind: str, subjects: Mapping[str, Subject]) -> Mapping[str, Avail
         with there:
             child.start()
         try:
-            answers: Mapping[str, Availability] = here.recv()
+            answers: Mapping[str, MachineSupport] = here.recv()
         except EOFError:
-            return dict.fromkeys(subjects, Availability(None, "the process that tried these machines died"))
+            return dict.fromkeys(subjects, MachineSupport(None, "the process that tried these machines died"))
         finally:
             child.kill()
             child.join()
@@ -68,7 +68,7 @@ def _answer(name: str, subjects: Mapping[str, Subject], folder: Path, parent: Co
             with asyncio.Runner(loop_factory=loop) as runner:
                 answers = {each: runner.run(trial.judge(subject)) for each, subject in subjects.items()}
     except AckedError as error:
-        answers = dict.fromkeys(subjects, Availability(False, " ".join(str(error).split())))
+        answers = dict.fromkeys(subjects, MachineSupport(False, " ".join(str(error).split())))
     parent.send(answers)
 
 
@@ -79,16 +79,22 @@ class _MachineTrial:
         kind: MachineKind = plugins.load("acked.machines", name)
         unnamed = Hosts(hosts=(Host(host="127.0.0.1"),) * MOST_NODES)
         self.kind = kind.on_hosts(unnamed) if isinstance(kind, OnHosts) else kind
-        self._remote, self._folder = is_exclusive(name), folder
+        self._name, self._remote, self._folder = name, is_exclusive(name), folder
         self._clusters: dict[int, Cluster] = {}
         self._refusals: dict[object, str | None] = {}
 
-    async def judge(self, subject: Subject) -> Availability:
+    async def judge(self, subject: Subject) -> MachineSupport:
         """Return whether these machines can run a scenario, or have the abilities."""
         scenario = subject if isinstance(subject, Scenario) else None
         build = scenario and (scenario.system, *map(scenario.settings.get, ("version", "build")))
         if scenario and scenario.machines == EXTERNAL:  # its set-up would write to the user's database
-            return Availability(None, "the case needs a database of your own")
+            return MachineSupport(None, "the case needs a database of your own")
+        if (
+            scenario
+            and scenario.system != "reference"
+            and self._name in {SIMULATED, EXTERNAL} - {scenario.machines}
+        ):
+            return MachineSupport(False, f"{scenario.system} needs machines that run real programs")
         if not self._remote and build not in self._refusals:
             self._refusals[build] = await self._start(scenario)
         try:
@@ -96,11 +102,11 @@ class _MachineTrial:
         except AckedError as error:
             why = str(error)
         if why:
-            return Availability(False, why)
+            return MachineSupport(False, why)
         return (
-            Availability(None, "depends on the hosts, which only a run asks")
+            MachineSupport(None, "depends on what the hosts permit; a run finds that out")
             if self._remote
-            else Availability(True)
+            else MachineSupport(True)
         )
 
     def _lacking(self, subject: Subject) -> str | None:

@@ -17,8 +17,9 @@ from msgspec.structs import replace
 from harness import files, plugins
 from harness.errors import UsageError
 from harness.history import json_lines
+from harness.jargon import plain
 from harness.record.result import RunResult
-from harness.scenario import overrides, scenario_file
+from harness.scenario import overrides, scenario_file, yaml_document
 from harness.scenario.overrides import Override
 from harness.scenario.problems import hint
 from harness.scenario.scenario import Scenario
@@ -103,7 +104,7 @@ def cases(
             raise UsageError(f"no case matches {word!r} (`acked cases` lists all){hint(word, systems)}")
     soak = [overrides.of_set(f"time_limit_s={soak_s:g}")] if soak_s else []
     return tuple(
-        _load(path, known, [*(soak if known.soak else ()), *changes])
+        load(path, known, [*(soak if known.soak else ()), *changes])
         for path, known in index.items()
         if (known.ci or not short) and any(_matches(path, word) for word in wanted or ("*",))
     )
@@ -114,9 +115,12 @@ def catalogue() -> Iterator[tuple[Path, KnownBehaviour]]:
     for name in plugins.installed("acked.cases"):
         for file in Path(plugins.load("acked.cases", name).__file__).parent.rglob("cases.yaml"):
             try:
-                entries = msgspec.yaml.decode(file.read_bytes(), type=dict[str, KnownBehaviour])
-            except msgspec.DecodeError as error:
-                raise UsageError(f"{file}: {' '.join(str(error).split())}") from error
+                entries = msgspec.convert(
+                    yaml_document.read(scenario_file.read_text(file), str(file)).plain(),
+                    dict[str, KnownBehaviour],
+                )
+            except msgspec.ValidationError as error:
+                raise UsageError(f"{file}: {plain(error)}") from error
             yield from ((file.with_name(f"{case}.yaml"), known) for case, known in entries.items())
 
 
@@ -126,7 +130,8 @@ def _matches(path: Path, word: str) -> bool:
     return word == path.parent.name or any(fnmatch.fnmatch(path.stem.lstrip("0"), each) for each in patterns)
 
 
-def _load(path: Path, known: KnownBehaviour, changes: Sequence[Override]) -> CalibrationCase:
+def load(path: Path, known: KnownBehaviour, changes: Sequence[Override] = ()) -> CalibrationCase:
+    """Load a case of the `catalogue`; raises UsageError."""
     if known.open and not path.exists():
         return CalibrationCase(name=path.stem, known=known)
     scenario = scenario_file.load(path, changes)

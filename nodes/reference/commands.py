@@ -4,6 +4,7 @@ import argparse
 import asyncio
 import json
 import os
+import re
 import sys
 import uuid
 from collections.abc import Sequence
@@ -32,7 +33,8 @@ def main(argv: Sequence[str] | None = None, *, program: str = "acked client") ->
     try:
         answer = asyncio.run(_ask(options))
     except RefusedError as error:
-        sys.stderr.write(f"not done: {error}{asyncio.run(_advice(options))}\n")
+        why = re.sub(r"\[Errno \d+\] Connect call failed", "nothing answers at", str(error))
+        sys.stderr.write(f"not done: {why}{asyncio.run(_advice(options))}\n")
         return REFUSED
     except UnknownError as error:
         sys.stderr.write(f"the outcome is unknown: {error}\n")

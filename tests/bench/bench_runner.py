@@ -13,14 +13,17 @@ import time
 from pathlib import Path
 from types import SimpleNamespace
 
+from harness.api import Mode
 from harness.api.generator import Context, Step, stateful
 from harness.api.generators import rate, time_limit
-from harness.api.observer import Observer
 from harness.clock import Clock, Origin
 from harness.history.operation import Invocation, Reply
 from harness.history.recorder import Recorder
 from harness.history.spool import Spool
+from harness.record.recording import Recording
 from harness.run.clients import Runner
+from harness.run.progress_log import ProgressLog
+from harness.scenario.scenario import Scenario
 
 
 class Nothing:
@@ -40,12 +43,15 @@ def step(_: Context, value: int, draws: object) -> tuple[Step, int]:
 async def run(seconds: float, clients: int, per_second: float, path: Path) -> None:
     with Spool() as spool:
         origin = Origin.now()
+        recording = Recording(path.parent, Scenario(name="bench", mode=Mode.ASYNC))
+        progress = ProgressLog(recording, spool.open(path.with_name("progress.jsonl")), print)
+        progress.on_start(Clock(origin), simulated=False)
         context = SimpleNamespace(
             system=SimpleNamespace(client=lambda process, node=None: Nothing()),
             scenario=SimpleNamespace(operation_timeout_s=1.0),
             recorder=Recorder(spool.open(path), origin),
             clock=Clock(origin),
-            observer=Observer(),
+            observer=progress,
         )
         source = time_limit(rate(stateful(step, 0, seed=1), per_second), int(seconds * 1e9))
         await Runner(source, run=context, workers=clients).run()

@@ -5,6 +5,7 @@ of this host, and looks for the databases' programs, to see where each case work
 """
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import click
 from msgspec.structs import replace
@@ -25,8 +26,9 @@ from harness.verify import availability, calibration, matrix
 @options.as_json
 def command(*, name: str | None, as_json: bool) -> int:
     textbook = {file.removesuffix(".yaml"): text for file, text in matrix.textbook_texts()}
-    names = [*textbook, *calibration.names()]
-    wanted = [name] if name in names else [each for each in names if (name or "") in each]
+    databases = {path.stem: (path, known) for path, known in calibration.catalogue()}
+    names = [*textbook, *sorted(databases)]
+    wanted = [name] if name and name in names else [each for each in names if (name or "") in each]
     if not wanted:
         near = nearest(name or "", (*names, *(word for each in names for word in each.split("-"))))
         guess = f" did you mean '{near}'?" if near else ""
@@ -34,7 +36,8 @@ def command(*, name: str | None, as_json: bool) -> int:
     with Display(stderr=True, quiet=as_json) as display:
         display.status("trying the machines of this host")
         found = [
-            _of_textbook(each, textbook[each]) if each in textbook else _of_database(each) for each in wanted
+            _of_textbook(each, textbook[each]) if each in textbook else _of_database(*databases[each])
+            for each in wanted
         ]
         machines = availability.by_machines({entry.name: scenario for entry, scenario in found if scenario})
     entries = [
@@ -49,12 +52,12 @@ def _of_textbook(name: str, text: str) -> tuple[CatalogueEntry, Scenario | None]
     return CatalogueEntry(name=name, description=[scenario.description], facts=facts), scenario
 
 
-def _of_database(name: str) -> tuple[CatalogueEntry, Scenario | None]:
+def _of_database(path: Path, known: calibration.KnownBehaviour) -> tuple[CatalogueEntry, Scenario | None]:
+    name = path.stem
     try:
-        case = next(each for each in calibration.cases([name]) if each.name == name)
+        case = calibration.load(path, known)
     except AckedError as error:  # a driver may be missing
         return CatalogueEntry(name=name, description=[f"Does not work here: {error}"]), None
-    known = case.known
     facts = {
         "documented": known.documented,
         "source": known.source,

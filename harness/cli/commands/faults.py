@@ -52,9 +52,11 @@ def _entry(name: str) -> tuple[CatalogueEntry, tuple[type, ...]]:
     maker = plugins.load(_GROUP, name)
     fault, fields = catalogue.surveyed(lambda survey: plugins.make(_GROUP, name, Fault, survey))
     needs = getattr(fault or maker, "needs", ())
+    of_machines = tuple(ability for ability in needs if ability.__module__ != System.__module__)
     given = ", ".join(f"{field.name}: …" for field in fields if field.required)
     facts = {
-        "needs": "; ".join(map(abilities.describe, needs)),
+        "needs": "; ".join(map(abilities.describe, of_machines)),
+        catalogue.SYSTEM: "; ".join(abilities.describe(each) for each in needs if each not in of_machines),
         "effects": ", ".join(getattr(fault or maker, "effects", None) or ()),
         "example": f"faults: [{{{name}: {{{given}}}, at_s: 1, for_s: 2}}]",
     }
@@ -66,4 +68,4 @@ def _entry(name: str) -> tuple[CatalogueEntry, tuple[type, ...]]:
         facts={label: text for label, text in facts.items() if text},
         fields=[*(replace(field, name=f"{name}.{field.name}") for field in fields), target, *_OF_EVERY_STEP],
     )
-    return entry, tuple(ability for ability in needs if ability.__module__ != System.__module__)
+    return entry, of_machines

@@ -14,7 +14,7 @@ from harness.cli.catalogue import CatalogueEntry
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.verify import availability
-from harness.verify.availability import Availability
+from harness.verify.availability import MachineSupport
 
 
 @click.command(help=__doc__)
@@ -28,7 +28,7 @@ def command(*, name: str | None, as_json: bool) -> int:
     return catalogue.show("modes", entries, detailed=bool(name), as_json=as_json)
 
 
-def _entry(scenario: Scenario, machines: Mapping[str, Availability]) -> CatalogueEntry:
+def _entry(scenario: Scenario, machines: Mapping[str, MachineSupport]) -> CatalogueEntry:
     _, fields = catalogue.surveyed(lambda survey: assembly.system(replace(scenario, settings=survey)))
     contract = assembly.system(scenario).contract()
     return CatalogueEntry(

@@ -6,6 +6,7 @@ The same command resumes a night that was killed or interrupted. To split a nigh
 
 import asyncio
 import re
+import sys
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -13,7 +14,7 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from harness.cli import host_options, options, steps
+from harness.cli import host_options, live, options, steps
 from harness.cli.display import Coloured, Display, print_json, print_result
 from harness.cli.host_options import HostOptions
 from harness.errors import UsageError
@@ -169,7 +170,10 @@ class _Tonight:
             on_run=self._show,
             on_note=self._display.say,
         )
-        self._failures.append(steps.try_saving("further runs", lambda: asyncio.run(shift.work())))
+        with self._display:
+            if sys.stdout.isatty():  # a log has a line for each run, and a night is long
+                self._display.follow(live.night_view(self._folder))
+            self._failures.append(steps.try_saving("further runs", lambda: asyncio.run(shift.work())))
 
     def _show(self, run: NightRun, spent_s: float) -> None:
         state, summary = state_of([run], self._plan.known), outcome.shown(run, self._plan.known)

@@ -5,6 +5,7 @@ code of the verdict. Watching changes nothing, and Ctrl-C ends only the watching
 """
 
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import click
@@ -13,11 +14,15 @@ from harness.cli import live, options, steps
 from harness.cli.display import Coloured, Display, LiveView
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
-from harness.record import progress, run_folder
+from harness.nights import night_folder, outcome, reports
+from harness.nights.past import Past
+from harness.nights.states import state_of
+from harness.record import run_folder
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.record.run_folder import RESULTS_FILE, SCENARIO_FILE
 from harness.record.summary import VERIFY_FILE, VerifyResult
+from harness.report import markdown
 from harness.text import brief, plural
 from harness.verdict import ExitCode, Verdict, exit_code, merge
 
@@ -30,10 +35,19 @@ _START_S = 10.0
 def command(*, path: Path) -> int:
     newest = path / run_folder.LATEST
     folder = run_folder.find(newest if newest.is_symlink() else path)
+    display = Display(stderr=False)
+    if night_folder.shards_in(folder):
+        return _watch_night(folder, display)
     if not _watchable(folder):
         raise UsageError(f"{path}: not the folder of a run, a verification or a night")
-    display = Display(stderr=False)
-    verdicts = _follow(folder, live.cells_view(folder), display)
+    cells, verdicts = live.cells_view(folder), list[Verdict]()
+
+    def look() -> LiveView:
+        view = cells() if (folder / "cells").is_dir() else live.run_view(folder)
+        verdicts.extend(_print_cell(cell, display) for cell in list(cells.ended)[len(verdicts) :])
+        return view
+
+    _follow(folder, look, display)
     if (folder / RESULTS_FILE).is_file():
         return steps.print_run(
             json_lines.read_record(folder / RESULTS_FILE, RunResult), Recording(folder), as_json=False
@@ -60,18 +74,44 @@ def _watchable(folder: Path) -> bool:
     return True
 
 
-def _follow(folder: Path, cells: live.CellsView, display: Display) -> list[Verdict]:
-    """Show the work in a folder until it ends. Print a line for each finished cell, and return their verdicts."""
-    shown, verdicts = LiveView(), list[Verdict]()
+def _follow(folder: Path, look: Callable[[], LiveView], display: Display) -> None:
+    """Show what `look` returns until the work in a folder has ended. The last call comes after that end."""
+    shown = LiveView()
     with display:
         display.follow(lambda: shown, err=False)
-        while True:
-            working = run_folder.in_progress(folder)
-            shown = live.run_view(folder) if (folder / progress.FILE).exists() else cells()
-            verdicts += (_print_cell(cell, display) for cell in list(cells.ended)[len(verdicts) :])
-            if not working:
-                return verdicts
+        while run_folder.in_progress(folder):
+            shown = look()
             time.sleep(_LOOK_EVERY_S)
+    look()
+
+
+def _watch_night(folder: Path, display: Display) -> int:
+    """Print the runs that end from now on. They come from the journal, because a night prunes their folders."""
+    cells, size = live.night_view(folder), 0
+    printed = {(run.cell, run.started) for run in night_folder.read(folder).runs}
+
+    def look() -> LiveView:
+        nonlocal size
+        before, size = size, sum(path.stat().st_size for path in folder.glob(night_folder.JOURNALS))
+        if size != before:
+            night = night_folder.read(folder)
+            for run in [run for run in night.runs if (run.cell, run.started) not in printed]:
+                printed.add((run.cell, run.started))
+                state, head = state_of([run], night.known), f"{run.cell}, seed {run.summary.seed}: "
+                display.say(head, Coloured(state, state.verdict), f": {run.summary.headline}")
+        return cells()
+
+    _follow(folder, look, display)
+    night = night_folder.read(folder)
+    if night.finished and (folder / reports.JSON_FILE).is_file():
+        result = json_lines.read_record(folder / reports.JSON_FILE, outcome.NightResult)
+        display.say(f"{result.verdict.upper()}: {result.headline}")
+        display.say(f"summary: {folder / markdown.FILE}")
+    else:
+        result = outcome.conclude(night, Past())
+        display.say(f"{result.verdict.upper()}: the night stopped early, after {plural(result.runs, 'run')}")
+        display.say(steps.last_line(folder))
+    return exit_code(result.verdict)
 
 
 def _print_cell(cell: Path, display: Display) -> Verdict:

@@ -33,7 +33,7 @@ def test_a_history_is_judged(acked, tmp_path):
         assert (code, err) == (1, "")
         assert "\nhistory.edn (2 operations, format edn, read in " in out
         assert "  chosen by the operations: set-full" in out
-        assert out.startswith("VIOLATED: 1 element lost\n")
+        assert out.startswith("VIOLATED: 1 of 1 element was lost\n")
         assert "  certificate: kept/certificate-set-full.json" in out
     kept = json.loads((tmp_path / "kept" / "certificate-set-full.json").read_text())
     assert kept["history"] == "history.edn"

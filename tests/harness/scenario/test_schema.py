@@ -155,14 +155,11 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     "a word": ("hello", ["s.yaml:1:1: a scenario is a mapping of fields, this is 'hello'"]),
     "no YAML": (
         "name: [a\nmode: async\n",
-        ["s.yaml:2:5: not YAML: while parsing a flow sequence: expected ',' or ']', but got ':'"],
+        ["s.yaml:1: close the [ in line 1 with ]"],
     ),
     "a tab": (
         "name: x\nmode:\n\t- a\n",
-        [
-            "s.yaml:3:1: not YAML: while scanning for the next token: "
-            "found character '\\t' that cannot start any token"
-        ],
+        ["s.yaml:3: replace each tab in line 3 with spaces"],
     ),
     "a control character": ("name: a\x01b\n", ["s.yaml:1: a character that YAML does not allow: 0x0001"]),
     "two documents": (
@@ -251,7 +248,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     ),
     "negative time": (
         "name: x\nmode: async\ntime_limit_s: -1\n",
-        ["s.yaml:3:15: time_limit_s: -1 is not allowed; allowed: a number above 0, at most 1e+06"],
+        ["s.yaml:3:15: time_limit_s: -1 is not allowed; allowed: a number above 0, at most 1000000"],
     ),
     "no time at all": (
         "name: x\nmode: async\noperation_timeout_s: 0\n",
@@ -310,7 +307,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     ),
     "a negative rate": (
         "name: x\nmode: async\nworkload: {rate: -1}\n",
-        ["s.yaml:3:18: workload.rate: -1 is not allowed; allowed: a number at least 0, at most 1e+06"],
+        ["s.yaml:3:18: workload.rate: -1 is not allowed; allowed: a number at least 0, at most 1000000"],
     ),
     "faults as a mapping": (
         "name: x\nmode: async\nfaults: {kill: {}}\n",
@@ -348,7 +345,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     ),
     "a fault before the start": (
         "name: x\nmode: async\nfaults:\n  - {kill: {}, at_s: -0.5}\n",
-        ["s.yaml:4:22: faults.0.at_s: -0.5 is not allowed; allowed: a number at least 0, at most 1e+06"],
+        ["s.yaml:4:22: faults.0.at_s: -0.5 is not allowed; allowed: a number at least 0, at most 1000000"],
     ),
     "a fault after the end": (
         "name: x\nmode: async\ntime_limit_s: 4\nfaults:\n  - {kill: {}, at_s: 4}\n",
@@ -356,7 +353,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     ),
     "a fault for no time": (
         "name: x\nmode: async\nfaults:\n  - {kill: {}, at_s: 1, for_s: 0}\n",
-        ["s.yaml:4:32: faults.0.for_s: 0 is not allowed; allowed: a number above 0, at most 1e+06"],
+        ["s.yaml:4:32: faults.0.for_s: 0 is not allowed; allowed: a number above 0, at most 1000000"],
     ),
     "fault options as a word": (
         "name: x\nmode: async\nfaults:\n  - {kill: hard, at_s: 1}\n",
@@ -560,9 +557,7 @@ SET_WRONG = {
         "--set settings.kk=1: settings.kk: unknown setting; did you mean 'k'? allowed: failover, k"
     ],
     "settings.k=3": ["--set settings.k=3: settings.k: needs 4 nodes, there are 3"],
-    "nodes=[": [
-        "--set nodes=[: not YAML: while parsing a flow node: expected the node content, but found '<stream end>'"
-    ],
+    "nodes=[": ["--set nodes=[: close the [ in the value with ]"],
 }
 
 

@@ -160,7 +160,10 @@ def test_every_crash_begins_with_the_first(acked: Acked, monkeypatch: pytest.Mon
             ("fuzz", "--bug", "zzz"),
             f"--bug zzz: unknown name (the nearest of {len(BUGS)} are: ",
         ),
-        (("fuzz", "--seeds", "0"), "acked fuzz: Invalid value for '--seeds': 0 is not in the range x>=1."),
+        (
+            ("fuzz", "--seeds", "0"),
+            "acked fuzz: Invalid value for '--seeds': 0 is not allowed; allowed: at least 1.",
+        ),
         (("fuzz", "--time", "nan"), "'nan' is not a finite number"),
         (("selftest", "--time", "inf"), "'inf' is not a finite number"),
         (("verify", "--time-limit", "nan"), "'nan' is not a finite number"),

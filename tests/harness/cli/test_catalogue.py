@@ -1,0 +1,85 @@
+"""`acked faults`, `modes`, `checkers` and `cases` ask the plug-ins and the machines themselves."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness import plugins
+from harness.cli.command_line import main
+from harness.scenario import assembly
+from harness.scenario.scenario import Asked
+
+THEIRS = '''
+from harness.api import Clocks
+
+class Warp:
+    """Warps the clocks."""
+    needs = (Clocks,)
+    inject = evidence = heal = None
+    def __init__(self, options): self.factor = options.get("factor", 9)
+    def target(self): return "all"
+'''
+
+
+def listed(*args: str, **env: str) -> dict[str, Any]:
+    argv = [sys.executable, "-m", "harness", *args, "--json"]
+    done = subprocess.run(argv, capture_output=True, check=True, env=os.environ | env)
+    return {entry["name"]: entry for entry in json.loads(done.stdout)[args[0]]}
+
+
+def defaults(entry: dict[str, Any]) -> dict[str, Any]:
+    return {field["name"]: field["default"] for field in entry["fields"]}
+
+
+@pytest.mark.cluster
+def test_faults_of_all_packages_with_their_machines_and_defaults(tmp_path: Path) -> None:
+    (tmp_path / "theirs.py").write_text(THEIRS)
+    (info := tmp_path / "theirs-1.dist-info").mkdir()
+    (info / "METADATA").write_text("Name: theirs\nVersion: 1\n")
+    (info / "entry_points.txt").write_text("[acked.faults]\nwarp = theirs:Warp\nbroken = gone:Gone\n")
+    faults = listed("faults", PYTHONPATH=str(tmp_path))
+    assert "can't be loaded" in faults.pop("broken")["description"][0]
+    warp = faults.pop("warp")
+    assert warp["description"] == ["Warps the clocks."]
+    assert defaults(warp).items() >= {("warp.factor", 9), ("target", "all")}
+    assert [warp["machines"][kind]["works"] for kind in ("sim", "local", "ssh")] == [True, False, None]
+    assert "share the host's clocks" in warp["machines"]["local"]["why"]
+    assert tuple(faults) == plugins.installed("acked.faults")
+    assert faults["kill"]["machines"]["local"]["works"]
+    assert faults["operate"]["fields"][0]["required"]
+    assert all(field["meaning"] for fault in faults.values() for field in fault["fields"])
+
+
+def test_each_option_of_a_checker_has_a_meaning_and_a_valid_default() -> None:
+    checkers = listed("checkers")
+    assert defaults(checkers["bank"]) == {"total": None, "negative": False}
+    for name in plugins.installed("acked.checkers"):
+        assert all(field["meaning"] for field in checkers[name]["fields"])
+        options = {key: value for key, value in defaults(checkers[name]).items() if value is not None}
+        assembly.checker(Asked(name=name, options=options))
+
+
+def test_a_mode_has_the_defaults_of_the_store() -> None:
+    (mode,) = listed("modes", "semi_sync").values()
+    assert defaults(mode).items() >= {
+        ("settings.k", 1),
+        ("settings.lease_ms", 600),
+        ("settings.retain_kb", 2048),
+    }
+
+
+@pytest.mark.cluster
+def test_a_case_says_what_to_install(tmp_path: Path) -> None:
+    (case,) = listed("cases", "litestream-stops", ACKED_RELEASES=str(tmp_path)).values()
+    assert "run `acked install litestream " in case["machines"]["local"]["why"]
+    assert case["machines"]["sim"]["works"] is False
+
+
+def test_a_misspelt_case_gets_the_nearest_name(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["cases", "reddis"]) == 64
+    assert "did you mean 'redis'?" in capsys.readouterr().err

@@ -1,0 +1,198 @@
+"""The real command on a real terminal of 80 columns, and without a terminal."""
+
+import contextlib
+import json
+import os
+import pty
+import re
+import select
+import shutil
+import subprocess
+import sys
+import termios
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from harness.cli.command_line import main
+from harness.record import progress, pruning
+from harness.record.recording import Recording
+
+LOSING = """
+name: losing
+mode: semi_sync
+machines: sim
+settings: {bug: promote-the-shortest-log}
+workload: {rate: 40}
+time_limit_s: 6
+faults:
+  - {partition: {shape: isolated}, target: n3, at_s: 1.5, for_s: 2}
+  - {kill: {}, target: primary, at_s: 3, for_s: 2}
+"""
+ENDLESS = """
+name: endless
+mode: async
+settings: {failover: manual}
+workload: {rate: 20, clients: 2}
+time_limit_s: 600
+faults: [{partition: {shape: isolated}, target: n3, at_s: 0}, {kill: {}, target: n2, at_s: 1}]
+"""
+DRAWING = re.compile(r"\x1b\[(?:[\d;]*m|\?25[hl]|1A|2K)")
+"""What Acked itself sends to a terminal: colours, and the moves that redraw the live view."""
+
+
+class Output:
+    """What a running command has printed."""
+
+    def __init__(self, process: subprocess.Popen[bytes], source: int) -> None:
+        self.process, self.source, self.raw = process, source, b""
+
+    @property
+    def text(self) -> str:
+        return DRAWING.sub("", re.sub("\r\n?", "\n", self.raw.decode(errors="replace")))
+
+    def until(self, *patterns: str) -> str:
+        """Read until all patterns have appeared, or without patterns until the command ends."""
+        end = time.monotonic() + 180
+        while not patterns or not all(re.search(pattern, self.text) for pattern in patterns):
+            assert select.select([self.source], [], [], 180)[0] and time.monotonic() < end, self.text[-2000:]
+            data = b""
+            with contextlib.suppress(OSError):  # a terminal signals its end with an error
+                data = os.read(self.source, 1 << 16)
+            if not data:
+                assert not patterns, self.text[-2000:]
+                self.process.wait()
+                break
+            self.raw += data
+        return self.text
+
+
+@contextlib.contextmanager
+def acked(folder: Path, *args: str, terminal: bool = True) -> Iterator[Output]:
+    source, sink = pty.openpty() if terminal else os.pipe()
+    if terminal:
+        termios.tcsetwinsize(sink, (24, 80))
+    env = {"PATH": os.environ["PATH"], "TERM": "xterm", "LANG": "C.UTF-8"}
+    argv = [sys.executable, "-m", "harness", *args]
+    with subprocess.Popen(
+        argv, cwd=folder, env=env, stdin=subprocess.DEVNULL, stdout=sink, stderr=sink
+    ) as process:
+        os.close(sink)
+        try:
+            yield Output(process, source)
+        finally:
+            process.kill()
+            os.close(source)
+
+
+def too_wide(text: str) -> list[str]:
+    """Return the lines that the terminal would break, apart from a path or a command on its own line."""
+    return [line for line in text.splitlines() if len(line) > 80 and not re.match(r"\S*/\S+$|`?acked ", line)]
+
+
+@pytest.fixture(scope="module")
+def lost(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Output]:
+    folder = tmp_path_factory.mktemp("terminal")
+    (folder / "s.yaml").write_text(LOSING)
+    with acked(folder, "run", "s.yaml", "--results", "kept") as output:
+        output.until()
+    return folder, output
+
+
+def test_a_run_ends_with_its_finding_and_its_page(lost: tuple[Path, Output]) -> None:
+    folder, output = lost
+    result = json.loads((folder / "kept/latest/results.json").read_text())
+    live, ending = output.text.split("VIOLATED: ")
+    words = " ".join(ending.split())
+    assert output.process.returncode == 1
+    assert f"{result['lost']} missing (provisional)" in live
+    assert '"node":"n3","role":"primary"' in (folder / "kept/latest" / progress.FILE).read_text()
+    assert words.startswith(f"{result['lost']} of {result['acknowledged']} acknowledged writes were lost")
+    assert words.count(result["causes"][0]["sentence"]) == 1
+    assert b"\x1b[2mnot judged" in output.raw
+    assert (folder / words.rpartition("page: ")[2]).is_file()
+    assert not too_wide(output.text)
+
+
+def test_the_live_view_does_not_change_a_simulated_history(lost: tuple[Path, Output]) -> None:
+    folder, _ = lost
+    with acked(folder, "replay", "s.yaml") as output:
+        assert not too_wide(output.until())
+    watched, unwatched = (folder / run / "history.jsonl" for run in ("kept/latest", "runs/latest/seed-0"))
+    assert watched.read_bytes() == unwatched.read_bytes()
+
+
+def test_a_finished_verification_and_a_killed_one(
+    lost: tuple[Path, Output], capsys: pytest.CaptureFixture[str]
+) -> None:
+    folder, _ = lost
+    with acked(folder, "verify", "s.yaml", "--machines", "sim") as output:
+        assert not too_wide(output.until())
+    assert "1 of 1 cell done" in output.text
+    assert main(["watch", str(folder / "runs")]) == 1
+    assert re.fullmatch(r"losing: violated: .*\nVIOLATED: .*\npage: .*\n", capsys.readouterr().out)
+    (folder / "runs/latest/verify.json").unlink()
+    shutil.rmtree(folder / "runs/latest/cells/losing")
+    assert main(["watch", str(folder / "runs")]) == 2
+    assert "stopped early, after 0 runs" in capsys.readouterr().out
+
+
+def test_a_finished_run_is_watched_at_once(
+    lost: tuple[Path, Output], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["watch", str(lost[0] / "kept/latest")]) == 1
+    assert capsys.readouterr().out.startswith("VIOLATED: ")
+
+
+@pytest.mark.cluster
+def test_a_real_run_is_logged_and_watched_until_it_is_killed(tmp_path: Path) -> None:
+    (tmp_path / "s.yaml").write_text(ENDLESS)
+    shown = (
+        r"running, \d+ min \d+ s left", r"[1-9]\d* operations/s", r"p99 [\d.]+ ms", r"lost so far:? +none seen",
+        "partition of n3, kill of n2", "n1 +primary", "n2 +does not answer", r"n3 .* lag [1-9]",
+    )  # fmt: skip
+    with acked(tmp_path, "run", "s.yaml", terminal=False) as run:
+        run.until(*shown)
+        assert b"\x1b" not in run.raw
+        with acked(tmp_path, "watch") as watch:
+            watch.until(*shown)
+            run.process.kill()
+            assert re.search("(?s)INCONCLUSIVE: the run ended before.*`acked check ", watch.until())
+    assert watch.process.returncode == 2
+    assert not too_wide(watch.text)
+    last = {sample.node: sample.role for sample in Recording(tmp_path / "runs/latest").statuses}
+    assert (last["n2"], len(last)) == (None, 3)
+    assert [run.spared for run in pruning.kept_in(tmp_path / "runs")] == [None]
+
+
+@pytest.mark.parametrize("options", [(), ("--json",)])
+def test_nothing_that_a_plug_in_says_commands_the_terminal(tmp_path: Path, options: tuple[str, ...]) -> None:
+    (tmp_path / "evil.py").write_text(r"""
+import warnings
+EVIL = "\x1b[2J\x9b\u202e\x07"
+print("printed" + EVIL)
+warnings.warn("warned" + EVIL)
+class Evil:
+    __doc__ = "described" + EVIL
+    name, accepts, check = "evil", (), None
+""")
+    with acked(tmp_path, "checkers", "evil.py:Evil", *options) as output:
+        text = output.until()
+    assert not re.search("[\x1b\x9b\u202e\x07]", text)
+    assert all(re.search(rf"{word}\S+\\u202e", text) for word in ("printed", "warned", "described"))
+
+
+@pytest.mark.parametrize(
+    "args", [("--help",), ("verify", "--help"), ("faults", "nothing"), ("modes", "sync")]
+)
+def test_help_errors_and_lists_fit(tmp_path: Path, args: tuple[str, ...]) -> None:
+    with acked(tmp_path, *args) as output:
+        assert 60 < max(map(len, output.until().splitlines())) <= 80
+
+
+@pytest.mark.parametrize(("rest", "phase"), [(b"", "run"), (b'{"name":"a","pha', "run"), (b"\xff\n", None)])
+def test_torn_or_damaged_progress_does_no_harm(tmp_path: Path, rest: bytes, phase: str | None) -> None:
+    (tmp_path / progress.FILE).write_bytes(b'{"name":"a","phase":"run"}\n' + rest)
+    assert getattr(progress.latest(tmp_path), "phase", None) == phase

@@ -103,6 +103,7 @@ def measure(name: str, made: str, path: Path) -> None:
                 m["value"] for m in session.send("Performance.getMetrics")["metrics"] if m["name"] == metric
             )
 
+        page.screenshot()  # the browser has finished starting
         began = time.monotonic()
         page.goto(path.as_uri())
         page.wait_for_selector(".tl-live")

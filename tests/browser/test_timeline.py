@@ -82,7 +82,7 @@ def drag(page, *shares):
 @pytest.mark.parametrize("script", [True, False])
 def test_the_picture_tells_the_run_with_and_without_script(report, visit, live, script):
     page = live(report) if script else visit(report, java_script_enabled=False)
-    told = ("primary · epoch.*down \\(kill\\)", "replica.*deletes \\d+ entries", "cut off.*primary")
+    told = ("primary · epoch.*down \\(kill\\)", "replica.*deleted \\d+ entries", "cut off.*primary")
     expect(page.locator(".tl-node")).to_have_text([re.compile(each, re.DOTALL) for each in told])
     expect(page.locator(".tl-fault")).to_contain_text(["partition n3", "kill n1"])
     lost = json.loads(report.with_name("results.json").read_text())["lost"]

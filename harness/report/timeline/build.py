@@ -73,7 +73,7 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
     facts = NodeFacts(names=names, samples=recording.statuses, deaths=result.deaths)
     if system and history.origin:
         names = assembly.node_names(recording.scenario.nodes)
-        every_ns = max(10_000_000, axis.end_ns // 2000)
+        every_ns = max(10_000_000, axis.end_ns // 8000)
         reports = node_reports.read(recording.folder, names, system, history.origin, every_ns=every_ns)
         facts = replace(facts, names=names, reported=reports.events, complete=not reports.cut)
         if reports.events and not reports.cut:
@@ -125,7 +125,7 @@ def _axis(
     zero_ns = start_ns if start_ns > _EXACT_IN_SCRIPTS else 0
     return TimeAxis(
         start_ns=start_ns,
-        end_ns=end_ns + max(5, (end_ns - start_ns) // 200),
+        end_ns=end_ns + max(5, (end_ns - start_ns) // 100),
         zero_ns=zero_ns,
         timed=history.timed,
         unix_ms=history.origin.unix_ms if history.origin and history.timed and not zero_ns else None,

@@ -9,7 +9,7 @@ from harness.api.observer import StatusSample
 from harness.report.timeline.lanes import DOWN
 from harness.report.timeline.tracks import Track
 
-MOST_TIMES = 3000
+MOST_TIMES = 4000
 
 
 class LagLines(Struct, frozen=True, kw_only=True):

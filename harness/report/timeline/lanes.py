@@ -51,7 +51,9 @@ def of_node(node: str, facts: NodeFacts, episodes: Sequence[Episode], end_ns: in
     truncations = list(_truncations(reported))
     rejoins = list(_rejoins(roles, facts.dropped_ns.get(node, ())))
     deletions = [*truncations, *rejoins]
-    changes = sorted([*(each.from_ns for each in (*roles, *conditions)), *(at_ns for at_ns, _ in deletions)])
+    # A node that deleted entries soon learns the new epoch. The label of the deletion outlasts that change.
+    others = [role for role in roles if role.look != "tl-replica" or not _soon_after(role.from_ns, deletions)]
+    changes = sorted([*(each.from_ns for each in (*others, *conditions)), *(at_ns for at_ns, _ in deletions)])
     conditions += (Stretch(at_ns, _next(changes, at_ns, end_ns), DELETING, text) for at_ns, text in deletions)
     moments = [
         *_reported(reported),
@@ -64,6 +66,10 @@ def of_node(node: str, facts: NodeFacts, episodes: Sequence[Episode], end_ns: in
         periods=_overlaid([*conditions, *roles], end_ns),
         moments=sorted(moments, key=lambda moment: moment.from_ns),
     )
+
+
+def _soon_after(at_ns: int, deletions: Sequence[tuple[int, str]]) -> bool:
+    return any(0 <= at_ns - deleted_ns < 1_000_000_000 for deleted_ns, _ in deletions)
 
 
 def _role(sample: StatusSample) -> tuple[str, str]:
@@ -128,7 +134,7 @@ def _truncations(reported: Sequence[events.NodeEvent]) -> Iterator[tuple[int, st
     for _, alike in groupby(reported, key=type):
         if parts := [event for event in alike if isinstance(event, events.Truncated)]:
             count = sum(part.last - part.first + 1 for part in parts)
-            yield parts[-1].at_ns, f"deletes {count:,} {'entry' if count == 1 else 'entries'}"
+            yield parts[-1].at_ns, f"deleted {count:,} {'entry' if count == 1 else 'entries'}"
 
 
 def _rejoins(roles: Sequence[Stretch], dropped_ns: Sequence[int]) -> Iterator[tuple[int, str]]:
@@ -137,7 +143,7 @@ def _rejoins(roles: Sequence[Stretch], dropped_ns: Sequence[int]) -> Iterator[tu
     for role in roles:
         if role.look == "tl-replica" and (count := bisect_right(dropped_ns, role.from_ns) - told):
             told += count
-            yield role.from_ns, f"rejoins and drops {plural(count, 'acknowledged write')}"
+            yield role.from_ns, f"dropped {plural(count, 'acknowledged write')}"
 
 
 def _reported(reported: Sequence[events.NodeEvent]) -> Iterator[Stretch]:

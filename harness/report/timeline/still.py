@@ -149,7 +149,7 @@ def _line(xs: Sequence[float], heights: Sequence[float | None]) -> str:
 
 
 def _edges(axis: TimeAxis, operations: int) -> range:
-    step = int(_round_step(max(1, (axis.end_ns - axis.start_ns) / min(_BARS, max(30, operations / 8)))))
+    step = int(_round_step(max(1, (axis.end_ns - axis.start_ns) / min(_BARS, max(80, operations / 8)))))
     return range(axis.start_ns // step * step, axis.end_ns + step, step)
 
 

@@ -72,7 +72,7 @@ def test_reports_give_roles_epochs_lag_and_deletions():
     ]  # fmt: skip
     facts = {"reported": reported, "samples": list(replay.samples(reported, NODES[:2], range(0, 10 * S, S)))}
     assert lane("n1", [episode(from_s=3, until_s=5)], **facts) == [
-        (0, "primary · epoch 1"), (3, "down (kill)"), (6, "replica"), (7, "deletes 2 entries · replica · epoch 2"),
+        (0, "primary · epoch 1"), (3, "down (kill)"), (6, "replica"), (7, "deleted 2 entries · replica · epoch 2"),
     ]  # fmt: skip
     assert lane("n2", **facts) == [(0, "replica"), (2, "behind · replica"), (4, "primary · epoch 2")]
     assert lane("n3", **facts) == [(0, "witness")]
@@ -96,7 +96,7 @@ def test_samples_and_episodes_give_the_lane_of_a_database():
     samples = [StatusSample(at_ns=at_s * S, node="n1", role=role) for at_s, role in enumerate(roles)]
     assert lane("n1", [episode()], samples=samples, dropped_ns={"n1": [S, S + 1]}) == [
         (0, "primary"), (2, "down (kill)"), (4, "no answer"),
-        (5, "rejoins and drops 2 acknowledged writes · replica"),
+        (5, "dropped 2 acknowledged writes · replica"),
     ]  # fmt: skip
 
 

@@ -70,7 +70,7 @@ function summarise(data, view, most) {
   const { counted, singles, levels } = data, { from, until, wanted } = view;
   const within = ({ at }, margin) => bisect(at, until + margin) - bisect(at, from - margin);
   const coarse = within(counted, data.slice / 2);
-  const bars = clamp((coarse + within(singles, 0)) / 8, 30, most);
+  const bars = clamp((coarse + within(singles, 0)) / 8, Math.min(80, most), most);
   const step = roundStep(Math.max((until - from) / bars, coarse ? data.slice : 1));
   const first = Math.floor(from / step) * step, length = Math.ceil((until - first) / step);
   const counts = LAYERS.map(() => new Uint32Array(length)), histogram = new Uint32Array(length * levels);

@@ -127,9 +127,12 @@ class Plots {
   cloud(ctx, width, height, mark) {
     const columns = Math.ceil(width / CELL), rows = Math.ceil(height / CELL), grid = scatter(this.data, this.view, columns, rows);
     const pen = canvas(columns, rows), image = pen.createImageData(columns, rows), others = LAYERS.map(() => new Map());
-    const densest = Math.log(grid.reduce((most, count) => Math.max(most, count), 4));
+    let most = 4;
+    for (let i = 0; i < grid.length; i += 4) if (grid[i] > most) most = grid[i];
+    const densest = Math.log(most);
     for (let i = 0; i < grid.length; i++) {
-      if (!grid[i]) continue;
+      // A few unknown or failed operations must not cover many acknowledged ones. A lost write always shows.
+      if (!grid[i] || (i & 3) > LOST && 5 * grid[i] < grid[i & ~3]) continue;
       const x = (i >> 2) % columns, y = (i >> 2) / columns | 0;
       if (i & 3) others[i & 3].set((y >> 1) * columns + (x >> 1), [(x + 0.5) * width / columns, (y + 0.5) * height / rows]);
       else image.data[i + 3] = 95 + 150 * Math.log(grid[i]) / densest;
@@ -139,7 +142,7 @@ class Plots {
     pen.fillRect(0, 0, columns, rows);
     ctx.imageSmoothingEnabled = false;
     ctx.drawImage(pen.canvas, 0, 0, width, height);
-    for (let layer = LAYERS.length - 1; layer > KEPT; layer--) others[layer].forEach(([x, y]) => mark(layer, x, y, 1.6, 0.85));
+    for (let layer = LAYERS.length - 1; layer > KEPT; layer--) others[layer].forEach(([x, y]) => mark(layer, x, y, others[layer].size < 50 ? 3.2 : 1.6, 0.9));
   }
 }
 

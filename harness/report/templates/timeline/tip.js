@@ -42,12 +42,18 @@ function describePeriods({ data, clocks, span, width }, at) {
   return data.tracks.flatMap(({ kind, name, periods }) => {
     if (kind === "fault") {
       return periods.filter(({ from, until }) => from <= at && at <= Math.max(until, from + 3 * span / width)).slice(-MOST_MOMENTS)
-        .map(({ from, until, label }) => ["fault", label, element("small", "", "", ` ${clocks.run(from)} to ${clocks.run(until)}`)]);
+        .map(({ from, until, label }) => ["fault", `${label} `, element("small", "", "", `${clocks.run(from)} to ${clocks.run(until)}`)]);
     }
     const period = periods.findLast(({ from, until }) => from <= at && at <= until);
-    const lag = data.lag?.lines[data.lag.nodes.indexOf(name)]?.[bisect(data.lag.at, at + 1) - 1];
+    const lag = data.lag && lagAt(data.lag, name, at);
     return period?.label ? [[name, period.label, lag ? element("small", "", "", ` lag ${clocks.duration(lag)}`) : ""]] : [];
   });
+}
+
+// Returns the node's lag in the sample that is nearest to a time.
+function lagAt({ at, nodes, lines }, node, time) {
+  const after = bisect(at, time);
+  return lines[nodes.indexOf(node)]?.[at[after] - time < time - at[after - 1] ? after : after - 1];
 }
 
 function describeMoments({ data, clocks, span, width }, at) {

@@ -116,8 +116,11 @@ class View {
     const place = (from, until) => `left:${this.percent(from)}%;width:${this.percent(until) - this.percent(from)}%`;
     const inView = ({ from, until }) => this.from <= until && from <= this.until;
     const crowded = this.data.tracks.flatMap(({ kind, periods }) => kind === "fault" ? periods.filter(inView) : []).length > MOST_SHADES;
+    this.part("stage").classList.toggle("tl-crowded", crowded);
     this.data.tracks.forEach((track, index) => {
-      const periods = this.visible(track.periods, 2), made = [], labels = [];
+      const column = (at) => Math.floor(at * this.width / this.span / 2);
+      const covers = ({ from, until, look }) => column(from) < column(until) || look.includes("tl-deleting");
+      const periods = this.visible(crowded && track.kind === "node" ? track.periods.filter(covers) : track.periods, 2), made = [], labels = [];
       periods.forEach(({ from, until, look, label }, i) => {
         const room = track.kind === "node" || crowded ? until : periods[i + 1]?.from ?? this.until;
         made.push(element("i", from < this.from ? `${look} tl-continued` : look, place(from, until)));
@@ -128,7 +131,7 @@ class View {
       });
       const story = track.kind === "story";
       const moments = story ? track.moments.filter(inView) : crowded ? [] : this.visible(track.moments, 12);
-      let x = -Infinity;
+      let x = story ? -50 * PIN / this.width : 0;
       moments.forEach(({ from, look, label }, i) => {
         const room = story ? 100 * PIN / this.width : 0;
         x = Math.min(Math.max(this.percent(from), x + room), 100 - (moments.length - i - 0.5) * room);

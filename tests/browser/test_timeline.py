@@ -161,7 +161,7 @@ def test_a_step_of_the_story_zooms_and_the_view_is_filtered_and_printed(report, 
     start, span = period(page)
     assert (start + span / 2, span) == near(int(link.get_attribute("data-at-ns")) / S, whole / 5)
     expect(page.locator(".tl-tip")).to_contain_text("n3 PRIMARY")
-    assert page.pdf().startswith(b"%PDF")
+    assert b"/FontDescriptor" in page.pdf(format="A4"), "the printed pages are blank"
     assert period(page) == (start, span)
     page.press(".tl-stage", "0")
     page.emulate_media(media="print")

@@ -1,5 +1,6 @@
 """What `acked site` and `acked serve` share: the folders of results, and their indexes."""
 
+import functools
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -15,8 +16,9 @@ folders = click.argument("folders", metavar="[FOLDER]...", type=options.FOLDER, 
 rebuild = click.option("--rebuild", is_flag=True, help="Discard the index, and read all runs again.")
 
 
+@functools.cache
 def warn(line: str) -> None:
-    """Print a problem that does not end the command."""
+    """Print a problem that does not end the command, once."""
     say(f"acked: {line}", err=True)
 
 

@@ -26,6 +26,8 @@ NIGHT = "night"
 MOST_EXAMPLES = 3
 """A page links to this many runs of a cell in one night. The comparison offers all runs."""
 
+_DAY, _MINUTE, _SECOND = 10, 16, 19
+
 
 class RunLink(Struct, frozen=True, array_like=True, gc=False):
     """A run that a page links to. `id` is unique in the batch."""
@@ -94,22 +96,34 @@ class RunBatch(Struct, frozen=True, kw_only=True):
     open: frozenset[tuple[str, str]] = frozenset()
     selftest: SelfTest | None = None
     track_record: TrackRecord | None = None
+    precision: int = _MINUTE
+    """How many characters of the start time the label shows."""
 
     @property
     def time(self) -> str:
         """The start in UTC."""
-        return self.started.isoformat(" ")[:16]
+        return self.started.isoformat(" ")[:_MINUTE]
 
     @property
     def label(self) -> str:
         """The name that the user chose, or else the time and the rest of the folder's name."""
         stamp = re.match(r"\d{8}T\d{6}Z-?", self.name)
-        return f"{self.time} {self.name[stamp.end() :]}".rstrip() if stamp else self.name
+        time = self.started.isoformat(" ")[: self.precision]
+        return f"{time} {self.name[stamp.end() :]}".rstrip() if stamp else self.name
 
     @property
     def runs(self) -> int:
         """The number of runs."""
         return sum(mark.runs for mark in self.marks)
+
+
+def precision(start: datetime, starts: Sequence[str]) -> int:
+    """Return how much of a night's start tells it from the others. `starts` has all of them in ISO format."""
+    for length in (_DAY, _MINUTE):
+        prefix = start.isoformat()[:length]
+        if sum(each.startswith(prefix) for each in starts) == 1:
+            return length
+    return _SECOND
 
 
 def slug(name: str) -> str:

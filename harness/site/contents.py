@@ -66,16 +66,18 @@ class Site:
 
     def _add(self, index: RunIndex) -> Iterator[tuple[tuple[bool, float], str, SiteRun]]:
         """Take in the batches of an index, and yield their kept runs, each with its place in the order."""
-        nights = []
+        found = (entry.batch for entry in index.entries.values() if entry.batch)
+        nights, starts = [], [batch.started.isoformat() for batch in found if batch.kind == NIGHT]
         for folder, entry in index.entries.items():
             self.damaged += entry.damaged
             if (batch := entry.batch) is None:
                 continue
             while batch.id in self._by_id:
                 batch = replace(batch, id=f"{batch.id}-2")
-            self._by_id[batch.id] = batch
             if batch.kind == NIGHT:
+                batch = replace(batch, precision=batches.precision(batch.started, starts))
                 nights.append(batch)
+            self._by_id[batch.id] = batch
             links = (link for mark in batch.marks if batch.kept for link in mark.examples)
             quiet = {link.id for link in links if link.state.verdict is Verdict.HOLDS}
             for name, home in batch.kept.items():
@@ -105,6 +107,8 @@ class Site:
     def _grid(self, grids: Sequence[str], number: int) -> str:
         nights = self.nights[number * COLUMNS :][:COLUMNS]
         columns = [(night, night.label, {mark.cell: mark for mark in night.marks}) for night in nights]
+        rows = [cell for name, cell in self.cells.items() if any(name in marks for *_, marks in columns)]
+        bad = {mark.cell for night in nights for mark in night.marks if mark.state is CellState.FAILING}
         figures = [
             (
                 night,
@@ -118,7 +122,7 @@ class Site:
             grids=grids,
             number=number,
             columns=columns,
-            rows=[cell for name, cell in self.cells.items() if any(name in marks for *_, marks in columns)],
+            rows=sorted(rows, key=lambda cell: (not cell.planned, cell.state.rank(), cell.name not in bad)),
             regressions=cells.regressions(self.cells.values()),
             trends=trends.of(figures),
         )

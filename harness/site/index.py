@@ -93,11 +93,11 @@ class RunIndex:
                 if rebuild or not self._try_update(stamps):
                     self.entries = {}
                     self._file.unlink(missing_ok=True)  # SQLite discards the journal of an empty database
-                    self._update(self._file, stamps)
+                    self._update(stamps)
         except (AckedError, OSError, sqlite3.Error) as error:
-            reason = error.__cause__ or error
+            reason = getattr(error.__cause__ or error, "strerror", error)
             self._warn(f"{self._file}: not saved, so the next start reads the runs again: {reason}")
-            self._update(":memory:", stamps)
+            self._update_in_memory(stamps)
         self._seen = stamps
         return True
 
@@ -120,7 +120,7 @@ class RunIndex:
     def _try_update(self, stamps: dict[Path, str]) -> bool:
         """Update the file. Return False if only a new file can help."""
         try:
-            self._update(self._file, stamps)
+            self._update(stamps)
         except (DamagedError, sqlite3.DatabaseError, zlib.error, ValueError, TypeError) as error:
             if any(name in getattr(error, "sqlite_errorname", "") for name in _NOT_DAMAGE):
                 raise
@@ -128,8 +128,17 @@ class RunIndex:
             return False
         return True
 
-    def _update(self, file: Path | str, stamps: dict[Path, str]) -> None:
-        with contextlib.closing(sqlite3.connect(file)) as database:
+    def _update_in_memory(self, stamps: dict[Path, str]) -> None:
+        entries, past = {}, b""
+        for folder, stamp in stamps.items():
+            if (entry := self.entries.get(folder)) is None or entry.stamp != stamp:
+                entry, _ = _read(folder, stamp, past)
+                self.folders_read += 1
+            entries[folder], past = entry, entry.past or past
+        self.entries = entries
+
+    def _update(self, stamps: dict[Path, str]) -> None:
+        with contextlib.closing(sqlite3.connect(self._file)) as database:
             _prepare(database, check=not self.entries)
             saved = dict(database.execute("SELECT name, stamp FROM folders"))
             entries, past = {}, b""

@@ -93,7 +93,7 @@ def test_any_two_runs_stand_side_by_side(visit, month):
     expect(page.locator("output")).to_contain_text("lacks the run")
 
 
-def test_every_kind_of_page_is_accessible_and_shows_hostile_text_as_text(visit, audit, month):
+def test_the_pages_are_accessible_and_show_hostile_text_as_text(visit, audit, month):
     (finding,) = month.glob("findings/script*")
     page = visit(month / "index.html")
     for name in ("index", "batches/n29", "cells/excused", f"findings/{finding.stem}", "findings", "compare"):

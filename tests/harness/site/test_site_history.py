@@ -119,3 +119,10 @@ def test_figures_come_from_fixed_seeds_and_a_night_without_one_is_a_gap():
     duration, rto, p99 = trends.of([(None, False, (0, value, None)) for value in (4, 2, None, 1)])
     assert (rto.top, rto.path, p99.path) == ("4.00 s", "M12.5 75.0h0M62.5 50.0h0L87.5 0.0h0", "")
     assert {point.y for point in duration.points} == {100}
+
+
+def test_a_night_is_labelled_with_as_much_of_its_time_as_tells_it_from_the_others(tmp_path):
+    for number, days in enumerate((0, 1, 1.5, 1.5001)):
+        save(tmp_path, days, run("a")).rename(tmp_path / f"20260101T00000{number}Z")
+    labels = ["2026-01-02 12:00:08", "2026-01-02 12:00:00", "2026-01-02 00:00", "2026-01-01"]
+    assert [night.label for night in site_of(tmp_path).nights] == labels

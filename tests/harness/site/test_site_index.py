@@ -80,6 +80,8 @@ def test_a_file_of_somebody_else_stays_as_it_is(root, linked):
     index = indexed(root, warnings)
     index.refresh(rebuild=True)
     assert len(Site([index]).nights) == 2 and "not saved" in warnings[0]
+    save(root, 2, run("a"))
+    assert index.refresh() and index.folders_read == 3
     assert file.read_bytes() == before
 
 

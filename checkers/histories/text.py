@@ -75,7 +75,7 @@ def first_case(
     """Return a diagnosis that tells the first of the cases, if there is one.
 
     A case is the rest of a sentence about an operation, and the rows of the story, which end with that operation.
-    `wrong` has the rows of all operations that went wrong.
+    `wrong` has the rows of all operations that went wrong. With the clause "lost", these are the lost writes.
     """
     for what, (*before, row) in islice(cases, 1):
         answered_ns, who = int(history.return_ns[row]), f"operation {history.id[row]}"
@@ -94,7 +94,8 @@ def first_case(
                     decisive(max(0, answered_ns), f"{who} {what}"),
                 )
             ),
-            operations=history.id[[row, *wrong]].tolist(),
+            operations=history.id[[*wrong] if clause == "lost" else [row, *wrong]].tolist(),
+            lost=clause == "lost",
         )
     return UNSET
 

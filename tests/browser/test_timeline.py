@@ -204,10 +204,10 @@ def test_summaries_count_exactly_and_a_line_of_a_log_finds_its_time(tmp_path, li
 
 def test_a_jepsen_history_shows_its_nemesis_and_hostile_text_stays_text(tmp_path, live):
     entries = (
-        ("invoke", 0, "write", HOSTILE), ("ok", 0, "write", HOSTILE),
+        ("invoke", 0, "add", HOSTILE), ("ok", 0, "add", HOSTILE),
         ("info", "nemesis", "kill", {HOSTILE: "killed"}), ("info", "nemesis", "start", None),
         ("info", "nemesis", "start-partition", ["isolated", {"n2": [HOSTILE], HOSTILE: ["n2"]}]),
-        ("invoke", 1, "read", None), ("ok", 1, "read", 7),
+        ("invoke", 1, "read", None), ("ok", 1, "read", []),
     )  # fmt: skip
     fields = ("time", "type", "process", "f", "value")
     maps = [dict(zip(fields, (n * S, *entry), strict=True)) for n, entry in enumerate(entries)]
@@ -217,6 +217,7 @@ def test_a_jepsen_history_shows_its_nemesis_and_hostile_text_stays_text(tmp_path
     expect(page.locator(".tl-node")).to_have_text([f"{shown}down (kill)cut off", "n2cut off"])
     expect(page.locator(".tl-fault .tl-name")).to_have_text(["kill", "partition"])
     page.press(".tl-stage", "n")
-    expect(page.locator(".tl-tip")).to_contain_text(f"write {shown}")
+    expect(page.locator(".tl-tip")).to_contain_text(f"add {shown}")
+    expect(page.locator(".tl-count-lost")).to_have_text("1")
     assert "\u202e" not in page.content()
     assert page.locator("img").count() == 0

@@ -135,13 +135,30 @@ class MapCollector:
         """Count an entry that is not from a client. `f` is the name of its operation, if it has one."""
         if isinstance(f, str):
             timed = type(time_ns) is int and 0 <= time_ns < WIDE
-            self._nemesis.append(NemesisEvent(len(self._events), time_ns if timed else NONE, f, value))
+            self._nemesis.append(
+                NemesisEvent(len(self._events), time_ns if timed else NONE, f, _shallow(value))
+            )
         self._skipped += 1
 
     def events(self) -> Events:
         """Return the collected events. Raises TypeError if a value is unreadable."""
         events = events_of(self._events, [event.outcome is None for event in self._events])
         return replace(events, skipped=self._skipped, nemesis=tuple(self._nemesis))
+
+
+def _shallow(value: Any, depth: int = 8) -> Any:
+    """Drop what is nested too deeply to be sent between processes, or to be shown."""
+    if isinstance(value, dict):
+        return (
+            {_shallow(key, depth - 1): _shallow(each, depth - 1) for key, each in value.items()}
+            if depth
+            else "…"
+        )
+    if isinstance(value, Tagged | Unreadable):
+        return _shallow(value.value, depth - 1) if depth and isinstance(value, Tagged) else "…"
+    if isinstance(value, list | tuple):
+        return type(value)(_shallow(each, depth - 1) for each in value) if depth else "…"
+    return value
 
 
 def _shown(value: Any) -> str:

@@ -65,3 +65,8 @@ def test_the_nemesis_is_kept_with_its_times_and_values(table, monkeypatch):
     untimed = '{:type :info, :f :kill, :value {"n1" :killed}, :process :nemesis}\n'
     found = table(WRITTEN + nemesis(":kill", 30) + untimed + READ).nemesis
     assert [(e.time_ns, e.f, e.value) for e in found] == [(30, "kill", None), (60, "kill", {"n1": "killed"})]
+
+
+def test_a_deeply_nested_value_of_the_nemesis_is_cut_short(table):
+    (event,) = table(nemesis(":kill", 5).replace("nil", "[" * 3000 + "]" * 3000) + WRITTEN).nemesis
+    assert event.value == [[[[[[[["…"]]]]]]]]

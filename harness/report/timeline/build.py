@@ -21,7 +21,7 @@ from harness.report.timeline import lag, lanes, nemesis, operations, replay, sti
 from harness.report.timeline.lanes import NodeFacts
 from harness.report.timeline.operations import LAYERS, Plotted
 from harness.report.timeline.still import Panel, TimeAxis
-from harness.report.timeline.tracks import Stretch, Track, shown
+from harness.report.timeline.tracks import Track, TrackSpan, shown
 from harness.scenario import assembly
 from harness.text import brief
 from harness.verdict import Verdict
@@ -56,7 +56,7 @@ class Timeline(Struct, frozen=True, kw_only=True):
         return {look for _, each in self.entries for look in each.look.split()}
 
     @property
-    def entries(self) -> list[tuple[Track, Stretch]]:
+    def entries(self) -> list[tuple[Track, TrackSpan]]:
         """All periods and moments on the axis, by time."""
         found = [(track, each) for track in self.tracks for each in (*track.moments, *track.periods)]
         inside = (entry for entry in found if entry[1].until_ns >= self.axis.start_ns)
@@ -203,12 +203,12 @@ def _story(history: History, plotted: Plotted, causes: Sequence[RootCause]) -> l
         if timed and not place:
             for number, at_ns, step in timed[:MOST_PINS]:
                 look = decisive if step.decisive else "tl-pin"
-                pins.append(Stretch(at_ns, at_ns, look, str(number), shown(brief(step.text))))
+                pins.append(TrackSpan(at_ns, at_ns, look, str(number), shown(brief(step.text))))
         else:
             times_ns = [at_ns for _, at_ns, step in timed if step.decisive]
             times_ns += plotted.at_ns[history.id == cause.operation].tolist()
             pins += (
-                Stretch(at_ns, at_ns, decisive, "!", shown(brief(cause.title))) for at_ns in times_ns[:1]
+                TrackSpan(at_ns, at_ns, decisive, "!", shown(brief(cause.title))) for at_ns in times_ns[:1]
             )
     pins.sort(key=lambda pin: pin.from_ns)
     return [Track(kind="story", name="finding", moments=pins)] if pins else []

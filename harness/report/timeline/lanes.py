@@ -13,7 +13,7 @@ from harness.api.machine import CLIENTS, Death
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.report import node_events
-from harness.report.timeline.tracks import Stretch, Track, shown
+from harness.report.timeline.tracks import Track, TrackSpan, shown
 from harness.text import plural
 
 BEHIND_S = 0.25
@@ -46,7 +46,7 @@ def of_node(node: str, facts: NodeFacts, episodes: Sequence[Episode], end_ns: in
     conditions = [*_struck(node, facts.names, episodes, end_ns), *_periods(lags, end_ns)]
     starts = [event.at_ns for event in reported if isinstance(event, events.Started)]
     if starts and facts.complete:
-        conditions += (Stretch(death.at_ns, death.at_ns, DOWN, "down (died)") for death in deaths)
+        conditions += (TrackSpan(death.at_ns, death.at_ns, DOWN, "down (died)") for death in deaths)
         conditions = [_until_restart(each, starts, end_ns) for each in conditions]
     truncations = list(_truncations(reported))
     rejoins = list(_rejoins(roles, facts.dropped_ns.get(node, ())))
@@ -54,7 +54,9 @@ def of_node(node: str, facts: NodeFacts, episodes: Sequence[Episode], end_ns: in
     # A node that deleted entries soon learns the new epoch. The label of the deletion outlasts that change.
     others = [role for role in roles if role.look != "tl-replica" or not _soon_after(role.from_ns, deletions)]
     changes = sorted([*(each.from_ns for each in (*others, *conditions)), *(at_ns for at_ns, _ in deletions)])
-    conditions += (Stretch(at_ns, _next(changes, at_ns, end_ns), DELETING, text) for at_ns, text in deletions)
+    conditions += (
+        TrackSpan(at_ns, _next(changes, at_ns, end_ns), DELETING, text) for at_ns, text in deletions
+    )
     moments = [
         *_reported(reported),
         *(_moment(at_ns, f"{node} {text}", grave=True) for at_ns, text in rejoins),
@@ -80,28 +82,28 @@ def _role(sample: StatusSample) -> tuple[str, str]:
     return f"tl-{sample.role}", " · ".join(filter(None, words))
 
 
-def _periods(states: Sequence[tuple[int, str, str]], end_ns: int) -> list[Stretch]:
+def _periods(states: Sequence[tuple[int, str, str]], end_ns: int) -> list[TrackSpan]:
     """Turn times with a look and a label into periods. An empty look leaves a gap."""
     changes = [next(same) for _, same in groupby(states, key=lambda state: state[1:])]
     return [
-        Stretch(at_ns, until_ns, look, label)
+        TrackSpan(at_ns, until_ns, look, label)
         for (at_ns, look, label), (until_ns, _, _) in pairwise([*changes, (end_ns, "", "")])
         if look and at_ns < until_ns
     ]
 
 
-def _struck(node: str, nodes: Sequence[str], episodes: Sequence[Episode], end_ns: int) -> Iterator[Stretch]:
+def _struck(node: str, nodes: Sequence[str], episodes: Sequence[Episode], end_ns: int) -> Iterator[TrackSpan]:
     """Yield the periods in which a proven fault kept the node down or cut off."""
     for episode in episodes:
         if not episode.bit:
             continue
         period = episode.from_ns, episode.healing_ns or episode.until_ns or end_ns
         if node in episode.targets and episode.has_effect(Effect.KILLED):
-            yield Stretch(*period, DOWN, f"down ({episode.fault})")
+            yield TrackSpan(*period, DOWN, f"down ({episode.fault})")
         elif node in episode.targets and episode.has_effect(Effect.PAUSED):
-            yield Stretch(*period, DOWN, "paused")
+            yield TrackSpan(*period, DOWN, "paused")
         elif label := _cut_off(node, nodes, episode):
-            yield Stretch(*period, CUT, label)
+            yield TrackSpan(*period, CUT, label)
 
 
 def _cut_off(node: str, nodes: Sequence[str], episode: Episode) -> str:
@@ -117,7 +119,7 @@ def _cut_off(node: str, nodes: Sequence[str], episode: Episode) -> str:
     return names and f"cut off from {names}"
 
 
-def _until_restart(period: Stretch, starts_ns: Sequence[int], end_ns: int) -> Stretch:
+def _until_restart(period: TrackSpan, starts_ns: Sequence[int], end_ns: int) -> TrackSpan:
     """Let a node that is down stay so until it reports its next start."""
     if not period.label.startswith("down"):
         return period
@@ -137,7 +139,7 @@ def _truncations(reported: Sequence[events.NodeEvent]) -> Iterator[tuple[int, st
             yield parts[-1].at_ns, f"deleted {count:,} {'entry' if count == 1 else 'entries'}"
 
 
-def _rejoins(roles: Sequence[Stretch], dropped_ns: Sequence[int]) -> Iterator[tuple[int, str]]:
+def _rejoins(roles: Sequence[TrackSpan], dropped_ns: Sequence[int]) -> Iterator[tuple[int, str]]:
     """Yield the moments at which a former primary became a replica, and so gave up its lost writes."""
     told = 0
     for role in roles:
@@ -146,7 +148,7 @@ def _rejoins(roles: Sequence[Stretch], dropped_ns: Sequence[int]) -> Iterator[tu
             yield role.from_ns, f"dropped {plural(count, 'acknowledged write')}"
 
 
-def _reported(reported: Sequence[events.NodeEvent]) -> Iterator[Stretch]:
+def _reported(reported: Sequence[events.NodeEvent]) -> Iterator[TrackSpan]:
     """Yield the notable reports, without immediate repetitions."""
     notable = (event for event in reported if not node_events.is_routine(event))
     for text, same in groupby(notable, key=node_events.describe):
@@ -156,11 +158,11 @@ def _reported(reported: Sequence[events.NodeEvent]) -> Iterator[Stretch]:
         )
 
 
-def _moment(at_ns: int, text: str, *, grave: bool) -> Stretch:
-    return Stretch(at_ns, at_ns, "tl-moment tl-grave" if grave else "tl-moment", "", shown(text))
+def _moment(at_ns: int, text: str, *, grave: bool) -> TrackSpan:
+    return TrackSpan(at_ns, at_ns, "tl-moment tl-grave" if grave else "tl-moment", "", shown(text))
 
 
-def _overlaid(periods: Sequence[Stretch], end_ns: int) -> list[Stretch]:
+def _overlaid(periods: Sequence[TrackSpan], end_ns: int) -> list[TrackSpan]:
     """Combine overlapping periods into one sequence. Among equals, the earlier one in `periods` comes first."""
     edges = sorted((at_ns, number) for number, p in enumerate(periods) for at_ns in (p.from_ns, p.until_ns))
     active, states = set[int](), []
@@ -171,7 +173,7 @@ def _overlaid(periods: Sequence[Stretch], end_ns: int) -> list[Stretch]:
     return _periods(states, end_ns)
 
 
-def _state(active: Sequence[Stretch]) -> tuple[str, str]:
+def _state(active: Sequence[TrackSpan]) -> tuple[str, str]:
     """Return the look and the label of the gravest condition and the role."""
     if any(each.look == CUT for each in active):  # the cut explains the silence
         active = [each for each in active if each.label != "no answer"]

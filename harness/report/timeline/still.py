@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from harness.report.timeline.lag import LagLines
 from harness.report.timeline.operations import LAYERS, LOST, Plotted
-from harness.report.timeline.tracks import Stretch
+from harness.report.timeline.tracks import TrackSpan
 
 _BARS = 150
 _COLUMNS, _ROWS = 300, 50
@@ -55,9 +55,9 @@ class TimeAxis(Struct, frozen=True, kw_only=True):
         unit = min(3, int(math.log10(ns)) // 3)
         return f"{ns / 1000**unit:g} {('ns', 'µs', 'ms', 's')[unit]}"
 
-    def visible(self, stretches: Iterable[Stretch], columns: int = _COLUMNS) -> list[Stretch]:
+    def visible(self, stretches: Iterable[TrackSpan], columns: int = _COLUMNS) -> list[TrackSpan]:
         """Return the stretches on the axis. Of those that look alike and end in one column, the first is kept."""
-        kept: dict[tuple[str, int], Stretch] = {}
+        kept: dict[tuple[str, int], TrackSpan] = {}
         for each in stretches:
             if each.until_ns >= self.start_ns and each.from_ns <= self.end_ns:
                 kept.setdefault((each.look, int(self.x(each.until_ns) * columns / 100)), each)

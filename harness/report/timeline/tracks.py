@@ -14,7 +14,7 @@ MOST_KINDS = 8
 MOST_ROWS_OF_A_KIND = 3
 
 
-class Stretch(Struct, frozen=True, array_like=True):
+class TrackSpan(Struct, frozen=True, array_like=True):
     """A period or a moment in a row. `look` has CSS classes, and `detail` appears on hover."""
 
     from_ns: int
@@ -29,8 +29,8 @@ class Track(Struct, frozen=True, kw_only=True):
 
     kind: str
     name: str
-    periods: Sequence[Stretch] = ()
-    moments: Sequence[Stretch] = ()
+    periods: Sequence[TrackSpan] = ()
+    moments: Sequence[TrackSpan] = ()
 
 
 def shown(text: str, most: int = 200) -> str:
@@ -41,7 +41,7 @@ def shown(text: str, most: int = 200) -> str:
 def of_faults(episodes: Sequence[Episode], end_ns: int) -> list[Track]:
     """Return a row for each kind of fault, and more rows where episodes of one kind overlap."""
     frequent = dict(Counter(episode.fault for episode in episodes).most_common(MOST_KINDS))
-    by_kind: dict[str, list[list[Stretch]]] = {}
+    by_kind: dict[str, list[list[TrackSpan]]] = {}
     for episode in sorted(episodes, key=lambda episode: episode.from_ns):
         rows = by_kind.setdefault(episode.fault if episode.fault in frequent else "other", [])
         if free := next((row for row in rows if row[-1].until_ns <= episode.from_ns), None):
@@ -55,10 +55,10 @@ def of_faults(episodes: Sequence[Episode], end_ns: int) -> list[Track]:
     ]
 
 
-def _band(episode: Episode, end_ns: int) -> Stretch:
+def _band(episode: Episode, end_ns: int) -> TrackSpan:
     doubt = "" if episode.bit else "(idle)" if episode.idle else "(no evidence)"
     label = " ".join(filter(None, (episode.fault, ", ".join(episode.aimed_at), doubt)))
-    return Stretch(
+    return TrackSpan(
         episode.from_ns,
         max(episode.from_ns, end_ns if episode.until_ns is None else episode.until_ns),
         "tl-band tl-doubted" if doubt else "tl-band",

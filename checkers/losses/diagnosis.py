@@ -46,7 +46,7 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         title=f"{lost_of(len(ids), ledger.operations(ledger.acknowledged()))}, and {ruling}",
         sentence=sentence,
         steps=in_order((_acknowledged(facts, first), *map(fault_step, faults), *steps)),
-        episodes=tuple(dict.fromkeys((*found.episodes, *(each.id for each in faults)))),
+        episodes=tuple(each.id for each in faults),
         operations=ids,
         lost=True,
         follows=follows,
@@ -67,6 +67,8 @@ def _explained_by(
         return (), ()
     if found.how == Breach.NOT_IN_STATE:
         return ("durability/atomicity", "convergence", *logs), [ids]
+    if found.how in (Breach.VOTER_HELD, Breach.WINNER_HELD):  # one copy would have been enough
+        return logs, list(zip(ids))
     return ("copies", *logs, *(() if found.election else ("convergence",))), list(zip(ids))
 
 
@@ -78,7 +80,10 @@ def _faults(facts: RunFacts, lost: LostElement) -> list[Episode]:
         for each in by_id.values()
         if each.bit and each.from_ns <= acked_ns <= (each.until_ns or acked_ns)
     )
-    return [by_id[id_] for id_ in dict.fromkeys((*lost.classification.episodes, *active))][:FAULTS]
+    faults = [by_id[id_] for id_ in dict.fromkeys((*lost.classification.episodes, *active))]
+    if not lost.classification.copies:  # the time of the loss is unknown, so the nearest faults matter most
+        faults.sort(key=lambda each: each.from_ns)
+    return faults[:FAULTS]
 
 
 def _acknowledged(facts: RunFacts, lost: LostElement) -> StoryStep:
@@ -115,9 +120,14 @@ def _dropped(
             sentence = f"{won}, but {late} later the old primary, {old}, still accepted new writes."
         case "failover-suffix":
             sentence = f"{won} before {writes} had reached {election.node} or any node that it heard."
+        case "operator-promoted-non-holder":
+            sentence = f"At {at(election.at_ns)} an operator promoted {election.node}, which lacked {writes}."
         case _:
             sentence = f"{won} without {writes}: {found.reason}."
     steps = [decisive(election.at_ns, f"{becomes_primary(election)}; its log lacks the write", kind)]
+    if found.how == Breach.STALE_PRIMARY:
+        accepts = decisive(lost.write.call_ns, f"the old primary still accepts {lost.write.element}", kind)
+        steps = [StoryStep(election.at_ns, becomes_primary(election)), accepts]
     cuts = [(copy.lost_ns or 0, copy.node) for copy in found.copies if copy.loss is CopyLoss.TRUNCATED]
     if not cuts:
         return sentence, [*steps, _missing(facts, lost)]

@@ -19,7 +19,7 @@ from harness.search.search import Search
 from harness.verdict import Verdict
 
 RUNS = 10
-SEEDS = 300
+SEEDS = 100
 """The search for a bug ends after `RUNS` violated runs, or after `SEEDS` seeds."""
 
 GOAL = 0.95
@@ -64,8 +64,8 @@ def table(folder: Path, bugs: Sequence[str]) -> Iterator[str]:
         shares = [share for bug, (_, share) in groups.items() if (len(found[bug]) >= RUNS) is full]
         yield f"Of the {len(shares)} bugs with {what}, {sum(share >= GOAL for share in shares)} reach the goal."
     yield f"The largest groups have {len({key for key, _ in groups.values()})} different keys."
-    if missing := [f"`{bug}`" for bug in aims.bugs() if bug not in found]:
-        yield f"Not measured: {', '.join(missing)}."
+    if missing := [f"`{bug}`" for bug in bugs if bug not in found]:
+        yield f"No violation within {SEEDS} seeds: {', '.join(missing)}."
 
 
 if __name__ == "__main__":

@@ -87,6 +87,11 @@ def test_a_loss_of_writes_with_too_few_copies_follows_from_the_missing_copies():
     assert cause.consequences[0] == "2 acknowledged writes were lost"
 
 
+def test_missing_copies_do_not_explain_the_loss_of_a_write_that_a_voter_held():
+    keys = [cause.key for cause in causes_of(failover(Mode.SYNC))]
+    assert keys == ["durability/forbidden-loss/voter-held-the-write", "copies/ack/replica-copy-missing"]
+
+
 def test_without_reports_the_story_has_neither_holders_nor_votes():
     (cause,) = causes_of(failover(reports=False))
     assert [step.text for step in cause.steps] == [

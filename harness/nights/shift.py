@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from harness import files, plugins
 from harness.nights import keeping, night_folder, timed_run
 from harness.nights.keeping import Keeper
+from harness.nights.known import entry_for
 from harness.nights.past import Past
 from harness.nights.plan import NightPlan, PlannedCell
 from harness.nights.records import NightRun, Shard
@@ -53,8 +54,10 @@ class Shift:
         self._tasks: dict[asyncio.Task[None], str] = {}
         """The work in progress, with its kind of machines."""
         night = night_folder.read(folder)
-        shortest = (*(each for _, each in past.shortest.values()), *night.shortest)
-        self._seen = {(each.system, each.key) for each in shortest if each.complete}
+        self._seen = {(each.system, each.key) for each in night.shortest if each.complete}
+        for finding, (_, each) in past.shortest.items():
+            if each.complete or entry_for(plan.known, each.key, each.cell):
+                self._seen.add(finding)
         self._to_shrink: list[ShrinkOrder] = []
         for run in night.runs:
             if run.cell in self._cells:

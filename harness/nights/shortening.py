@@ -27,6 +27,9 @@ from harness.verify.matrix import Cell
 SIMULATED_SEEDS = 3
 """A real run's seed means nothing in simulation, so several seeds get a chance."""
 
+TAILS_S = (1, 4, 16, 64)
+"""How long a shortened real run goes on after its last fault begins. The first time that suffices is taken."""
+
 
 class ShrinkOrder(Struct, frozen=True, kw_only=True):
     """A finding to shrink. `night` is the folder of the night, and `options` go to `acked run`."""
@@ -97,11 +100,18 @@ def _with_real_runs(order: ShrinkOrder) -> Scenario:
             order.save(best := scenario)
         return found
 
-    shrink.minimized(best.faults, lambda few: shows(replace(best, faults=few)), lambda: True)
-    last_s = max((step.at_s for step in best.faults), default=0.0)
-    while best.time_limit_s - last_s > 1:
-        if not shows(replace(best, time_limit_s=round((last_s + best.time_limit_s) / 2, 1))):
-            break
+    def cut_end() -> None:
+        last_s = max((step.at_s for step in best.faults), default=0.0)
+        for tail_s in TAILS_S:
+            if last_s + tail_s >= best.time_limit_s or shows(replace(best, time_limit_s=last_s + tail_s)):
+                return
+
+    cut_end()  # first, because it makes every later step cheaper
+    if (
+        shrink.minimized(best.faults, lambda few: shows(replace(best, faults=few)), lambda: True)
+        != order.scenario.faults
+    ):
+        cut_end()
     return best
 
 

@@ -99,3 +99,17 @@ def test_the_budget_ends_the_night_and_leaves_no_pass():
     plan(["hanging.py:Hanging", "reference"], run_limit="4s")
     assert nightly("--budget", "3s", code=2)["headline"] == "2 cells: 2 not reached"
     assert list(Path("nights/latest").glob("cells/*")) == []
+
+
+@pytest.mark.cluster
+@pytest.mark.redis
+def test_a_finding_of_a_real_database_is_shrunk_with_real_runs():
+    Path("s.yaml").write_text(
+        "{name: s, mode: async, nodes: 1, promise: no acknowledged write is lost, workload: {rate: 20},"
+        " time_limit_s: 7, faults: [{kill: {}, target: primary, at_s: 1, for_s: 0.2}]}"
+    )
+    plan({"system": "redis", "settings": {"parameters": {"appendonly": "no"}}})
+    (finding,) = nightly(code=1)["findings"]
+    shortest = scenario_file.load(Path("nights", finding["shortest"]))
+    assert (shortest.system, len(shortest.faults)) == ("redis", 1)
+    assert shortest.time_limit_s in (2, 5)

@@ -94,6 +94,8 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
 
 def of_history(history: History, causes: Sequence[RootCause]) -> Timeline | None:
     """Return the timeline of a bare history. The nodes that its nemesis names get lanes."""
+    # Without a contract, a loss that is no violation is only a suspicion.
+    causes = [cause if cause.verdict is Verdict.VIOLATED else replace(cause, lost="") for cause in causes]
     episodes = nemesis.episodes(history.nemesis)
     struck = {node for episode in episodes for node in episode.targets}
     cut = {node for episode in episodes for link in episode.injected[0].cut for node in link}

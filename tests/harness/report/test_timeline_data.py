@@ -166,6 +166,8 @@ def test_the_still_picture_counts_every_operation_and_draws_lost_ones_apart():
     cause = RootCause(verdict=Verdict.VIOLATED, checker="", key="", title="", lost="0-99")
     timeline = build.of_history(history_of(400), [cause])
     assert [count for _, count in timeline.outcomes.values()] == [150, 50, 100, 100]
+    suspected = build.of_history(history_of(400), [replace(cause, verdict=Verdict.INCONCLUSIVE)])
+    assert "tl-lost" not in suspected.rates.polygons
     full = float(timeline.rates.labels[-1]) * timeline.axis.end_ns / S
     for layer, stacked in (("ok", 150), ("lost", 50), ("info", 300), ("fail", 400)):
         x, y = (

@@ -185,9 +185,9 @@ class Clog(BaseFault):
         read = Options(
             options,
             {
+                **_CLIENTS,
                 "swizzle_ms": "clog the targets one by one, this far apart, and release them in another order",
                 "seed": "draws both orders",
-                **_CLIENTS,
             },
         )
         self._clients = read.flag("clients", False)

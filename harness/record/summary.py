@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from msgspec import Struct
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
 from harness.api.machine import Death
@@ -122,7 +122,8 @@ class RunSummary(Struct, frozen=True, kw_only=True):
 def summarise(result: RunResult, *, folder: Path | None) -> RunSummary:
     """Return the summary of a result."""
     checks = map(CheckLine.of, result.checks)
-    fields = {name: value for name, value in asdict(result).items() if name in RunSummary.__struct_fields__}
+    shared = set(RunResult.__struct_fields__).intersection(RunSummary.__struct_fields__)
+    fields = {name: getattr(result, name) for name in shared}
     fields.update(checks=tuple(checks), seconds=round(sum(result.seconds.values()), 3))
     causes = tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes)
     fields.update(headline=result.headline, causes=causes)

@@ -13,7 +13,7 @@ VENV := .venv
 READY := $(VENV)/ready
 RUN := $(VENV)/bin/python -m
 
-.PHONY: verify test databases test-long kills grouping mutation vm schemas clean
+.PHONY: verify test docs databases test-long kills grouping mutation vm schemas clean
 .DELETE_ON_ERROR:
 
 verify: $(READY)
@@ -31,6 +31,10 @@ test: $(READY)
 	$(RUN) ruff format --check .
 	$(RUN) mypy
 	.ci/tests $(VENV)/bin/python $(PYTEST_ARGS)
+
+docs: $(READY)
+	$(RUN) sphinx --quiet --fail-on-warning docs build/docs
+	@echo "The documentation: build/docs/index.html"
 
 # Installs the real databases and runs each case of the track record once (as root). A second call resumes.
 databases: $(READY)

@@ -4,9 +4,9 @@ The chart folds events that a node repeats. Of a long run it shows the rows arou
 of the gravest cause.
 """
 
-from bisect import bisect_left, insort
+from bisect import bisect_left, bisect_right, insort
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import compress, groupby
 from typing import Final
@@ -16,7 +16,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
-from harness.record.causes import RootCause
+from harness.api.events import NodeEvent, Stored
+from harness.history.operation import Operation
+from harness.record.causes import RootCause, ranges
 from harness.record.recording import Recording
 from harness.report import sequence_rows
 from harness.report.sequence_rows import CLIENTS, Row
@@ -59,22 +61,18 @@ def of(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     """Return the chart of a judged run; raises DamagedError or UsageError if the recording can't be read."""
     violations = tuple(cause for cause in causes if cause.verdict is Verdict.VIOLATED)
     moments_ns = [step.at_ns for cause in violations[:1] for step in cause.steps if step.at_ns is not None]
-    history, events, faults = (
-        recording.history,
-        recording.reports.events,
-        list(sequence_rows.faults(recording.episodes)),
-    )
+    history, events = recording.history, recording.reports.events
+    told = history.id == (violations[0].operation if violations else None)
+    for operation in history.at(np.flatnonzero(told)):
+        moments_ns += [
+            operation.call_ns,
+            operation.return_ns or operation.call_ns,
+            *_copied_ns(operation, events),
+        ]
+    faults = list(sequence_rows.faults(recording.episodes))
     stopped_ns = recording.state.stopped_ns if recording.state else None
     if long := max(len(history), len(events)) > MOST_EVENTS:
-        told = np.isin(
-            history.id, [cause.operation for cause in violations[:1] if cause.operation is not None]
-        )
-        centres_ns = [
-            *moments_ns,
-            *(row.at_ns for row in faults),
-            *history.call_ns[told],
-            *history.return_ns[told],
-        ]
+        centres_ns = [*moments_ns, *(row.at_ns for row in faults)]
         near = _nearest(history.call_ns, centres_ns) | _nearest(history.return_ns, centres_ns)
         # A part of the final reads would look like a node's whole state.
         history, stopped_ns = history.take(np.flatnonzero(near | told)), None
@@ -93,6 +91,17 @@ def of(recording: Recording, causes: Iterable[RootCause]) -> Chart:
         rows=tuple(Gap(rows=None) if long and isinstance(row, Gap) else row for row in shown),
         violations=violations,
     )
+
+
+def _copied_ns(operation: Operation, events: Iterable[NodeEvent]) -> Iterator[int]:
+    """Yield the times at which nodes stored the operation's log entry."""
+    for event in events:
+        if (
+            isinstance(event, Stored)
+            and event.epoch == operation.epoch
+            and event.first <= (operation.offset or -1) <= event.last
+        ):
+            yield event.at_ns
 
 
 def _nearest(times_ns: NDArray[np.int64], centres_ns: Sequence[int]) -> NDArray[np.bool_]:
@@ -116,11 +125,14 @@ def marked(rows: Sequence[Row], cause: RootCause) -> list[Row]:
             turns_ns.append(step.at_ns)
             row = Row(at_ns=step.at_ns, who=None, kind="decisive", text=brief(step.text))
             insort(rows, row, key=lambda row: row.at_ns)
+    lost = list(ranges(cause.lost))
     for index, row in enumerate(rows):
+        if row.kind == "ok" and row.operation is not None and _among(lost, row.operation):
+            rows[index] = replace(row, kind="lost", text=f"{row.text} (lost)")
         if row.episode in cause.episodes[:MOST_FAULTS]:
             mark(
                 index,
-                "the fault that matters" if row.episode == cause.episodes[0] else "this fault matters, too",
+                "the fault that matters" if row.episode == cause.episodes[0] else "a fault that contributes",
             )
     if own := [
         at for at, row in enumerate(rows) if row.operation is not None and row.operation == cause.operation
@@ -135,6 +147,11 @@ def marked(rows: Sequence[Row], cause: RootCause) -> list[Row]:
                 before - 1, f"the last row before the {'loss' if cause.lost else 'violation'} became certain"
             )
     return rows
+
+
+def _among(ascending: Sequence[range], number: int) -> bool:
+    after = bisect_right(ascending, number, key=lambda each: each.start)
+    return after > 0 and number in ascending[after - 1]
 
 
 def fold_repeats(rows: Iterable[Row]) -> list[Row]:

@@ -26,8 +26,8 @@ MOST_VALUES: Final = 12
 class Row(Struct, frozen=True, kw_only=True):
     """An event in the column `who`, or across all columns if `who` is None.
 
-    `kind` is the CSS class: `call`, `ok`, `fail`, `info`, `wrong`, `read`, `fault`, `decisive`, or for node events
-    `routine` or `major`. `marks` point out the row's part in a violation.
+    `kind` is the CSS class: `call`, `ok`, `fail`, `info`, `lost`, `wrong`, `read`, `fault`, `decisive`, or for
+    node events `routine` or `major`. `marks` point out the row's part in a violation.
     """
 
     at_ns: int

@@ -37,8 +37,8 @@ def violated(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def test_the_first_screen_tells_the_promise_the_finding_and_one_cause(visit: Visit, violated: Path) -> None:
     page, result = visit(violated), json.loads(violated.with_name("results.json").read_text())
-    finding = f"{result['lost']} of {result['acknowledged']} acknowledged writes were lost, and semi_sync forbids it"
-    expect(page.get_by_role("heading", name=finding)).to_be_in_viewport()
+    finding = f"{result['lost']} of {result['acknowledged']} acknowledged writes were lost"
+    expect(page.get_by_role("heading", name=f"{finding}, and semi_sync forbids it")).to_be_in_viewport()
     expect(page.locator(".verdict p")).to_contain_text("n3")
     expect(page.get_by_text("The promise:")).to_be_in_viewport()
     expect(page.locator(".cause")).to_be_in_viewport(ratio=1)

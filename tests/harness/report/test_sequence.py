@@ -142,6 +142,12 @@ def test_the_fault_the_write_and_the_last_chance_are_marked_in_any_excerpt(
     assert "▲ the lost write" in map(str.strip, lines_of(kept))
 
 
+def test_no_lost_write_looks_like_one_that_survived() -> None:
+    rows = [replace(told(number, "ok", kind="ok"), operation=number) for number in range(12)]
+    shown = marked(rows, replace(LOSS, lost="2-3,7,10"))
+    assert [row.operation for row in shown if row.text == "ok (lost)"] == [2, 3, 7, 10]
+
+
 def test_a_fault_is_shown_at_its_start_and_not_when_a_probe_confirmed_it() -> None:
     (row,) = sequence_rows.faults(
         [Episode(id=4, fault="kill", targets=("n1",), from_ns=S, injected_ns=2 * S)]

@@ -7,14 +7,11 @@ of the gravest cause.
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from functools import partial
 from itertools import compress, groupby
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
-from numpy.typing import NDArray
 
 from harness.api.events import NodeEvent, Stored
 from harness.history.operation import Operation
@@ -26,6 +23,9 @@ from harness.scenario import assembly
 from harness.text import brief, plural
 from harness.verdict import Verdict
 
+if TYPE_CHECKING:
+    from harness.history.columns.values import Ints, Mask
+
 MOST_ROWS: Final = 80
 """A run with up to this many rows is shown in full."""
 EXCERPT_ROWS: Final = 36
@@ -33,7 +33,7 @@ EXCERPT_ROWS: Final = 36
 MOST_EVENTS: Final = 20_000
 """If there are more operations or node events than this, only those near the story become rows."""
 MOST_FAULTS: Final = 5
-"""The chart marks at most this many faults of a cause, and adds as many starts and ends near the story."""
+"""The chart marks at most this many faults of a cause, and adds as many starts, or else ends, near the story."""
 MOST_REPEATS: Final = 5
 """The chart folds an event that a node reports more often than this."""
 
@@ -59,6 +59,8 @@ class Chart(Struct, frozen=True, kw_only=True):
 
 def of(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     """Return the chart of a judged run; raises DamagedError or UsageError if the recording can't be read."""
+    import numpy as np
+
     violations = tuple(cause for cause in causes if cause.verdict is Verdict.VIOLATED)
     moments_ns = [step.at_ns for cause in violations[:1] for step in cause.steps if step.at_ns is not None]
     history, events = recording.history, recording.reports.events
@@ -104,8 +106,10 @@ def _copied_ns(operation: Operation, events: Iterable[NodeEvent]) -> Iterator[in
             yield event.at_ns
 
 
-def _nearest(times_ns: NDArray[np.int64], centres_ns: Sequence[int]) -> NDArray[np.bool_]:
+def _nearest(times_ns: "Ints", centres_ns: Sequence[int]) -> "Mask":
     """Select more of the times on each side of each centre than an excerpt can show."""
+    import numpy as np
+
     order, chosen = np.argsort(times_ns), np.zeros(len(times_ns), bool)
     for place in np.searchsorted(times_ns[order], centres_ns):
         chosen[order[max(0, place - MOST_ROWS) : place + MOST_ROWS]] = True
@@ -179,7 +183,9 @@ def around(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[R
     }
     story = sorted(pinned | {bisect_left(times_ns, at_ns) for at_ns in moments_ns})
     faults = [index for index, row in enumerate(rows) if row.kind == "fault"]
-    faults = sorted(sorted(faults, key=partial(_distance, story))[:MOST_FAULTS])
+    faults = sorted(
+        sorted(faults, key=lambda at: (rows[at].episode is None, _distance(story, at)))[:MOST_FAULTS]
+    )
 
     def far(index: int) -> tuple[bool, int]:
         nearest = min(_distance(story, index), 2 * _distance(faults, index) + 1)  # the story gets more room

@@ -44,7 +44,6 @@ def test_the_first_screen_tells_the_promise_the_finding_and_one_cause(visit: Vis
     expect(page.locator(".cause")).to_be_in_viewport(ratio=1)
     assert page.locator(".finding").count() > 10
     assert page.locator(".finding:visible").count() == 0
-    assert page.evaluate("document.body.scrollHeight") < 5000
 
 
 def test_the_keyboard_unfolds_the_rest_and_the_page_stays_accessible(

@@ -13,3 +13,7 @@ def test_the_site_builds_and_shows_every_picture(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stderr
     pictures = {path.name for path in (DOCS / "pictures").iterdir() if path.suffix in (".png", ".svg")}
     assert {path.name for path in (tmp_path / "_images").iterdir()} == pictures
+
+
+def test_no_page_has_a_name_that_sphinx_overwrites() -> None:
+    assert {page.stem for page in DOCS.glob("*.md")}.isdisjoint({"search", "genindex"})

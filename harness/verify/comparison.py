@@ -25,9 +25,9 @@ FEWEST_WRITES = 5
 
 _REPLICA, _DISTANT = "slow-and-dead-replica", "distant-replicas"
 _SLOW = FaultStep(
-    fault="slow", target="replica", at_s=1.2, for_s=1.5, bind="slow", options={"share": 0.8, "period_s": 0.25}
+    fault="slow", target="replica", at_s=2, for_s=1.5, bind="slow", options={"share": 0.8, "period_s": 0.25}
 )
-_DEAD = FaultStep(fault="kill", target="$slow", at_s=3.2, for_s=1.6, bind="dead")
+_DEAD = FaultStep(fault="kill", target="$slow", at_s=4, for_s=1.6, bind="dead")
 _DELAY = FaultStep(fault="flaky", target="primary", at_s=0.5, for_s=4, bind="delay", options={"delay_ms": 10})
 
 
@@ -36,10 +36,9 @@ def cells(plan: Plan) -> Iterator[Cell]:
     modes = [mode for mode in MODES if not plan.modes or mode in plan.modes]
     if len(modes) < 2 or plan.faults or plan.cases or plan.scenarios:
         return
-    for mode in modes:
-        yield _cell(plan, mode, _REPLICA, plan.machines[0], (_SLOW, _DEAD))
-        if plan.system == Plan().system:
-            yield _cell(plan, mode, _DISTANT, SIMULATED, (_DELAY,))
+    if plan.system == Plan().system:  # first, because a simulation would take the CPU from a real measurement
+        yield from (_cell(plan, mode, _DISTANT, SIMULATED, (_DELAY,)) for mode in modes)
+    yield from (_cell(plan, mode, _REPLICA, plan.machines[0], (_SLOW, _DEAD)) for mode in modes)
 
 
 def _cell(plan: Plan, mode: Mode, what: str, machines: str, faults: tuple[FaultStep, ...]) -> Cell:
@@ -53,7 +52,8 @@ def _cell(plan: Plan, mode: Mode, what: str, machines: str, faults: tuple[FaultS
         machines=machines,
         clients=16,  # enough that a waiting write does not delay the next call
         rate=50.0,
-        seed=seed_of(plan.seed, name),
+        time_limit_s=5.8,
+        seed=seed_of(plan.seed, what),  # all modes get the same simulated hardware
         faults=faults,
         expect={"loss": "none"} if plan.expect_no_loss else {},
     )

@@ -161,10 +161,12 @@ def _without_holders(dropped: DroppedWrite) -> Classification:
         reason = f"{names(missed)} still held the write, and could not be reached when an operator promoted"
         return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{reason} {dropped.election.node}")
     if missed:
+        late = dropped.write.call_ns > dropped.election.at_ns + dropped.tolerance_ns
+        unfenced = late and missed & dropped.heard  # a voter took the write after its vote
         return forbidden(
-            Breach.HOLDER_UNHEARD,
+            Breach.STALE_PRIMARY if unfenced else Breach.HOLDER_UNHEARD,
             f"{names(missed)} still held the write, and {dropped.election.node} was elected without it",
-            missed,
+            missed - dropped.heard or missed,
         )
     if dropped.precedent is not None:
         return dropped.precedent

@@ -157,7 +157,7 @@ def _stuck(run: RecordedRun) -> str:
         return f"{run.survivor} went on marking its acknowledgements as degraded"
     applied = {each.node: each.offset for each in events if isinstance(each, Applied)}
     if len(set(applied.values())) < 2:
-        return "the nodes never reported the same position in the log"
+        return "not every node confirmed that it had caught up with the primary"
     behind, *_, ahead = sorted(applied, key=applied.__getitem__)
     return f"{behind} stopped at entry {applied[behind]} while {ahead} reached entry {applied[ahead]}"
 

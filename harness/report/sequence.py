@@ -33,7 +33,7 @@ EXCERPT_ROWS: Final = 36
 MOST_EVENTS: Final = 20_000
 """If there are more operations or node events than this, only those near the story become rows."""
 MOST_FAULTS: Final = 5
-"""The chart marks at most this many faults of a cause, and adds as many starts, or else ends, near the story."""
+"""The chart marks at most this many faults of a cause, and adds as many that are near the story."""
 MOST_REPEATS: Final = 5
 """The chart folds an event that a node reports more often than this."""
 
@@ -129,11 +129,12 @@ def marked(rows: Sequence[Row], cause: RootCause) -> list[Row]:
             turns_ns.append(step.at_ns)
             row = Row(at_ns=step.at_ns, who=None, kind="decisive", text=brief(step.text))
             insort(rows, row, key=lambda row: row.at_ns)
-    lost = list(ranges(cause.lost))
+    lost, unmarked = list(ranges(cause.lost)), set(cause.episodes[:MOST_FAULTS])
     for index, row in enumerate(rows):
         if row.kind == "ok" and row.operation is not None and _among(lost, row.operation):
             rows[index] = replace(row, kind="lost", text=f"{row.text} (lost)")
-        if row.episode in cause.episodes[:MOST_FAULTS]:
+        if row.episode in unmarked:
+            unmarked.remove(row.episode)
             mark(
                 index,
                 "the fault that matters" if row.episode == cause.episodes[0] else "a fault that contributes",
@@ -182,10 +183,11 @@ def around(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[R
         at for at, row in enumerate(rows) if row.marks or row.kind == "decisive" or row.operation in told
     }
     story = sorted(pinned | {bisect_left(times_ns, at_ns) for at_ns in moments_ns})
-    faults = [index for index, row in enumerate(rows) if row.kind == "fault"]
     faults = sorted(
-        sorted(faults, key=lambda at: (rows[at].episode is None, _distance(story, at)))[:MOST_FAULTS]
+        (at for at, row in enumerate(rows) if row.kind == "fault"), key=lambda at: _distance(story, at)
     )
+    episodes = list(dict.fromkeys(rows[at].episode for at in faults))[:MOST_FAULTS]
+    faults = sorted(at for at in faults if rows[at].episode in episodes)
 
     def far(index: int) -> tuple[bool, int]:
         nearest = min(_distance(story, index), 2 * _distance(faults, index) + 1)  # the story gets more room

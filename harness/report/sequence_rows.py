@@ -36,7 +36,7 @@ class Row(Struct, frozen=True, kw_only=True):
     text: str
     operation: int | None = None
     episode: int | None = None
-    """The episode that starts in this row."""
+    """The episode that starts or ends in this row."""
     marks: tuple[str, ...] = ()
 
 
@@ -167,4 +167,6 @@ def faults(episodes: Iterable[Episode]) -> Iterator[Row]:
         what = f"{episode.fault} {', '.join(episode.aimed_at)}".rstrip()
         yield Row(at_ns=episode.from_ns, who=None, kind="fault", text=what, episode=episode.id)
         if episode.healing_ns is not None:
-            yield Row(at_ns=episode.healing_ns, who=None, kind="fault", text=f"end of {what}")
+            yield Row(
+                at_ns=episode.healing_ns, who=None, kind="fault", text=f"end of {what}", episode=episode.id
+            )

@@ -180,6 +180,7 @@ def test_many_faults_do_not_hide_the_moments_of_a_story() -> None:
     rows = [
         told(number, f"{number}", kind="fault" if number % 5 == 0 else "routine") for number in range(2000)
     ]
+    rows = [replace(row, episode=number // 10) for number, row in enumerate(rows)]
     kept = around(rows, [1800 * S, 1900 * S], most=40)
     shown = {row.at_ns // S for row in kept if isinstance(row, Row)}
     assert shown >= {*range(1796, 1805), *range(1896, 1905)}

@@ -58,11 +58,12 @@ jobs:
             nights/${{ env.NIGHT }}/junit.xml
             nights/${{ env.NIGHT }}/night.json
       - name: Build the site
+        id: build
         if: ${{ !cancelled() }}
         run: .venv/bin/acked site nights --out public --trust
       - name: Upload the site
         id: site
-        if: ${{ !cancelled() }}
+        if: ${{ !cancelled() && steps.build.outcome == 'success' }} # half a site must not replace a whole one
         uses: actions/upload-pages-artifact@v5
         with:
           name: site-${{ env.NIGHT }}

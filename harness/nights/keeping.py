@@ -1,19 +1,21 @@
 """Prunes the folders of runs by the plan's policy, and removes whole nights in the end.
 
-When room is short, runs that passed go first. Repetitions of a failure go next, and its best example goes last.
+When room is short, runs that passed go first. Repetitions of a failure go next, then the examples of known
+findings, and last the newest example of each other failure.
 """
 
 import contextlib
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
 
 from harness import files
-from harness.nights import night_folder, reports
+from harness.nights import night_folder, opening, reports
+from harness.nights.known import KnownFinding
 from harness.nights.night_folder import CELLS
-from harness.nights.plan import KeepPolicy
+from harness.nights.plan import KeepPolicy, NightPlan
 from harness.nights.records import Night, NightRun
-from harness.nights.states import violations
+from harness.nights.states import CellState, state_of, violations
 from harness.record import pruning, run_folder
 from harness.record.pruning import KeptRun
 from harness.record.summary import AGAIN
@@ -44,11 +46,24 @@ def discard(folder: Path) -> None:
                 folder.with_name(folder.name + suffix).unlink(missing_ok=True)
 
 
-class Keeper:
-    """Knows the folders of the runs of all nights, and removes those that the policy does not keep."""
+def prune_all(root: Path, plan: NightPlan, now: datetime) -> None:
+    """Prune the runs of all nights in `root`. This needs no room on the disk."""
+    keeper = Keeper(plan.keep, plan.known)
+    with opening.locked(root, "shared", wait=True):
+        for folder in night_folder.nights_in(root):
+            keeper.add_night(folder, night_folder.read(folder))
+        keeper.prune(now)
 
-    def __init__(self, policy: KeepPolicy) -> None:
-        self._policy = policy
+
+class Keeper:
+    """Knows the folders of the runs of all nights, and removes those that the policy does not keep.
+
+    Shards may prune the same folders, so the caller of each method holds the lock "shared".
+    """
+
+    def __init__(self, policy: KeepPolicy, known: Sequence[KnownFinding] = ()) -> None:
+        self._policy, self._known = policy, known
+        self._excused: set[Path] = set()
         self._kept: dict[Path, tuple[KeptRun, Hashable]] = {}
         """Each folder, with what identifies its failure."""
 
@@ -69,19 +84,22 @@ class Keeper:
             if path.is_dir() and not path.is_symlink():
                 failure = run.cell, frozenset(cause.key for cause in violations(run))
                 self._kept[path] = pruning.describe(path, run.started), failure
+                if state_of([run], self._known) is CellState.KNOWN:
+                    self._excused.add(path)
 
     def prune(self, now: datetime) -> None:
         """Remove the runs that are too old, and then as many more as the size limit demands."""
         kept = sorted(self._kept.items(), key=lambda item: item[1][0].started)
         examples = {failure: path for path, (run, failure) in kept if run.verdict is not Verdict.HOLDS}
 
-        def worth(path: Path) -> tuple[bool, bool, bool, bool]:
+        def worth(path: Path) -> tuple[bool, ...]:
             run, failure = self._kept[path]
             failed = run.verdict is not Verdict.HOLDS
             limit_s = self._policy.failed_s if failed else self._policy.passed_s
             young = (now - run.started).total_seconds() < limit_s
             wanted = young and run.size_bytes <= self._policy.size_bytes  # else it would push out all others
-            return wanted, failed, examples.get(failure) == path, run.verdict is Verdict.VIOLATED
+            example = examples.get(failure) == path
+            return wanted, failed, example, path not in self._excused, run.verdict is Verdict.VIOLATED
 
         excess = sum(run.size_bytes for run, _ in self._kept.values()) - self._policy.size_bytes
         for path in sorted((path for path, _ in kept), key=worth):

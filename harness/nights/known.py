@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from harness.scenario import fields, scenario_file, yaml_document
 from harness.scenario.fields import Validator
+from harness.scenario.problems import InvalidValue
 from harness.scenario.yaml_document import YamlNode
 
 _REQUIRED = {
@@ -55,12 +56,18 @@ def load(path: Path) -> tuple[KnownFinding, ...]:
         validator.reject_unknown(node, (*_REQUIRED, "cells"))
         for key, advice in _REQUIRED.items():
             validator.require(node, key, advice)
-        values = validator.read_all(node, dict.fromkeys(_REQUIRED, fields.text) | {"issue": _issue})
+        values = validator.read_all(node, {"finding": _key, "issue": _issue, "reason": fields.text})
         if "cells" in node.keys:
             values["cells"] = tuple(validator.read(each, fields.text) for each in node["cells"].elements)
         entries.append(values)
     validator.finish()
     return tuple(KnownFinding(**values) for values in entries)
+
+
+def _key(node: YamlNode) -> str:
+    if "*" in (key := fields.text(node)):
+        raise InvalidValue(f"{node} has a wildcard; allowed: a key, or its beginning up to a slash")
+    return key.removesuffix("/")
 
 
 def _issue(node: YamlNode) -> str:

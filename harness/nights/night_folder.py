@@ -23,6 +23,7 @@ from harness import files
 from harness.errors import DamagedError
 from harness.history import json_lines
 from harness.nights.records import Night, NightRun, Shard, Shortest
+from harness.text import plural
 
 T = TypeVar("T", bound=Struct)
 
@@ -53,7 +54,12 @@ def read(folder: Path) -> Night:
     shards = tuple(_records(folder, SHARDS, Shard, damaged))
     if not shards:
         raise DamagedError(damaged[0] if damaged else f"{folder}: not the folder of a night")
-    runs = [run for path in _regular(folder, JOURNALS) for run in _runs(path, damaged)]
+    journals = {path: list(_runs(path, damaged)) for path in _regular(folder, JOURNALS)}
+    for shard in shards:
+        path = _journal(folder, shard)
+        if (found := len(journals.get(path, ()))) < shard.runs:
+            damaged.append(f"{path}: holds only {found} of {plural(shard.runs, 'run')}")
+    runs = (run for journal in journals.values() for run in journal)
     return Night(
         name=folder.name,
         shards=shards,
@@ -70,8 +76,9 @@ def save_shard(folder: Path, shard: Shard) -> None:
 
 def add_run(folder: Path, shard: Shard, run: NightRun) -> None:
     """Append a run to the shard's journal. An incomplete last line, which a crash can leave, is dropped."""
-    path = _shard_file(folder, shard).with_suffix(".jsonl")
-    with files.storing(path), path.open("a+b") as journal:
+    path = _journal(folder, shard)
+    flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
+    with files.storing(path), os.fdopen(os.open(path, flags, 0o666), "a+b") as journal:
         if journal.tell() and os.pread(journal.fileno(), 1, journal.tell() - 1) != b"\n":
             journal.truncate(path.read_bytes().rfind(b"\n") + 1)
         journal.write(msgspec.json.encode(run) + b"\n")
@@ -98,6 +105,10 @@ def save_shortest(folder: Path, shortest: Shortest) -> None:
 
 def _shard_file(folder: Path, shard: Shard) -> Path:
     return folder / f"shard-{shard.number}-of-{shard.of}.json"
+
+
+def _journal(folder: Path, shard: Shard) -> Path:
+    return _shard_file(folder, shard).with_suffix(".jsonl")
 
 
 def _regular(folder: Path, pattern: str) -> list[Path]:

@@ -6,7 +6,7 @@ import hashlib
 import itertools
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 from importlib import metadata
 from pathlib import Path
@@ -15,14 +15,14 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import files
-from harness.errors import UsageError
+from harness.errors import FolderError, UsageError
 from harness.nights import night_folder
 from harness.nights.plan import NightPlan
 from harness.nights.records import Shard
 from harness.record import commits, run_folder
 
 RESUME_WITHIN = timedelta(hours=12)
-"""An unnamed night that stopped longer ago stays unfinished. Its few last minutes must not replace tonight."""
+"""An unnamed night resumes only within this time. Otherwise the rest of its budget would replace a whole night."""
 
 
 @contextlib.contextmanager
@@ -61,37 +61,55 @@ def open_shard(
         updated=now,
         budget_s=plan.budget_s,
     )
-    with locked(root, "shared", wait=True):
+    with locked(root, "shared", wait=True), files.storing(root):
         folder = root / (name or _unfinished(root, shard) or _new_name(root, now))
         for old in _make_room(folder, shard):
             if old.number == shard.number:
                 if old.digest != shard.digest:
                     raise UsageError(
-                        f"{folder}: the plan or a commit has changed since; name another --night"
+                        f"{folder}: the plan or a commit has changed since this night began; name another --night"
                     )
                 shard = replace(old, known=plan.known, allow_skipped=plan.allow_skipped, updated=now)
                 if not old.finished:
                     shard = replace(shard, starts=old.starts + 1, budget_s=plan.budget_s)
-        night_folder.save_shard(folder, shard)
+        try:
+            night_folder.save_shard(folder, shard)
+        except FolderError:
+            if not any(folder.iterdir()):
+                folder.rmdir()
+            raise
         run_folder.point_latest(root, night_folder.nights_in(root)[-1])
     return folder, shard
 
 
 def merge(source: Path, folder: Path) -> None:
-    """Copy the shards in the night's folder `source` into `folder`, unless `folder` has them in a later state."""
+    """Copy the shards in the night's folder `source` into `folder`, unless `folder` has them in a later state.
+
+    A shard counts as just begun until all its files have arrived, so the next merge completes a failed one.
+    """
     if not (shards := night_folder.shards_in(source)):
         raise UsageError(f"{source}: holds no shard of this night")
     run_folder.find(source)  # refuses links and devices
-    with locked(folder.parent, "shared", wait=True):
-        present = {each.number: each.updated for each in _make_room(folder, shards[0])}
-        old = [each for each in shards if each.number in present and each.updated <= present[each.number]]
-        if len(old) < len(shards):
-            ignored = shutil.ignore_patterns(
-                run_folder.MACHINES, *(f"shard-{each.number}-of-*.json*" for each in old)
-            )
-            with files.storing(folder):
-                shutil.copytree(source, folder, ignore=ignored, dirs_exist_ok=True)
+    with locked(folder.parent, "shared", wait=True), files.storing(folder):
+        present = {each.number: (each.updated, each.finished) for each in _make_room(folder, shards[0])}
+        new = [each for each in shards if (each.updated, each.finished) > present.get(each.number, ())]
+        for each in new:
+            night_folder.save_shard(folder, replace(each, updated=each.started, finished=False))
+        if new:
+            journals = (f"shard-{each.number}-of-*.jsonl" for each in shards if each not in new)
+            _copy(source, folder, without=(night_folder.SHARDS, *journals))
+        for each in new:
+            night_folder.save_shard(folder, each)
         run_folder.point_latest(folder.parent, night_folder.nights_in(folder.parent)[-1])
+
+
+def _copy(source: Path, folder: Path, *, without: Sequence[str]) -> None:
+    """Copy a night's files. `shutil.copytree` would go on after an error, and report each file."""
+    for path, _ in run_folder.contents(source):
+        if path.is_file() and not any(map(path.match, without)):
+            copy = folder / path.relative_to(source)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(path, copy)
 
 
 def _make_room(folder: Path, shard: Shard) -> tuple[Shard, ...]:
@@ -101,8 +119,7 @@ def _make_room(folder: Path, shard: Shard) -> tuple[Shard, ...]:
         raise UsageError(f"{folder}: not the folder of a night, or damaged; name another --night")
     if others := {each.of for each in shards} - {shard.of}:
         raise UsageError(f"{folder}: the number of shards of this night is {min(others)}, not {shard.of}")
-    with files.storing(folder):
-        folder.mkdir(exist_ok=True)
+    folder.mkdir(exist_ok=True)
     return shards
 
 

@@ -94,7 +94,7 @@ def conclude(night: Night, before: Past, *, shard: tuple[int, Sequence[str]] | N
     after.add(night)
     runs = by_cell(night.runs)
     cells = [_cell(cell, runs[cell.name], night, after) for cell in night.cells if cell.name in names]
-    gaps = tuple(_gaps(night, shard[0] if shard else None))
+    gaps = (*_gaps(night, shard[0] if shard else None), *_not_repeated(cells, night, after))
     allow_skipped = any(each.allow_skipped for each in night.shards)
     verdicts = [
         cell.state.verdict for cell in cells if not (allow_skipped and cell.state is CellState.SKIPPED)
@@ -159,6 +159,14 @@ def _gaps(night: Night, only: int | None) -> Iterator[str]:
         elif not shards[number].finished:
             yield f"{part} has not finished"
     yield from night.damaged
+
+
+def _not_repeated(cells: Sequence[CellOutcome], night: Night, after: Past) -> Iterator[str]:
+    """Name the earlier failures of the cells that pass only because the failing seed had no run."""
+    passing = {cell.name for cell in cells if cell.state.verdict is Verdict.HOLDS}
+    for (cell, key), each in after.open.items():
+        if cell in passing and not entry_for(night.known, key, cell):
+            yield f"seed {each.seed} of {cell} had shown {key}, and did not run again"
 
 
 def _findings(night: Night, after: Past) -> Iterator[NightFinding]:

@@ -147,7 +147,7 @@ def _identity(file: Path, changes: Sequence[Override], system: str) -> NightCell
     root = overrides.applied(yaml_document.read(scenario_file.read_text(file), str(file)), changes)
 
     def part(key: str, default: str) -> str:
-        name = str(root[key].value or default).strip().rpartition(":")[2]  # the class of `file.py:Class`
+        name = str(root[key].plain() or default).strip().rpartition(":")[2]  # the class of `file.py:Class`
         return "".join(each if each.isascii() else "_" for each in name)
 
     parts = {

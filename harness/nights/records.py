@@ -57,7 +57,7 @@ class Shard(Struct, frozen=True, kw_only=True):
 
     `cells` lists the cells of all shards, so that a missing shard shows. `harness` is the version of Acked, with
     the commit if Acked runs from a checkout. `digest` covers everything that must stay the same for the shard to
-    resume. `starts` is above 1 after a resume.
+    resume. `starts` is above 1 after a resume. The journal must hold at least `runs` runs.
     """
 
     number: int = 1
@@ -73,6 +73,7 @@ class Shard(Struct, frozen=True, kw_only=True):
     updated: Moment
     finished: bool = False
     starts: int = 1
+    runs: int = 0
     budget_s: float
     spent_s: float = 0.0
     shrinking_s: float = 0.0

@@ -87,7 +87,7 @@ def _sections(result: NightResult, root: Path) -> Iterator[tuple[str, list[str]]
     yield "Cells to look at", [_trouble(cell) for cell in result.cells if cell.state not in quiet]
     missed = (cell for cell in result.cells if cell.missed_seeds and cell.state.verdict is Verdict.HOLDS)
     yield "Fixed seeds that did not run", [f"{c.name}: {', '.join(map(str, c.missed_seeds))}" for c in missed]
-    yield "Gaps in the record", list(result.gaps)
+    yield "Gaps that rule out a pass", list(result.gaps)
 
 
 def _finding(finding: NightFinding, root: Path) -> Iterator[str]:

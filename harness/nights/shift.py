@@ -12,7 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness import files, plugins
-from harness.nights import keeping, night_folder, timed_run
+from harness.nights import keeping, night_folder, opening, timed_run
 from harness.nights.keeping import Keeper
 from harness.nights.known import entry_for
 from harness.nights.past import Past
@@ -59,12 +59,19 @@ class Shift:
             if each.complete or entry_for(plan.known, each.key, each.cell):
                 self._seen.add(finding)
         self._to_shrink: list[ShrinkOrder] = []
+        self._recorded: set[tuple[str, int]] = set()
         for run in night.runs:
             if run.cell in self._cells:
                 self._count(run)
 
     async def work(self) -> None:
         """Work until the budget or the seeds are used up, or until an interrupt."""
+        for cell in self._cells.values():
+            if cell.least_s >= self._plan.budget_s:
+                self._on_note(f"{cell.name} can't run: a run takes {cell.least_s:g} s, so raise the budget")
+            for run in timed_run.left_behind(cell, self._folder, self._recorded):
+                if state_of([run], self._plan.known) is CellState.FAILING:  # a second run might miss it
+                    self._record(run)
         try:
             while True:
                 while len(self._tasks) < self._plan.jobs and (chosen := self._choose()):
@@ -87,11 +94,12 @@ class Shift:
         return time.monotonic() - self._origin_s
 
     def _save(self, *, finished: bool) -> None:
-        shard = replace(self._shard, spent_s=self._spent_s(), shrinking_s=self._shrinking_s)
+        runs = max(self._shard.runs, len(self._recorded))
+        shard = replace(self._shard, runs=runs, spent_s=self._spent_s(), shrinking_s=self._shrinking_s)
         night_folder.save_shard(self._folder, replace(shard, updated=datetime.now(UTC), finished=finished))
 
     def _choose(self) -> tuple[Coroutine[Any, Any, None], str] | None:
-        """Return the next piece of work. Shrinking waits for the due seeds, but only while its time still fits."""
+        """Return the next piece of work. Due seeds go before shrinking, while the time allows both."""
         if self._interrupts.stop.is_set():
             return None
         busy = set(filter(verification.is_exclusive, self._tasks.values()))
@@ -125,12 +133,16 @@ class Shift:
         )
         if run.summary.interrupted and state_of([run], self._plan.known) is not CellState.FAILING:
             self._discard(turn)
-            return
+        else:
+            self._record(run)
+
+    def _record(self, run: NightRun) -> None:
         self._on_run(run, self._spent_s())
         night_folder.add_run(self._folder, self._shard, run)
         self._count(run)
-        self._keeper.add_run(self._folder, run)
-        self._keeper.prune(datetime.now(UTC))
+        with opening.locked(self._folder.parent, "shared", wait=True):
+            self._keeper.add_run(self._folder, run)
+            self._keeper.prune(datetime.now(UTC))
 
     def _discard(self, turn: NextRun) -> None:
         for path in keeping.tries_of(self._folder, turn.cell.name, turn.seed):
@@ -139,6 +151,7 @@ class Shift:
     def _count(self, run: NightRun) -> None:
         """Charge a run to its cell. Save its scenario for each new finding, and queue that for shrinking."""
         self._schedule.finish(run)
+        self._recorded.add((run.cell, run.summary.seed))
         cell = self._cells[run.cell]
         for cause in violations(run):
             if (cell.cell.system, cause.key) not in self._seen:

@@ -40,7 +40,7 @@ class RunLink(Struct, frozen=True, array_like=True, gc=False):
 class CellMark(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     """The runs of one cell in one batch. `alike` of them have the gravest `state`.
 
-    `headline` and `build` describe the first example. `by_search` says that no fixed seed had the state. The
+    `headline` and `build` describe the first example. `seeds` has the fixed seeds with the state's verdict. The
     figures are medians, over the fixed seeds if there are any. `unresolved` says that the cell has an open
     finding that is not known, perhaps from an earlier night.
     """
@@ -49,7 +49,7 @@ class CellMark(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     state: CellState = CellState.NOT_REACHED
     runs: int = 0
     alike: int = 0
-    by_search: bool = False
+    seeds: tuple[int, ...] = ()
     unresolved: bool = False
     headline: str = ""
     build: str = ""
@@ -156,15 +156,14 @@ def mark(
         key=lambda each: (each[0].state.rank(), each[0].id not in kept, not each[1].fixed),
     )
     state, first = ranked[0][0].state, ranked[0][1]
-    alike = [run for link, run in ranked if link.state is state]
     comparable = [run for run in [run for run in runs if run.fixed] or runs if not run.summary.skipped]
     first_try = first.summary.first_try if state is CellState.FLAKY else None
     return CellMark(
         cell=cell,
         state=state,
         runs=len(runs),
-        alike=len(alike),
-        by_search=not any(run.fixed for run in alike),
+        alike=sum(link.state is state for link, _ in ranked),
+        seeds=tuple(link.seed for link, run in ranked if run.fixed and link.state.verdict is state.verdict),
         headline=summary_text.first_try(first_try) if first_try else shown(first, known).headline,
         build=build_of(first),
         seconds=median(run.seconds for run in comparable),

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from harness.nights.known import entry_for
 from harness.nights.states import CellState
 from harness.site.batches import CellMark, RunBatch, RunLink
 from harness.text import plural
@@ -30,6 +31,11 @@ class CellNight(NamedTuple):
         """The versions of the system and of Acked."""
         return self.mark.build, self.night.harness
 
+    @property
+    def keys(self) -> set[str]:
+        """The keys of the cell's violations, known or not."""
+        return {each.cause.key for each in self.night.sightings if each.cell == self.mark.cell}
+
 
 class CellHistory(Struct, frozen=True, kw_only=True):
     """The `nights` of a cell, newest first. `note` explains a `state` that is not that of the newest night."""
@@ -46,6 +52,12 @@ class CellHistory(Struct, frozen=True, kw_only=True):
     def standing(self) -> str:
         """The word to show. The last state of a cell that has left the plan is out of date."""
         return self.state if self.planned else "not planned"
+
+    @property
+    def may_be_older(self) -> bool:
+        """Whether the last good night ran none of the seeds that were bad in the first bad night."""
+        good, bad = self.last_good, self.first_bad
+        return bool(good and bad and set(good.mark.seeds).isdisjoint(bad.mark.seeds))
 
     @property
     def pair(self) -> list[tuple[RunBatch, RunLink]]:
@@ -85,7 +97,10 @@ def _history(name: str, nights: Sequence[CellNight], *, planned: bool) -> CellHi
     elif state in _GOOD and (note := _flakiness(tested[:FLAKY_NIGHTS])):
         state = CellState.FLAKY
     bad, evidence = (_UNJUDGED, tested) if state in _UNJUDGED else ({state, CellState.FAILING}, judged)
-    length = len(list(itertools.takewhile(lambda each: each.mark.state in bad, evidence)))
+    keys = set[str]()  # a night in which these findings were still known was not a good night
+    if state is CellState.FAILING:
+        keys = {key for key in judged[0].keys if not entry_for(judged[0].night.known, key, name)}
+    length = len(list(itertools.takewhile(lambda each: each.mark.state in bad or keys & each.keys, evidence)))
     if state in _GOOD or not length:
         return CellHistory(name=name, nights=nights, planned=planned, state=state, note=note)
     good = (each for each in evidence[length:] if each.mark.state in {*_GOOD, CellState.KNOWN})
@@ -127,5 +142,5 @@ def regressions(cells: Iterable[CellHistory]) -> list[list[CellHistory]]:
         if cell.planned and (bad := cell.first_bad) and cell.state is not CellState.KNOWN:
             good = (cell.last_good.night.id, cell.last_good.versions) if cell.last_good else ()
             newest_first = -bad.night.started.timestamp()
-            groups[cell.state.rank(), newest_first, bad.mark.by_search, bad.versions, good].append(cell)
+            groups[cell.state.rank(), newest_first, cell.may_be_older, bad.versions, good].append(cell)
     return [groups[key] for key in sorted(groups)]

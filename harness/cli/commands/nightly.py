@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from harness.cli import host_options, live, options, steps
 from harness.cli.display import Coloured, Display, print_json, print_result
 from harness.cli.host_options import HostOptions
-from harness.errors import UsageError
-from harness.nights import night_folder, opening, outcome, plan_file, reports
+from harness.errors import FolderError, UsageError
+from harness.nights import keeping, night_folder, opening, outcome, plan_file, reports
 from harness.nights.keeping import Keeper
 from harness.nights.outcome import NightResult
 from harness.nights.past import Past
@@ -117,7 +117,7 @@ def command(
             for cell in plan.cells_of(*part):
                 named = hosts.hosts if hosts and verification.runs_on_hosts(cell.scenario.machines) else None
                 assembly.refuse_folder(assembly.machine_kind(cell.scenario, named), results)
-            folder, shard = opening.open_shard(root, plan, name, part, datetime.now(UTC))
+            folder, shard = _open(root, plan, name, part)
         night = _Tonight(plan, folder, Display(stderr=as_json))
         if shard and not shard.finished:
             night.work(shard, hosts.arguments if hosts else ())
@@ -128,6 +128,15 @@ def command(
     return fail_on.exit_code(result.verdict, interrupted=night.interrupts.stop.is_set(), flaky=flaky)
 
 
+def _open(root: Path, plan: NightPlan, name: str | None, part: tuple[int, int]) -> tuple[Path, Shard]:
+    now = datetime.now(UTC)
+    try:
+        return opening.open_shard(root, plan, name, part, now)
+    except FolderError:  # the disk is full, perhaps with runs that the plan no longer keeps
+        keeping.prune_all(root, plan, now)
+        return opening.open_shard(root, plan, name, part, now)
+
+
 class _Tonight:
     """The steps of the command. A step that fails, as on a full disk, does not keep the verdict from the user."""
 
@@ -135,13 +144,17 @@ class _Tonight:
         self._plan, self._folder, self._display = plan, folder, display
         self._failures: list[str | None] = []
         self._verdicts: set[Verdict] = set()
-        self._past, self._keeper = Past(), Keeper(plan.keep)
+        self._past, self._keeper = Past(), Keeper(plan.keep, plan.known)
         hold(folder)
         self.interrupts = steps.catch_signals()
+        with opening.locked(folder.parent, "shared", wait=True):
+            self._recall_and_prune(folder)
+
+    def _recall_and_prune(self, folder: Path) -> None:
         folders, now = night_folder.nights_in(folder.parent), datetime.now(UTC)
         for path in folder.parent.glob(f"*/{night_folder.SHARDS}"):
             if path.parent.resolve() not in folders:
-                display.say(f"{path} can't be read, so that night is neither compared nor pruned")
+                self._display.say(f"{path} can't be read, so that night is neither compared nor pruned")
         for each in folders[: folders.index(folder) + 1]:
             night = night_folder.read(each)
             self._keeper.add_night(each, night)

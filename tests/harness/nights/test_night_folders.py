@@ -1,12 +1,16 @@
+import errno
 import os
+import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from msgspec.structs import replace
 from night_records import day, night, run
 
 from harness import files
-from harness.errors import UsageError
+from harness.errors import FolderError, UsageError
 from harness.nights import keeping, night_folder, opening
+from harness.nights.known import KnownFinding
 from harness.nights.plan import KeepPolicy, NightPlan
 
 PLAN = NightPlan(name="plan", budget_s=60, cells=())
@@ -112,3 +116,50 @@ def test_merging_never_replaces_a_shard_with_its_earlier_state(folder, tmp_path)
     night_folder.save_shard(merged, later)
     opening.merge(folder, merged)
     assert night_folder.read(merged) == replace(night_folder.read(folder), shards=(later,))
+
+
+def test_a_merge_that_was_cut_short_is_completed_by_the_next(folder, tmp_path, monkeypatch):
+    def full(source, target, **_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    with (
+        monkeypatch.context() as patched,
+        pytest.raises(FolderError, match=r"written: No space left on device$"),
+    ):
+        patched.setattr(shutil, "copyfile", full)
+        opening.merge(folder, merged := tmp_path / "all/1")
+    assert not night_folder.shards_in(merged)[0].finished
+    for source in (folder, merged):
+        opening.merge(source, merged)
+        assert night_folder.read(merged) == night_folder.read(folder)
+
+
+def test_a_journal_that_lost_its_end_is_damaged(folder):
+    night_folder.save_shard(folder, replace(night_folder.shards_in(folder)[0], runs=4))
+    assert not night_folder.read(folder).damaged
+    journal = folder / "shard-1-of-1.jsonl"
+    journal.write_bytes(journal.read_bytes()[:-9])
+    assert night_folder.read(folder).damaged == (f"{journal}: holds only 3 of 4 runs",)
+
+
+def test_a_linked_journal_is_not_written_through(folder, tmp_path):
+    (theirs := tmp_path / "theirs").write_text("precious")
+    (folder / "shard-1-of-1.jsonl").unlink()
+    (folder / "shard-1-of-1.jsonl").symlink_to(theirs)
+    with pytest.raises(UsageError, match="can't be written"):
+        night_folder.add_run(folder, night_folder.shards_in(folder)[0], RUNS[0])
+    assert theirs.read_text() == "precious"
+
+
+def test_a_known_finding_does_not_push_out_another_failure(folder):
+    known = [KnownFinding(finding="often", issue="1", reason="by design")]
+    keeping.prune_all(folder.parent, replace(PLAN, keep=KeepPolicy(size_bytes=190_000), known=known), day(2))
+    assert {path.stem for path in folder.glob("cells/*")} == {"a-s1"}
+
+
+def test_shards_can_prune_at_the_same_time(folder, tmp_path):
+    for number in range(2, 12):
+        shutil.copytree(folder, tmp_path / str(number))
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda _: keeping.prune_all(tmp_path, PLAN, day(99)), range(4)))
+    assert not any(tmp_path.glob("*/cells/*"))

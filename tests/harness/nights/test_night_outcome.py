@@ -103,3 +103,11 @@ def test_hostile_text_stays_text(tmp_path):
 def test_fixed_seeds_without_a_run_are_named(tmp_path):
     result = conclude(night("1", run("a"), fixed_seeds={"a": (1, 2, 3)}), past())
     assert "  a: 2, 3" in reports.lines(result, tmp_path)
+
+
+@pytest.mark.parametrize(("key", "verdict"), [("stale", "inconclusive"), ("lost/async", "holds")])
+def test_a_failure_that_was_not_tried_again_is_no_pass(key, verdict):
+    before = past(night("1", run("a", "lost/async"), run("a", key, seed=7), known=KNOWN))
+    result = conclude(night("2", run("a", "lost/async"), known=KNOWN), before)
+    assert result.verdict == verdict
+    assert ("seed 7 of a" in result.headline) == (key == "stale")

@@ -80,3 +80,9 @@ def test_a_known_finding_needs_an_issue_and_a_reason(tmp_path):
         known.load(path)
     path.write_text("known:\n- {finding: lost, issue: 12, reason: why, cells: a*}\n")
     assert known.load(path) == (known.KnownFinding(finding="lost", issue="#12", reason="why", cells=("a*",)),)
+
+
+def test_a_wildcard_in_a_key_is_refused_because_it_would_match_nothing(tmp_path):
+    (path := tmp_path / "known.yaml").write_text("known: [{finding: lost/*, issue: 12, reason: why}]")
+    with pytest.raises(UsageError, match=r"known.0.finding: 'lost/\*' has a wildcard"):
+        known.load(path)

@@ -8,8 +8,10 @@ from pathlib import Path
 
 import jsonschema
 import pytest
+from msgspec.structs import replace
 
 from harness.cli.command_line import main
+from harness.errors import FolderError
 from harness.nights import night_folder
 from harness.scenario import scenario_file
 from harness.search.attempts import Try, attempt
@@ -102,6 +104,32 @@ def test_the_budget_ends_the_night_and_leaves_no_pass():
     plan(["hanging.py:Hanging", "reference"], run_limit="4s")
     assert nightly("--budget", "3s", code=2)["headline"] == "2 cells: 2 not reached"
     assert list(Path("nights/latest").glob("cells/*")) == []
+
+
+def test_a_cell_that_can_never_fit_is_named():
+    plan("reference", budget="1s")
+    done = subprocess.run(NIGHTLY, capture_output=True, text=True, timeout=600, check=False)
+    assert done.returncode == 2 and "s.reference.semi_sync.sim can't run" in done.stderr
+
+
+def test_a_violation_outlives_a_crash_and_a_full_disk_is_pruned(monkeypatch):
+    plan({"settings": {"bug": "ack-before-replica-flush"}}, shrink=0)
+    folder = Path("nights", nightly(code=1)["night"])
+    (history,), (shard,) = folder.glob("cells/*/history.jsonl"), night_folder.shards_in(folder)
+    written = history.stat().st_mtime_ns
+    (folder / "shard-1-of-1.jsonl").unlink()  # the night died before it could note the run
+    night_folder.save_shard(folder, replace(shard, finished=False, runs=0))
+    assert nightly(code=1)["runs"] == 1
+    assert history.stat().st_mtime_ns == written
+
+    def full(*_):
+        raise FolderError("No space left on device")
+
+    monkeypatch.setattr(night_folder, "save_shard", full)
+    plan("reference", keep={"size": "0M"})
+    assert main(["nightly", "plan.yaml"]) == 3
+    assert not history.exists()
+    assert {path.resolve() for path in Path("nights").glob("[!.]*")} == {folder.resolve()}
 
 
 @pytest.mark.cluster

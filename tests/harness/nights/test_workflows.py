@@ -55,8 +55,10 @@ def test_github_publishes_a_red_night_and_keeps_its_exit_code():
     restore, night, *later = yaml.safe_load(text)["jobs"]["night"]["steps"][2:]
     assert shell(night["run"], NIGHT="7.1") == 1
     assert Path(restore["with"]["path"], "7.1").is_dir()
+    assert later[-1]["if"] == "${{ !cancelled() && steps.build.outcome == 'success' }}"
+    assert later[-2]["id"] == "build"
+    assert {step["if"] for step in later[:-1]} == {"always()", "${{ !cancelled() }}"}
     for step in later:
-        assert step["if"] in ("always()", "${{ !cancelled() }}")
         if "run" in step:
             assert shell(step["run"], NIGHT="7.1", GITHUB_STEP_SUMMARY="summary") == 0
         else:

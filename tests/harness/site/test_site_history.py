@@ -62,6 +62,19 @@ def test_the_state_and_the_first_bad_night_of_a_cell(tmp_path, letters, standing
     assert ("<h2>First bad night" in site.pages["index.html"]()) == (standing in ("failing", "error"))
 
 
+def test_a_finding_that_stops_being_known_keeps_its_first_bad_night(tmp_path):
+    nights(tmp_path, ".kk")
+    save(tmp_path, 3, run("a", "old"))
+    cell = site_of(tmp_path).cells["a"]
+    assert (cell.standing, cell.last_good.night.name, cell.first_bad.night.name) == ("failing", "n0", "n1")
+
+
+def test_a_fixed_seed_that_the_good_night_did_not_run_blames_no_commit(tmp_path):
+    save(tmp_path, 0, run("a"))
+    save(tmp_path, 1, run("a"), replace(run("a", "lost", seed=2), fixed=True))
+    assert "the defect may be older" in site_of(tmp_path).pages["index.html"]()
+
+
 def test_a_recovery_without_a_new_version_is_flaky(tmp_path):
     assert nights(tmp_path, ".X.", commits=False).cells["a"].standing == "flaky"
 

@@ -119,7 +119,7 @@ def _dropped(
             old = facts.primary_of(lost.write) or "a node"
             sentence = f"{won}, but {late} later the old primary, {old}, still accepted new writes."
         case "failover-suffix":
-            sentence = f"{won} before {writes} had reached {election.node} or any node that it heard."
+            sentence = f"{won} before {writes} had reached {election.node} or any of its voters."
         case "operator-promoted-non-holder":
             sentence = f"At {at(election.at_ns)} an operator promoted {election.node}, which lacked {writes}."
         case _:

@@ -54,7 +54,7 @@ class Recency:
             return not_judged(self.name, "the primary answered no read")
         judged = plural(answered, "read")
         if not stale:
-            return result_of(self.name, f"{judged} showed every earlier acknowledged write")
+            return result_of(self.name, f"{judged} showed every earlier write that survived")
         groups: dict[str, list[tuple[Operation, SurvivingWrite]]] = {}
         for read, write in stale:
             groups.setdefault(_answered_by(read, write), []).append((read, write))

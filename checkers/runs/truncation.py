@@ -59,7 +59,7 @@ class Truncation:
         findings.sort(key=lambda finding: finding.verdict is not Verdict.VIOLATED)
         wrong = sum(finding.verdict is Verdict.VIOLATED for finding in findings)
         summary = (
-            f"of {plural(len(cuts), 'cut')}, {wrong or 'none'} removed writes that the current primary held"
+            f"of {plural(len(cuts), 'truncation')}, {wrong or 'none'} removed what the current primary held"
         )
         if unproved := len(findings) - wrong:
             summary += f"; {unproved} undecided"

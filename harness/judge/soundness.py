@@ -45,7 +45,7 @@ def judge(
     faults = [episode for episode in episodes if not episode.compared]
     healed = sum(episode.bit and episode.mended for episode in faults)
     idle = sum(episode.idle for episode in faults)
-    sound = f"{plural(acknowledged, 'write')}, {plural(healed, 'fault')} with evidence"
+    sound = f"{plural(acknowledged, 'write')} of clients, {plural(healed, 'fault')} with evidence"
     if idle:
         sound += f", {idle} idle"
     summary = findings[0].title if findings else sound

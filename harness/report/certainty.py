@@ -43,7 +43,7 @@ def of(runs: Iterable[RunSummary]) -> Certainty:
         )
     elif clean and failovers:
         weaknesses.append(
-            f"Only {plural(failovers, 'failover')} counted. A bound on the risk needs {FEWEST_FAILOVERS}."
+            f"Only {plural(failovers, 'failover')} counted. Estimating the risk takes {FEWEST_FAILOVERS}."
         )
     elif clean and counted:
         weaknesses.append("No failover counted, so nothing shows what a failover would lose.")

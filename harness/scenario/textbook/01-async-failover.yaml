@@ -1,7 +1,6 @@
 name: 01-async-failover
 description: >-
-  The primary goes on acknowledging for its lease while its replicas no longer hear it, and dies. What it did not
-  ship is lost: a suffix of its epoch, never a hole.
+  The primary is cut off from its replicas, goes on acknowledging, and dies. Only its newest writes are lost.
 mode: async
 nodes: 3
 settings: {failover: automatic, lease_ms: 1500, election_ms: 1800}

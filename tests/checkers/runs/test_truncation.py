@@ -38,7 +38,7 @@ def test_what_the_primary_has_must_not_be_cut_off():
         "0.100 s: n2 became primary of epoch 2; its log ended with offset 3 of epoch 1",
         "0.200 s: n1 cut off offsets 2 to 4 of epoch 1",
     )
-    assert result.summary == "of 1 cut, 1 removed writes that the current primary held"
+    assert result.summary == "of 1 truncation, 1 removed what the current primary held"
     assert result.figures == {"cuts": 1, "wrong": 1, "unproved": 0}
 
 
@@ -56,7 +56,7 @@ def test_what_it_lacks_must():
     script.truncated("n1", 1, 3, 4, at=200, follows=2)
     result = judged(script)
     assert (result.verdict, result.applies) == (Verdict.HOLDS, True)
-    assert result.summary == "of 1 cut, none removed writes that the current primary held"
+    assert result.summary == "of 1 truncation, none removed what the current primary held"
 
 
 def test_what_one_primary_lacked_may_survive_because_the_next_one_has_it():

@@ -42,7 +42,7 @@ def doubts(
 def test_a_run_with_writes_and_evidence_is_sound() -> None:
     assert doubts(WENT, EPISODE, EPISODE) == []
     result = judge(WENT, [EPISODE], acknowledged=7, planned=1)
-    assert result.summary == "7 writes, 1 fault with evidence"
+    assert result.summary == "7 writes of clients, 1 fault with evidence"
 
 
 def test_each_doubt_by_itself() -> None:
@@ -98,7 +98,7 @@ NEVER = replace(IDLE, spared=(), injected_ns=None, healed=(), error="no target")
 def test_a_drawn_fault_that_found_nothing_to_bite_is_no_doubt_if_another_one_bit() -> None:
     assert doubts(WENT, EPISODE, IDLE, NEVER, drawn=True) == []
     result = judge(WENT, [EPISODE, IDLE, NEVER], acknowledged=7, planned=3, drawn=True)
-    assert result.summary == "7 writes, 1 fault with evidence, 2 idle"
+    assert result.summary == "7 writes of clients, 1 fault with evidence, 2 idle"
     assert doubts(WENT, IDLE, NEVER, drawn=True) == [
         "no fault had any effect while the clients ran | nothing ran there | nothing ran there"
     ]

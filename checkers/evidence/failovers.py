@@ -90,7 +90,7 @@ def _between(facts: RunFacts, terms: Iterable[_Term]) -> tuple[Takeover, ...]:
         if former.node == term.node:
             continue
         if resumed is None:
-            doubt = _doubt(facts, former.node, term, until_ns)
+            doubt = _doubt(facts, former, term, until_ns)
             found.append(Takeover(former=former.node, successor=term.node, at_ns=term.at_ns, doubt=doubt))
             if doubt is not None and not term.followed:
                 resumed = (
@@ -164,15 +164,17 @@ def _last(run: RecordedRun, survivor: str) -> _Term:
     return _Term(node=survivor, at_ns=max((run.stopped_ns, *healed_ns)))
 
 
-def _doubt(facts: RunFacts, former: str, term: _Term, until_ns: int) -> str | None:
+def _doubt(facts: RunFacts, before: _Term, term: _Term, until_ns: int) -> str | None:
     """Return why a failover does not count, or None if it does. The new term lasted until `until_ns`."""
-    episodes = facts.run.episodes
+    episodes, former = facts.run.episodes, before.node
     hits = [episode for episode in episodes if _took_away(episode, former, term, facts.tolerance_ns)]
     if not hits and not _unheard(term.election, former):
         return f"nothing shows that {former} was away when {term.node} became the primary"
-    hits = hits or [each for each in episodes if former in each.targets and each.from_ns <= term.at_ns]
+    # Only a fault that began in the former primary's term, and can stop writes, excuses a time without writes.
+    stopping = [each for each in episodes if before.at_ns <= each.from_ns <= term.at_ns and _may_stop(each)]
+    hits = hits or [each for each in stopping if former in each.targets]
     struck_ns = max((episode.from_ns for episode in hits), default=term.at_ns)
-    acting = active_episodes(episodes, since_ns=struck_ns, until_ns=struck_ns)
+    acting = active_episodes(stopping, since_ns=struck_ns, until_ns=struck_ns)
     first_ns = min((episode.from_ns for episode in acting), default=struck_ns)
     returns_ns = facts.ledger.return_ns[facts.ledger.acknowledged()]
     if not ((returns_ns >= first_ns - SHORTLY_NS) & (returns_ns <= struck_ns)).any():
@@ -180,6 +182,12 @@ def _doubt(facts: RunFacts, former: str, term: _Term, until_ns: int) -> str | No
     if not _acknowledged(facts, former, term, until_ns):
         return f"{term.node} acknowledged nothing as the primary"
     return None
+
+
+def _may_stop(episode: Episode) -> bool:
+    """Return whether a fault may keep a primary from acknowledging writes."""
+    harmless = {Effect.SLOWED, Effect.CLOCK_CHANGED, Effect.FLUSHES_LIED}
+    return not episode.idle and (episode.effects is None or not harmless.issuperset(episode.effects))
 
 
 def _took_away(episode: Episode, former: str, term: _Term, tolerance_ns: int) -> bool:

@@ -210,3 +210,18 @@ def test_a_primary_that_comes_back_and_prevails_cancels_only_its_own_failover():
 def test_of_many_failovers_only_those_with_writes_just_before_count():
     faults = ("kill", "n1", 1, 1), ("kill", "n2", 6, 6)
     assert sampled("Prr -Pr rPr rPr rPr rPr r-P rrP", *faults, quiet=(3, 4, 5)) == "n1>n2"
+
+
+@pytest.mark.parametrize(("fault", "expected"), [("slow", []), ("partition", [("n1", "n2")])])
+def test_a_fault_in_the_background_does_not_make_the_failovers_of_an_idle_cluster_count(fault, expected):
+    script = Script(Mode.ASYNC)
+    script.bootstrap()
+    script.write(0, at=100, entry=(1, 1), on=NODES)
+    script.episode(fault, "n3", at=200, until=9000)
+    script.episode("kill", "n1", at=2000, until=3000)
+    script.elected("n2", 2, at=2500, log=(1, 1), heard=("n2", "n3"))
+    script.write(1, at=3100, entry=(2, 2), by="n2", on=NODES)
+    script.episode("kill", "n2", at=6000, until=7000)
+    script.elected("n1", 3, at=6500, log=(2, 2), heard=("n1", "n3"))
+    script.final("n1", {"list-0": [0, 1]})
+    assert counted(script.run("n1")) == expected

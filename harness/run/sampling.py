@@ -15,7 +15,7 @@ from harness.api.system import NodeStatus, Reports, Role
 from harness.errors import FolderError
 from harness.history.spool import LineFile
 from harness.run.context import RunContext
-from harness.run.status import ask, primary_of
+from harness.run.status import ask_when_free, primary_of
 from harness.tasks import cancel_and_wait, together
 
 EVERY_S = 0.25
@@ -133,6 +133,6 @@ async def sample(run: RunContext, file: LineFile) -> None:
 async def _answer(run: RunContext, node: str) -> NodeStatus | None:
     """Return a node's status. A defect of the adapter gives None, because a sample must not end a run."""
     with contextlib.suppress(Exception):
-        status = (await ask(run.system, (node,))).get(node)
+        status = await ask_when_free(run.system, node)
         return msgspec.convert(msgspec.to_builtins(status), NodeStatus)
     return None

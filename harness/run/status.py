@@ -2,7 +2,9 @@
 
 import asyncio
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 from itertools import combinations
+from weakref import WeakValueDictionary
 
 from harness.api.events import Medium
 from harness.api.system import MOST_ADVANCED, Compares, NodeStatus, Role, System
@@ -11,6 +13,20 @@ from harness.tasks import cancel_and_wait, own_cancellation, together
 
 ANSWER_S = 3.0
 """The harness's own time-out for `System.status`."""
+
+_GIVE_WAY_S = 0.02
+
+
+@dataclass
+class _OpenRequests:
+    """The requests for one node's status: at most one of `ask_when_free`, or any number of `ask`."""
+
+    sampling: asyncio.Lock = field(default_factory=asyncio.Lock)
+    asking: int = 0
+
+
+_open = WeakValueDictionary[tuple[int, str], _OpenRequests]()
+"""By the system's id and the node. An entry lasts only as long as its requests."""
 
 
 async def ask(
@@ -21,7 +37,7 @@ async def ask(
     Once a primary has answered, the remaining nodes get only `silent_s` more.
     """
     loop = asyncio.get_running_loop()
-    asked = [asyncio.create_task(_status(system, node)) for node in nodes]
+    asked = [asyncio.create_task(_after_sample(system, node)) for node in nodes]
     pending, statuses, end = set(asked), dict[str, NodeStatus](), loop.time() + within_s
     try:
         while pending and (left_s := end - loop.time()) > 0:
@@ -35,13 +51,33 @@ async def ask(
     return {node: statuses[node] for node in nodes if node in statuses}
 
 
-async def _status(system: System, node: str) -> tuple[str, NodeStatus | None]:
+async def ask_when_free(system: System, node: str) -> NodeStatus | None:
+    """Ask a node at a time when `ask` does not, because an adapter may have only one connection to the node."""
+    requests = _open.setdefault((id(system), node), _OpenRequests())
+    while requests.asking:  # noqa: ASYNC110 - a sample is in no hurry
+        await asyncio.sleep(_GIVE_WAY_S)
+    async with requests.sampling:
+        return await _status(system, node)
+
+
+async def _after_sample(system: System, node: str) -> tuple[str, NodeStatus | None]:
+    requests = _open.setdefault((id(system), node), _OpenRequests())
+    requests.asking += 1
+    try:
+        await requests.sampling.acquire()
+        requests.sampling.release()
+        return node, await _status(system, node)
+    finally:
+        requests.asking -= 1
+
+
+async def _status(system: System, node: str) -> NodeStatus | None:
     try:
         with own_cancellation(f"the status of {node}"):
             async with asyncio.timeout(ANSWER_S):
-                return node, await system.status(node)
+                return await system.status(node)
     except (NodeError, TimeoutError):
-        return node, None
+        return None
 
 
 def primary_of(statuses: Mapping[str, NodeStatus]) -> str | None:

@@ -58,6 +58,8 @@ class RunContext:
         self.evidence = EvidenceRecorder(limit_mb=self.scenario.log_limit_mb, warn=self.warn)
         self.started = asyncio.Event()
         """Set when the clients start."""
+        self.writing = asyncio.Event()
+        """Set in a steered run when the system has acknowledged a client's write."""
         self.died = asyncio.Event()
         """Set when the first process dies that no fault has killed."""
         self.cluster = machines(

@@ -92,23 +92,24 @@ class Session:
         else:
             run.recorder.failed(id_, return_ns=return_ns, outcome=outcome, error=error or "")
         said = reply or Reply()
-        run.observer.on_return(
-            Operation(
-                id=id_,
-                process=self.process,
-                f=invocation.f,
-                args=invocation.args,
-                node=said.node or invocation.node,
-                call_ns=call_ns,
-                return_ns=return_ns,
-                outcome=outcome,
-                value=said.value,
-                epoch=said.epoch,
-                offset=said.offset,
-                degraded=said.degraded,
-                error=error,
-            )
+        operation = Operation(
+            id=id_,
+            process=self.process,
+            f=invocation.f,
+            args=invocation.args,
+            node=said.node or invocation.node,
+            call_ns=call_ns,
+            return_ns=return_ns,
+            outcome=outcome,
+            value=said.value,
+            epoch=said.epoch,
+            offset=said.offset,
+            degraded=said.degraded,
+            error=error,
         )
+        run.observer.on_return(operation)
+        if run.steering and self.process >= 0 and outcome is Outcome.OK and run.workload.writes(operation):
+            run.writing.set()
         if outcome is Outcome.INFO:
             self.process = next(self._processes)
             self._drop()

@@ -28,6 +28,9 @@ from harness.tasks import cancel_and_wait
 
 PACKET_BYTES: Final = 1 << 17
 
+FIRST_WRITE_S: Final = 10.0
+"""Requests wait up to this long for a client's first write. An earlier fault would test nothing."""
+
 SHORTEST_S: Final = 0.001
 """The resolution of the times in the saved scenario."""
 
@@ -88,6 +91,8 @@ class Steering:
         loop, simulated = asyncio.get_running_loop(), self._run.simulated
         channel.setblocking(simulated)
         try:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._run.writing.wait(), FIRST_WRITE_S)
             with contextlib.suppress(ConnectionError):  # the other process left without reading its reply
                 while packet := (
                     channel.recv(PACKET_BYTES) if simulated else await loop.sock_recv(channel, PACKET_BYTES)
@@ -103,7 +108,7 @@ class Steering:
                 return await self._inject(replace(step, at_s=self._since_s(self._started_ns)))
             case HealRequest(id_):
                 episode = self._run.episodes.episodes[id_]
-                lasted_s = self._since_s(episode.injected_ns or episode.from_ns)
+                lasted_s = self._steps[id_].for_s or self._since_s(episode.injected_ns or episode.from_ns)
                 self._steps[id_] = replace(self._steps[id_], for_s=lasted_s)
                 await self._schedules[id_].heal_all()
                 return SteeringReply(episode=self._run.episodes.episodes[id_])

@@ -6,6 +6,7 @@ enter new namespaces.
 
 import contextlib
 import json
+import math
 import re
 import socket
 import subprocess
@@ -35,6 +36,9 @@ from harness.text import escaped
 from harness.verdict import Verdict
 
 __tracebackhide__ = True
+
+_SUMMARY = re.compile(rb'\{"name":.*"folder":.*\}$', re.MULTILINE)
+"""Finds the output of `acked run --json` among the lines that an adapter may print."""
 
 
 class FinishedRun(RunResult, frozen=True, kw_only=True):
@@ -87,8 +91,8 @@ class _Child:
         if self._scratch.path.exists():
             with self._scratch:
                 self._message = self._stderr.read_text(errors="replace")
-                if folder := json.loads(self._stdout.read_bytes() or "{}").get("folder"):
-                    self.folder = Path(folder)
+                if summaries := _SUMMARY.findall(self._stdout.read_bytes()):
+                    self.folder = Path(json.loads(summaries[-1])["folder"])
 
     @contextlib.contextmanager
     def stopping_on_errors(self) -> Iterator[None]:
@@ -115,11 +119,15 @@ class LiveCluster:
 
     def __init__(self, child: _Child, base: Path) -> None:
         self._child, self._base = child, base
+        self._episodes: list[Episode] = []
         self.finished = False
 
     def wait(self, seconds: float) -> None:
         """Let the clients work. On simulated machines, time passes only during this class's methods."""
-        self._ask(steering.WaitRequest(seconds))
+        if not isinstance(seconds, int | float) or not 0 <= seconds < math.inf:
+            pytest.fail(f"wait() takes a number of seconds, 0 or more, not {seconds!r}")
+        for second in range(int(seconds) + 1):  # between two requests, the run notices if pytest was killed
+            self._ask(steering.WaitRequest(min(1.0, float(seconds) - second)))
 
     def status(self) -> Mapping[str, NodeStatus]:
         """Return the status of each node that answers."""
@@ -134,6 +142,8 @@ class LiveCluster:
 
         Skips the test if the machines do not support the fault, and fails it if the injection fails.
         """
+        if timing := sorted(options.keys() & {"at_s", "for_s"}):
+            pytest.fail(f"inject() takes no {timing[0]}: call wait() and heal() instead")
         entry = {fault: options, "at_s": 0, **({"target": target} if target else {})}
         text = scenario_file.dump(self._child.scenario)
         (step,) = _parse(text, "the cluster", {"faults": [entry]}, self._base).faults
@@ -141,6 +151,8 @@ class LiveCluster:
 
     def heal(self, episode: Episode) -> Episode:
         """Heal a fault, and return its episode with all evidence. Fails the test if the heal fails."""
+        if not any(episode is own for own in self._episodes):
+            pytest.fail("heal() takes an episode that inject() of the same cluster returned")
         return self._episode(steering.HealRequest(episode.id))
 
     def finish(self) -> FinishedRun:
@@ -156,6 +168,7 @@ class LiveCluster:
             pytest.skip(str(reply.lacking))
         if reply.episode.error:
             pytest.fail(escaped(f"{reply.episode.fault}: {reply.episode.error}"))
+        self._episodes.append(reply.episode)
         return reply.episode
 
     def _ask(self, request: SteeringRequest) -> SteeringReply:
@@ -188,7 +201,7 @@ class Acked:
         return self._spawn(self._scenario(scenario, fields), steered=False).result()
 
     def start(self, scenario: str | Path | None = None, **fields: Any) -> LiveCluster:
-        """Start a cluster and its clients, and return when the system has acknowledged a write."""
+        """Start a cluster and its clients, and return when the system has acknowledged a client's write."""
         checked = self._scenario(scenario, fields)
         if checked.faults:
             pytest.fail("the test injects a live cluster's faults itself: pass faults=[], or use acked.run()")
@@ -223,6 +236,8 @@ class Acked:
         fields = {**self.marked, **fields, **self.forced}
         marked_file = fields.pop("scenario", None)
         if file := file or marked_file:
+            if not isinstance(file, str | Path):
+                pytest.fail(f"name a scenario's file, or pass fields as keywords, not {file!r}")
             with _failing():
                 text = scenario_file.read_text(path := self.base / file)
             return _parse(text, str(path), fields, path.parent)

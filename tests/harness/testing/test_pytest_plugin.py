@@ -10,6 +10,7 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from harness.history import json_lines
+from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.scenario import scenario_file
 
@@ -17,6 +18,7 @@ DOCS = Path(__file__).parents[3] / "docs/pytest.md"
 PYTEST = (sys.executable, "-m", "pytest", "-W", "error", "--strict-markers", "-p", "no:hypothesispytest")
 
 SUITE = """
+import copy
 import time
 import pytest
 
@@ -28,6 +30,8 @@ def isolate(cluster):
     cut = cluster.inject("partition", shape="primary-isolated")
     cluster.wait(2.5)
     assert cluster.heal(cut).mended
+    cluster.wait(0.1)
+    cluster.heal(cut)
 
 @pytest.mark.acked(promise=STRICT)
 def test_unfinished(acked_cluster):
@@ -39,15 +43,23 @@ def test_expected(acked_cluster):
     isolate(acked_cluster)
     assert acked_cluster.finish().verdict == "violated"
 
-def test_raises(acked_cluster):
-    acked_cluster.wait(0.2)
-    acked_cluster.inject("kill", "n2")
+def test_raises(acked, acked_cluster):
+    kill = acked_cluster.inject("kill", "n1")
+    for call, message in (
+        (lambda: acked_cluster.wait("1"), "number of seconds"),
+        (lambda: acked_cluster.wait(float("nan")), "number of seconds"),
+        (lambda: acked_cluster.heal(copy.copy(kill)), "the same cluster"),
+        (lambda: acked_cluster.inject("kill", for_s=1), "call wait"),
+        (lambda: acked.run({"mode": "sync"}), "as keywords"),
+    ):
+        with pytest.raises(pytest.fail.Exception, match=message):
+            call()
     acked_cluster.inject("pause", "n3")
     acked_cluster.inject("kil")
 
 @pytest.mark.acked("short.yaml", mode="sync", seed=2)
 def test_fields(acked):
-    run = acked.run(seed=3)
+    run = acked.run(seed=3, system="./mine.py:Noisy")
     assert (run.name, run.mode, run.seed, run.page.is_file()) == ("short", "sync", 3, True)
 
 def test_mistake(acked):
@@ -60,9 +72,34 @@ def test_no_hosts(acked):
     acked.start(machines="ssh")
 """
 
+ADAPTERS = """
+import asyncio
+from harness import plugins
+
+Reference = plugins.load("acked.systems", "reference")
+
+class Noisy(Reference):
+    async def form(self):
+        print("forming", end="")
+        await super().form()
+
+class OneConnection(Reference):
+    busy = set()
+
+    async def status(self, node):
+        assert node not in self.busy, "another request is in progress"
+        self.busy.add(node)
+        try:
+            await asyncio.sleep(0.1)
+            return await super().status(node)
+        finally:
+            self.busy.remove(node)
+"""
+
 
 def run_suite(folder: Path, code: str, *options: str) -> subprocess.CompletedProcess[str]:
     (folder / "test_mine.py").write_text(code)
+    (folder / "mine.py").write_text(ADAPTERS)
     return subprocess.run([*PYTEST, *options], cwd=folder, capture_output=True, text=True, check=False)
 
 
@@ -110,13 +147,47 @@ def test_a_steered_simulation_ignores_the_real_time(suite: Path) -> None:
 def test_the_injected_faults_are_saved_as_a_scenario(suite: Path) -> None:
     (step,) = scenario_file.load(run_of(suite, "expected") / "scenario.yaml").faults
     assert (step.fault, step.options) == ("partition", {"shape": "primary-isolated"})
-    assert (step.at_s, step.for_s) == (0.5, 2.5)
+    assert 0.5 < step.at_s < 0.7, "the first write, and then half a simulated second"
+    assert step.for_s == 2.5
 
 
 def test_the_faults_of_a_failed_test_are_healed(suite: Path) -> None:
     result = json_lines.read_record(run_of(suite, "raises") / "results.json", RunResult)
     assert [(each.fault, each.mended) for each in result.episodes] == [("kill", True), ("pause", True)]
     assert "attachment" in case(suite, "raises")
+
+
+def test_a_cluster_has_acknowledged_a_write_of_a_client_before_the_first_fault(suite: Path) -> None:
+    run = Recording(run_of(suite, "raises"))
+    writes = (each for each in run.history if each.process >= 0 and run.workload.writes(each))
+    assert min(each.return_ns for each in writes if each.outcome == "ok") <= run.episodes[0].from_ns
+
+
+@pytest.mark.cluster
+def test_the_samples_of_the_status_take_turns_with_other_requests(tmp_path: Path) -> None:
+    done = run_suite(
+        tmp_path,
+        "def test_status(acked):\n"
+        "    cluster = acked.start(system='./mine.py:OneConnection', mode='quorum', workload={'rate': 20})\n"
+        "    for _ in range(10):\n"
+        "        cluster.status()\n"
+        "        cluster.wait(0.1)\n",
+    )
+    assert "1 passed in" in done.stdout, done.stdout
+
+
+@pytest.mark.cluster
+def test_a_cluster_finishes_if_pytest_is_killed(tmp_path: Path) -> None:
+    run_suite(
+        tmp_path,
+        "import os, threading\n"
+        "def test_killed(acked):\n"
+        "    cluster = acked.start(mode='quorum', workload={'rate': 20})\n"
+        "    threading.Timer(0.3, os.kill, (os.getpid(), 9)).start()\n"
+        "    cluster.wait(600)\n",
+    )
+    watch = (sys.executable, "-m", "harness", "watch", run_of(tmp_path, "killed"))
+    assert "HOLDS" in subprocess.check_output(watch, text=True, timeout=120)
 
 
 @pytest.mark.parametrize(

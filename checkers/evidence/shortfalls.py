@@ -110,6 +110,12 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
     promise = "on the primary and on every node in sync" if holders.demand else contract.promise
     if _lacks(holders, holders.primary):
         kind, state = "primary-not-flushed", "before the write was on its own disk"
+    elif holders.unknown:  # these nodes may have had a copy, so "only" would claim too much
+        on_disk = contract.medium is Medium.DISK
+        lacking = (
+            set(contract.nodes) - holders.unknown - holders.disk - (set() if on_disk else holders.memory)
+        )
+        kind, state = "replica-copy-missing", f"before {listed(lacking)} had it{' on disk' * on_disk}"
     elif contract.medium is Medium.DISK:
         kind, state = "replica-copy-missing", f"when only {listed(holders.disk)} had it on disk"
     else:

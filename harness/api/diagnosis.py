@@ -4,6 +4,8 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
+from harness.history.operation import Whole
+
 
 class StoryStep(Struct, frozen=True):
     """One step of a short story. `at_ns` is None if the step has no time, or if its text includes the time.
@@ -12,7 +14,7 @@ class StoryStep(Struct, frozen=True):
     words joined by hyphens, without node names, keys or times. The kinds of a story are its *shape*.
     """
 
-    at_ns: int | None
+    at_ns: Whole | None
     text: str
     kind: str = ""
     decisive: bool = False

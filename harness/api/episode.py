@@ -4,6 +4,8 @@ import enum
 
 from msgspec import Struct
 
+from harness.history.operation import Whole
+
 
 class Effect(enum.StrEnum):
     """What a fault does to its targets. Checkers use effects, never the name of a fault."""
@@ -97,10 +99,10 @@ class Episode(Struct, frozen=True, kw_only=True):
     detail: str = ""
     effects: tuple[Effect, ...] | None = None
     """None if the fault declares no effects, and so may have done anything."""
-    from_ns: int
-    injected_ns: int | None = None
-    healing_ns: int | None = None
-    until_ns: int | None = None
+    from_ns: Whole
+    injected_ns: Whole | None = None
+    healing_ns: Whole | None = None
+    until_ns: Whole | None = None
     injected: tuple[Proof, ...] = ()
     healed: tuple[Proof, ...] = ()
     error: str | None = None

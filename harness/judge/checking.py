@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cache, partial
 from typing import Any
 
-from msgspec import Struct, UnsetType
+from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import memory, plugins
@@ -24,7 +24,6 @@ from harness.api.checker import (
     Descriptive,
     Evidence,
     Exclusive,
-    Finding,
     FitsWorkloads,
     KnowsLevels,
     KnowsOperations,
@@ -34,7 +33,6 @@ from harness.api.checker import (
     not_judged,
     undecided,
 )
-from harness.api.diagnosis import Diagnosis
 from harness.api.workload import ChoosesCheckers
 from harness.errors import SettingError, UsageError
 from harness.judge import folding
@@ -212,11 +210,8 @@ def _check(checker: Checker[Any], evidence: Evidence) -> CheckResult:
             raise TypeError(
                 f"{checker.name} returned {result!r:.100}; expected a harness.api.checker.CheckResult"
             )
-        for each in result.findings:
-            if not isinstance(each, Finding) or not isinstance(each.diagnosis, Diagnosis | UnsetType):
-                raise TypeError(
-                    f"{checker.name} found {each!r:.100}; expected a Finding, with a Diagnosis or none"
-                )
+        if not type(checker).__module__.startswith("checkers."):
+            folding.refuse_malformed(result)
         return result
 
     if isinstance(evidence, RecordedRun):

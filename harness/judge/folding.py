@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
+import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -43,6 +44,17 @@ def fold(
         for check in new
     )
     return (*checks, *stripped), tuple(sorted((*causes, *map(_cause, groups.values())), key=_gravity))
+
+
+def refuse_malformed(check: CheckResult) -> None:
+    """Raise TypeError if a plug-in's findings can't be folded and saved. They would cost all other verdicts."""
+    try:
+        msgspec.json.decode(msgspec.json.encode(fold([check])[1]), type=list[RootCause])
+        for symptom in _symptoms(0, check):  # these parts are used only beside the findings of other checks
+            _consequences([symptom.diagnosis])
+            frozenset().union(*symptom.diagnosis.through)
+    except (TypeError, ValueError, AttributeError, msgspec.MsgspecError) as error:
+        raise TypeError(f"{check.checker}: expected a Finding, with a Diagnosis or none: {error}") from error
 
 
 @dataclass(eq=False)

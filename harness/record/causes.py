@@ -8,7 +8,7 @@ from msgspec import Meta, Struct
 from harness.api.diagnosis import StoryStep
 from harness.verdict import Verdict
 
-Ids = Annotated[str, Meta(pattern=r"^[0-9,-]*$")]
+Ids = Annotated[str, Meta(pattern=r"^([0-9]{1,19}([,-][0-9]{1,19})*)?$")]
 """Ids of operations as ascending ranges, such as "4-9,11"."""
 
 

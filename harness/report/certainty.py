@@ -55,7 +55,7 @@ def of(runs: Iterable[RunSummary]) -> Certainty:
         writes=writes,
         lost=lost,
         failovers=failovers,
-        tally=tally if counted else "No write was judged",
+        tally=tally if counted else "No write counts as evidence",
         sentence=sentence,
         weaknesses=(*weaknesses, *_of_runs(runs), *_of_faults(runs), *_of_checks(runs)),
     )

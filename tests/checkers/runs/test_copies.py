@@ -334,3 +334,11 @@ def test_many_are_told_as_ranges():
     assert len(result.findings) == STORIES + 1
     assert result.findings[-1].title == "39 more: acknowledged with too few copies"
     assert result.findings[-1].lines == ("offsets of epoch 1: 11-39, 50-59",)
+
+
+def test_the_cause_does_not_say_that_a_silent_node_lacked_the_write():
+    script = Script(Mode.SYNC)
+    script.bootstrap()
+    script.write(1, at=100, entry=(1, 1), on=("n1",))
+    later_reports(script, "n1", "n2")
+    assert "n1 acknowledged list-0=1 before n2 had it on disk" in check(script).findings[0].diagnosis.sentence

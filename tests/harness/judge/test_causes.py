@@ -13,6 +13,7 @@ from harness.api import (
     Mode,
     Outcome,
     Promise,
+    StoryStep,
     Verdict,
     doubt,
     result_of,
@@ -23,7 +24,7 @@ from harness.history.history import History
 from harness.history.synthetic.catalogue import WORKLOADS, HistorySpec, generate
 from harness.judge import checking, expectations
 from harness.judge.folding import fold
-from harness.record.causes import packed, ranges
+from harness.record.causes import RootCause, packed, ranges
 from harness.record.result import RunResult
 from tests.checkers.recorded_runs import NODES, STOPPED, Script, ms
 
@@ -215,3 +216,37 @@ def test_the_history_of_a_run_alone_gets_a_story_without_made_up_faults_or_modes
 @given(st.sets(st.integers(0, 40)))
 def test_packed_ids_come_back(ids):
     assert [each for part in ranges(packed(ids)) for each in part] == sorted(ids)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"steps": ("a plain text",)},
+        {"steps": (StoryStep(1.5, "a time in seconds"),)},
+        {"operations": ["k"]},
+        {"sentence": None},
+        {"follows": ("sound",), "through": [1]},
+        {"follows": ("sound",), "consequence": "2 reads"},
+    ],
+)
+def test_a_malformed_diagnosis_of_a_plug_in_costs_no_other_verdict(fields):
+    class Mine:
+        accepts = (BareHistory,)
+
+        def __init__(self, name, **more):
+            self.name, self.diagnosis = name, Diagnosis(clause="rule", title=name, **more)
+
+        def check(self, _):
+            return result_of(self.name, "broken", [violation("broken", diagnosis=self.diagnosis)])
+
+    evidence = BareHistory(failover().run("n3").history)
+    judged = checking.judge_history(evidence, named=[Mine("sound"), Mine("odd", **fields)])
+    assert [check.verdict for check in judged.checks] == [Verdict.VIOLATED, Verdict.ERROR]
+
+
+@pytest.mark.parametrize("fields", [{"lost": "9" * 5000}, {"steps": [{"at_ns": 10**400, "text": ""}]}])
+def test_a_saved_cause_with_an_impossible_number_is_damaged(fields):
+    cause = {"verdict": "violated", "checker": "c", "key": "c", "title": "t"}
+    msgspec.convert(cause, RootCause)
+    with pytest.raises(msgspec.ValidationError):
+        msgspec.convert(cause | fields, RootCause)

@@ -23,7 +23,8 @@ from harness import files
 from harness.errors import DamagedError
 from harness.history import json_lines
 from harness.nights.records import Night, NightRun, Shard, Shortest
-from harness.text import plural
+from harness.record.run_folder import LATEST
+from harness.text import escaped, plural
 
 T = TypeVar("T", bound=Struct)
 
@@ -34,11 +35,14 @@ CELLS = "cells"
 
 
 def nights_in(root: Path) -> list[Path]:
-    """Return the folders in `root` that have a readable shard, oldest night first."""
+    """Return the folders in `root` that have a readable shard, oldest night first.
+
+    `latest` never counts, although `scp -r` and artifact stores turn that link into a copy of the newest night.
+    """
     found = [
         (min(shard.started for shard in shards), folder)
         for folder in root.glob("*")
-        if not folder.is_symlink() and (shards := shards_in(folder))
+        if folder.name != LATEST and not folder.is_symlink() and (shards := shards_in(folder))
     ]
     return [folder for _, folder in sorted(found)]
 
@@ -61,7 +65,7 @@ def read(folder: Path) -> Night:
             damaged.append(f"{path}: holds only {found} of {plural(shard.runs, 'run')}")
     runs = (run for journal in journals.values() for run in journal)
     return Night(
-        name=folder.name,
+        name=escaped(folder.name),
         shards=shards,
         runs=tuple(sorted(runs, key=lambda run: run.started)),
         shortest=tuple(_records(folder, f"{SHORTEST}/*.json", Shortest, damaged)),

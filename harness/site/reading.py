@@ -20,7 +20,7 @@ from harness.nights.past import Past, by_cell
 from harness.nights.records import NightRun
 from harness.nights.states import violations
 from harness.record.result import RunResult
-from harness.record.run_folder import RESULTS_FILE, SCENARIO_FILE, RunInfo
+from harness.record.run_folder import LATEST, RESULTS_FILE, SCENARIO_FILE, RunInfo
 from harness.record.summary import VERIFY_FILE, RunSummary, VerifyResult, summarise
 from harness.scenario.scenario import Scenario
 from harness.search import search_folder
@@ -40,9 +40,10 @@ _PROVOKING = ("selftest", "calibrate")
 
 def is_batch(folder: Path) -> bool:
     """Return whether Acked seems to have made a folder."""
-    return not folder.is_symlink() and (
-        any(folder.glob(f"{night_folder.SHARDS}*"))
-        or any(os.path.lexists(folder / name) for name in ("run.json", SCENARIO_FILE, VERIFY_FILE))
+    if folder.name == LATEST or folder.is_symlink():
+        return False
+    return any(folder.glob(f"{night_folder.SHARDS}*")) or any(
+        os.path.lexists(folder / name) for name in ("run.json", SCENARIO_FILE, VERIFY_FILE)
     )
 
 

@@ -155,6 +155,10 @@ class _Tonight:
         for path in folder.parent.glob(f"*/{night_folder.SHARDS}"):
             if path.parent.resolve() not in folders:
                 self._display.say(f"{path} can't be read, so that night is neither compared nor pruned")
+        if folders[-1] != folder:
+            self._display.say(
+                f"{folders[-1]} has a later start time, so that night still counts as the newest"
+            )
         for each in folders[: folders.index(folder) + 1]:
             night = night_folder.read(each)
             self._keeper.add_night(each, night)

@@ -1,6 +1,7 @@
 """`acked nightly` as a process, with simulated machines."""
 
 import json
+import os
 import subprocess
 import sys
 import time
@@ -9,6 +10,7 @@ from pathlib import Path
 import jsonschema
 import pytest
 from msgspec.structs import replace
+from night_records import day, night
 
 from harness.cli.command_line import main
 from harness.errors import FolderError
@@ -106,10 +108,15 @@ def test_the_budget_ends_the_night_and_leaves_no_pass():
     assert list(Path("nights/latest").glob("cells/*")) == []
 
 
-def test_a_cell_that_can_never_fit_is_named():
+def test_a_cell_that_can_never_fit_is_named_and_strange_nights_do_no_harm():
+    for name, on in (("\udcff", -9_000), ("future", 90_000)):
+        (home := Path("nights", name, "cells/a-s1")).mkdir(parents=True)
+        os.mkfifo(home / "run.json")
+        night_folder.save_shard(home.parents[1], night(name, started=day(on)).shards[0])
     plan("reference", budget="1s")
     done = subprocess.run(NIGHTLY, capture_output=True, text=True, timeout=600, check=False)
     assert done.returncode == 2 and "s.reference.semi_sync.sim can't run" in done.stderr
+    assert "future has a later start time" in done.stderr
 
 
 def test_a_violation_outlives_a_crash_and_a_full_disk_is_pruned(monkeypatch):

@@ -1,5 +1,7 @@
 """What the site concludes from many nights about a cell and about a finding."""
 
+import shutil
+
 import pytest
 from msgspec.structs import replace
 from night_records import run
@@ -139,3 +141,8 @@ def test_a_night_is_labelled_with_as_much_of_its_time_as_tells_it_from_the_other
         save(tmp_path, days, run("a")).rename(tmp_path / f"20260101T00000{number}Z")
     labels = ["2026-01-02 12:00:08", "2026-01-02 12:00:00", "2026-01-02 00:00", "2026-01-01"]
     assert [night.label for night in site_of(tmp_path).nights] == labels
+
+
+def test_a_copy_that_followed_the_link_to_the_latest_night_adds_no_night(tmp_path):
+    shutil.copytree(save(tmp_path, 0, run("a")), tmp_path / "latest")
+    assert [batch.name for batch in site_of(tmp_path).batches] == ["n0"]

@@ -21,7 +21,7 @@ _DAMAGE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 def read_record(path: Path, kind: type[T]) -> T:
     """Return the record in a JSON file. Raises DamagedError if the file is missing or damaged."""
     try:
-        if path.exists() and not path.is_file():  # reading a pipe would never end
+        if path.is_fifo() or path.is_char_device():  # the read might never end
             raise DamagedError(f"{path}: can't be read: not a regular file")
         return msgspec.json.decode(path.read_bytes(), type=kind)
     except OSError as error:

@@ -17,7 +17,7 @@ _WORDINGS = (
     (r" - at (?:`key` in )?`\$\.?([^`]+)`", r" (at \1)"),
     (r"Object missing required field `(.*?)`", r"the field '\1' is missing"),
     (r"Object contains unknown field `(.*?)`", r"the field '\1' is unknown"),
-    (r"Invalid (?:enum )?value (.*)", r"\1 is not allowed here"),
+    (r"Invalid (?:enum )?value (?!for )(.*)", r"\1 is not allowed here"),
     (r"Expected `str` matching regex .*", "this text is not allowed here"),
     (r"Expected (`.*`), got ", r"a value should be \1, but is "),
     (r"Expected `", "a value should be `"),

@@ -61,6 +61,8 @@ class Sightings:
 
     def __init__(self, run: RecordedRun) -> None:
         self.absent: dict[Element, Sighting] = {}
+        self.any_shown = False
+        """Whether a read showed an element before the clients stopped."""
         self.saw_absent = array("q")
         """The ids of all reads that showed an `absent` element."""
         self.refused: dict[Element, Sighting] = {}
@@ -76,6 +78,8 @@ class Sightings:
             shown: dict[str, list[int]] = {}
             for key, value in run.workload.sees(operation) if operation.outcome is Outcome.OK else ():
                 shown.setdefault(key, []).append(value)
+            if shown and operation.call_ns < run.stopped_ns:
+                self.any_shown = True
             for key, values in shown.items():
                 self._see_key(key, values, operation)
 

@@ -67,4 +67,4 @@ def forbidden(how: Breach, reason: str, holders: Iterable[str] = ()) -> Classifi
 
 def unproved(reason: str) -> Classification:
     """Classify a loss that the evidence does not decide."""
-    return Classification(status=LossStatus.UNPROVED, reason=reason)
+    return Classification(status=LossStatus.UNPROVED, reason=reason, how="copies-unknown")

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fates import CopyLoss
+from checkers.evidence.incidents import FOREVER
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.steps import becomes_primary, fault_name, fault_step
 from checkers.evidence.text import at, listed, seconds
@@ -18,6 +19,7 @@ from checkers.losses.classifier import LostElement
 from harness.api import Cause, Diagnosis, Elected, Episode, Started, Stored, StoryStep, Truncated, decisive
 from harness.api.diagnosis import in_order
 from harness.api.episode import POWER_LOST
+from harness.api.system import LEAST_ADVANCED
 from harness.text import lost_of, plural
 
 FAULTS = 3
@@ -33,11 +35,13 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         LossStatus.UNPROVED: f"the evidence does not show whether {mode} permits it",
         LossStatus.PERMITTED: f"{mode} permits it",
     }[found.status]
+    alone = None if found.copies or found.election else _acknowledged_alone(facts, ids)
+    first = replace(first, write=alone or first.write)
     faults = _faults(facts, first)
     if found.election is not None:
         sentence, steps = _dropped(facts, first, found.election, one=len(ids) == 1)
     else:
-        sentence, steps = _vanished(facts, first, faults, one=len(ids) == 1)
+        sentence, steps = _vanished(facts, first, faults, one=len(ids) == 1, alone=alone is not None)
     if found.election and (more := len(np.unique(ledger.epoch[np.isin(ledger.id, ids)])) - 1):
         sentence += f" Writes of {plural(more, 'later epoch')} were lost in the same way."
     follows, through = _explained_by(found, ids)
@@ -45,7 +49,7 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         clause=f"{found.status}-loss",
         title=f"{lost_of(len(ids), ledger.operations(ledger.acknowledged()))}, and {ruling}",
         sentence=sentence,
-        steps=in_order((_acknowledged(facts, first), *map(fault_step, faults), *steps)),
+        steps=in_order((*map(fault_step, faults), *steps)),
         episodes=tuple(each.id for each in faults),
         operations=ids,
         lost=True,
@@ -81,9 +85,28 @@ def _faults(facts: RunFacts, lost: LostElement) -> list[Episode]:
         if each.bit and each.from_ns <= acked_ns <= (each.until_ns or acked_ns)
     )
     faults = [by_id[id_] for id_ in dict.fromkeys((*lost.classification.episodes, *active))]
-    if not lost.classification.copies:  # the time of the loss is unknown, so the nearest faults matter most
-        faults.sort(key=lambda each: each.from_ns)
-    return faults[:FAULTS]
+    if lost.classification.copies:
+        return faults[:FAULTS]
+    # The time of the loss is unknown, so the nearest faults matter most, and the next promotion.
+    faults = sorted(faults, key=lambda each: each.from_ns)[:FAULTS]
+    promotions = [each for each in facts.promotions if each.bit and each.from_ns > acked_ns]
+    return faults + [each for each in promotions[:1] if each not in faults]
+
+
+def _acknowledged_alone(facts: RunFacts, ids: Sequence[int]) -> LedgerRow | None:
+    """Return the first of these writes whose node provably reached no other node at the acknowledgement."""
+    ledger = facts.ledger
+    alone = np.zeros(len(ledger.id), np.bool_)
+    for episode in facts.run.episodes:
+        cut = {link for proof in episode.injected for link in proof.cut}
+        for code, node in enumerate(ledger.nodes):
+            links = {(node, other) for other in facts.contract.nodes if other != node}
+            if links and links <= cut and episode.injected_ns is not None:
+                during = (ledger.return_ns >= episode.injected_ns) & (
+                    ledger.return_ns <= (episode.healing_ns or FOREVER)
+                )
+                alone |= during & (ledger.node == code)
+    return next(ledger.writes(alone & ledger.lost() & np.isin(ledger.id, ids)), None)
 
 
 def _acknowledged(facts: RunFacts, lost: LostElement) -> StoryStep:
@@ -129,6 +152,7 @@ def _dropped(
         accepts = decisive(lost.write.call_ns, f"the old primary still accepts {lost.write.element}", kind)
         steps = [StoryStep(election.at_ns, becomes_primary(election)), accepts]
     cuts = [(copy.lost_ns or 0, copy.node) for copy in found.copies if copy.loss is CopyLoss.TRUNCATED]
+    steps.append(_acknowledged(facts, lost))
     if not cuts:
         return sentence, [*steps, _missing(facts, lost)]
     cut_ns, node = min(cuts)
@@ -154,33 +178,51 @@ def _behind(facts: RunFacts, election: Elected, voter: str) -> str:
 
 
 def _vanished(
-    facts: RunFacts, lost: LostElement, faults: Sequence[Episode], *, one: bool
+    facts: RunFacts, lost: LostElement, faults: Sequence[Episode], *, one: bool, alone: bool
 ) -> tuple[str, list[StoryStep]]:
     """Return the sentence and the last steps for a write that no reported election dropped."""
     found, survivor, primary = lost.classification, facts.run.survivor, facts.primary_of(lost.write)
     writes = "the write" if one else "the writes"
-    missing = replace(_missing(facts, lost), kind=found.how, decisive=True)
+    acknowledged, missing = _acknowledged(facts, lost), _missing(facts, lost)
+    successor = None if found.copies else _successor(facts, lost)
+    steps, turn, kind = [acknowledged, missing], missing, found.how
+    if successor:
+        turn = StoryStep(successor.end_ns, f"{successor.node} acknowledges writes in place of {primary}")
+        steps.append(turn)
+    later = [each for each in faults if each.from_ns > lost.write.end_ns]
+    if alone and kind == Breach.COPY_REMAINED:
+        turn, kind = acknowledged, "acknowledged-while-cut-off"
+    elif not (successor or found.copies) and later and later[0].has_effect(*POWER_LOST):
+        kind += "+power-cut"
     if found.how == Breach.NOT_IN_STATE:
-        return f"The final state of {survivor} lacks {writes}, which no election had dropped.", [missing]
-    if found.copies:
-        return f"The final state of {survivor} lacks {writes}: {found.reason}.", [missing]
-    acked_ns = lost.write.end_ns
-    writes = f"a write at {at(acked_ns)}" if one else f"the first of these writes at {at(acked_ns)}"
-    during = [each for each in faults if each.from_ns <= acked_ns <= (each.until_ns or acked_ns)]
-    later = [each for each in faults if each.from_ns > acked_ns]
-    sentence = f"{primary or 'The system'} acknowledged {writes}"
-    if during:
-        sentence += f", during {fault_name(min(during, key=lambda each: each.from_ns))}"
-    why = f" The evidence does not decide: {found.reason}." if found.status is LossStatus.UNPROVED else ""
-    if successor := _successor(facts, lost):
-        text = f"{successor.node} acknowledges writes in place of {primary}"
-        steps = [decisive(successor.end_ns, text, found.how), _missing(facts, lost)]
-        sentence += f"; by {at(successor.end_ns)} {successor.node} had taken over"
-        return f"{sentence}, and the write did not survive.{why}", steps
-    if later and later[0].has_effect(*POWER_LOST) and found.how:
-        missing = replace(missing, kind=f"{found.how}+power-cut")
-    after = f"after {fault_name(later[0])} at {at(later[0].from_ns)}," if later else "in the end"
-    return f"{sentence}; {after} {survivor} lacked the write.{why}", [missing]
+        sentence = f"The final state of {survivor} lacks {writes}, which no election had dropped."
+    elif found.copies:
+        sentence = f"The final state of {survivor} lacks {writes}: {found.reason}."
+    else:
+        which = "the write" if one else "one of these writes"
+        sentence = f"At {at(lost.write.end_ns)} {primary or 'the system'} acknowledged {which}"
+        if alone:
+            sentence += " while it was cut off from all replicas"
+        elif faults and faults[0] not in later:
+            sentence += f", during {fault_name(faults[0])}"
+        sentence += f"; {_afterwards(facts, later, successor)}."
+        if found.status is LossStatus.UNPROVED:
+            sentence += f" The evidence does not decide: {found.reason}."
+    return sentence, [replace(step, kind=kind, decisive=True) if step is turn else step for step in steps]
+
+
+def _afterwards(facts: RunFacts, faults: Sequence[Episode], successor: LedgerRow | None) -> str:
+    """Say what happened between a write's acknowledgement and the final read."""
+    if successor is None:
+        when = f"after {fault_name(faults[0])} at {at(faults[0].from_ns)}," if faults else "in the end"
+        return f"{when} {facts.run.survivor} lacked the write"
+    for each in faults:
+        if each in facts.promotions and successor.node in each.targets and each.from_ns < successor.end_ns:
+            which = ", the least advanced replica" * (each.aim == LEAST_ADVANCED)
+            return (
+                f"at {at(each.from_ns)} an operator promoted {successor.node}{which}, and the write was lost"
+            )
+    return f"by {at(successor.end_ns)} {successor.node} had taken over, and the write was lost"
 
 
 def _successor(facts: RunFacts, lost: LostElement) -> LedgerRow | None:

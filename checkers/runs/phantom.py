@@ -30,6 +30,7 @@ from harness.api import (
     StoryStep,
     Visibility,
     decisive,
+    not_judged,
     result_of,
     undecided,
 )
@@ -55,6 +56,8 @@ class PhantomReads:
             )
         if not facts.ledger.final:
             return replace(undecided(self.name, NO_FINAL_STATE), figures=_figures(()))
+        if not run.derived(Sightings).any_shown:
+            return replace(not_judged(self.name, "no read of a client showed a value"), figures=_figures(()))
         phantoms = sorted(_phantoms(facts), key=lambda phantom: _sighting(facts, phantom).return_ns)
         figures = _figures(phantoms)
         summary = f"reads showed {plural(len(phantoms), 'element')} that did not last"

@@ -98,10 +98,10 @@ class Sessions:
             "late_acknowledgements": 0 if excuse else len(late),
             "epoch_window_s": window_ns / 1e9,
         }
-        summary = (
-            f"{plural(counts['primary_reads'], 'read')} of the primary, {counts['replica_reads']} of named nodes; "
-            f"replicas up to {seconds(max(map(max, lags_ns.values()), default=0))} behind"
-        )
+        summary = f"{plural(counts['primary_reads'], 'read')} of the primary"
+        summary += f", {counts['replica_reads']} of named nodes"
+        if lags_ns:
+            summary += f"; replicas up to {seconds(max(map(max, lags_ns.values())))} behind"
         if excuse:
             return result_of(self.name, f"{summary}; not judged: {excuse}", figures=figures, applies=False)
         fencing = (_late_finding(*map(facts.ledger.write, rows)) for rows in late[:STORIES])

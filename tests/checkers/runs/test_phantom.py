@@ -168,3 +168,10 @@ def test_many_phantoms_are_counted():
     result = check(script)
     assert len(result.findings) == STORIES + 1
     assert result.findings[-1].title == "8 more: read and then lost, permitted"
+
+
+def test_a_run_without_reads_is_not_judged():
+    script = Script(Mode.ASYNC)
+    script.append(1, at=100)
+    script.final("n1", {"list-0": [1]})
+    assert not PhantomReads().check(script.run()).applies

@@ -13,6 +13,7 @@ from harness.api import (
     Mode,
     Outcome,
     Promise,
+    Proof,
     StoryStep,
     Verdict,
     doubt,
@@ -101,6 +102,20 @@ def test_without_reports_the_story_has_neither_holders_nor_votes():
         "n3 acknowledges writes in place of n1",
         "the final read of n3 lacks the write",
     ]
+
+
+@pytest.mark.parametrize(
+    ("unreached", "shape"),
+    [(("n2", "n3"), "acknowledged-while-cut-off"), (("n3",), "promised-copy-not-destroyed")],
+)
+def test_a_primary_is_called_cut_off_only_if_it_reached_no_replica(unreached, shape):
+    script = failover(reports=False)
+    proof = Proof(what="probes", shown=True, cut=tuple(("n1", node) for node in unreached))
+    partition = script.episode("partition", "n1", at=150, until=900)
+    script.episodes[-1] = replace(partition, injected=(proof,))
+    (cause,) = causes_of(script)
+    assert cause.key == f"durability/forbidden-loss/{shape}"
+    assert ("cut off from all replicas" in cause.sentence) is (len(unreached) == 2)
 
 
 def test_a_permitted_loss_is_a_cause_that_holds_and_lends_its_story_to_an_expectation():

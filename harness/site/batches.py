@@ -85,6 +85,10 @@ class RunBatch(Struct, frozen=True, kw_only=True):
     harness: str
     verdict: Verdict
     headline: str
+    tested: str = ""
+    """The systems and their machines."""
+    gaps: tuple[str, ...] = ()
+    missed_seeds: Mapping[str, tuple[int, ...]] = {}
     marks: tuple[CellMark, ...] = ()
     sightings: tuple[KeySighting, ...] = ()
     kept: Mapping[str, str] = {}
@@ -96,7 +100,7 @@ class RunBatch(Struct, frozen=True, kw_only=True):
     open: frozenset[tuple[str, str]] = frozenset()
     selftest: SelfTest | None = None
     track_record: TrackRecord | None = None
-    precision: int = _MINUTE
+    precision: int = _SECOND
     """How many characters of the start time the label shows."""
 
     @property

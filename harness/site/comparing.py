@@ -12,7 +12,7 @@ import msgspec
 
 from harness.nights.records import NightRun
 from harness.report import summary_text
-from harness.scenario.scenario import Scenario
+from harness.scenario.scenario import SIMULATED, Scenario
 from harness.text import brief, escaped
 from harness.verdict import Verdict
 
@@ -25,6 +25,9 @@ def facts(run: NightRun, harness: str, scenario: Scenario | None) -> Facts:
     """Return the rows of a run's column as text. A pruned run has no `scenario`."""
     summary = run.summary
     causes = [cause for cause in summary.causes if cause.verdict is summary.verdict]
+    simulated = (
+        summary.machines == SIMULATED and run.seconds == summary.seconds
+    )  # only nights time their runs
     rows = {
         "Cell": run.cell,
         "Seed": str(summary.seed),
@@ -44,7 +47,7 @@ def facts(run: NightRun, harness: str, scenario: Scenario | None) -> Facts:
         "RTO": summary_text.seconds(summary.rto),
         "Latency p50": summary_text.milliseconds(summary.latency.p50),
         "Latency p99": summary_text.milliseconds(summary.latency.p99),
-        "Duration": summary_text.seconds(run.seconds),
+        "Duration": summary_text.seconds(run.seconds) + (" of simulated time" if simulated else ""),
     }
     for check in summary.checks:
         reason = "" if check.verdict in (None, Verdict.HOLDS) else f": {brief(check.summary)}"

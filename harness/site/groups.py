@@ -16,7 +16,7 @@ class GroupState(enum.StrEnum):
     """Where a finding stands, from the gravest to the mildest."""
 
     OPEN = "open"
-    OUTSIDE = "outside the nights"
+    OUTSIDE = "violated in a manual run"
     KNOWN = "known"
     UNPLANNED = "no longer tested"
     GONE = "no longer occurs"

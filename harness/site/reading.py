@@ -85,6 +85,8 @@ class BatchReader:
             harness=result.harness,
             verdict=result.verdict,
             headline=result.headline,
+            gaps=result.gaps,
+            missed_seeds={cell.name: cell.missed_seeds for cell in result.cells if cell.missed_seeds},
             shortest=night.shortest,
             previous=result.previous,
             changes=result.changes,
@@ -184,8 +186,12 @@ class BatchReader:
             if scenario
             for cause in violations(runs[name])
         )
+        tested = {
+            f"{run.summary.system} on {run.summary.machines}" for run in self.runs if run.summary.system
+        }
         return replace(
             batch,
+            tested=", ".join(sorted(tested)),
             marks=tuple(sorted(marks, key=lambda mark: mark.state.rank())),
             sightings=sightings,
             kept={name: folder for name, folder in kept.items() if name in linked},

@@ -64,7 +64,7 @@ def test_the_site_has_all_kinds_of_runs_and_is_whole_after_a_move(bad, out, tmp_
     assert_whole(moved := out.rename(tmp_path / "moved"))
     assert (moved / "runs" / BAD / "history.jsonl.txt").read_bytes() == (bad / "history.jsonl").read_bytes()
     (group,) = site_of(Path("runs")).groups.values()
-    assert group.state == "outside the nights" and BUG in group.shortest[0].scenario
+    assert group.state == "violated in a manual run" and BUG in group.shortest[0].scenario
 
 
 def test_without_results_the_site_says_so_and_a_wrong_folder_is_refused(out, tmp_path, monkeypatch, capsys):

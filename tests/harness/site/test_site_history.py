@@ -146,3 +146,14 @@ def test_a_night_is_labelled_with_as_much_of_its_time_as_tells_it_from_the_other
 def test_a_copy_that_followed_the_link_to_the_latest_night_adds_no_night(tmp_path):
     shutil.copytree(save(tmp_path, 0, run("a")), tmp_path / "latest")
     assert [batch.name for batch in site_of(tmp_path).batches] == ["n0"]
+
+
+def test_the_page_of_a_night_names_what_is_missing(tmp_path):
+    save(tmp_path, 0, run("a"), run("a", seed=2), fixed_seeds={"a": (1, 2, 3)}, of=3)
+    page = site_of(tmp_path).pages["batches/n0.html"]()
+    assert all(words in page for words in ("did not run: 3", "shard 3 of 3 is missing", "Seed 1: "))
+
+
+def test_the_suggested_entry_excuses_a_finding_only_in_the_cells_that_showed_it(tmp_path):
+    save(tmp_path, 0, run("a", "lost"), run("b"))
+    assert "finding: lost\n    cells: [a]\n" in site_of(tmp_path).pages["findings/lost.html"]()

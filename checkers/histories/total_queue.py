@@ -143,7 +143,7 @@ class TotalQueue:
                 "unexpected",
                 odd,
                 Verdict.VIOLATED,
-                "dequeued though nobody can have enqueued them",
+                "dequeued but never enqueued",
                 flow.taken_by,
             ),
         ):

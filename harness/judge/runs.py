@@ -4,7 +4,7 @@ The verdict depends only on what is in the run's folder, so anyone can reproduce
 """
 
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -17,6 +17,7 @@ from harness.api.system import Reports
 from harness.errors import IncompleteError
 from harness.judge import checking, expectations, figures, folding, soundness
 from harness.judge.guard import blaming_damage, guarded, out_of_memory
+from harness.record.causes import RootCause
 from harness.record.recording import Recording
 from harness.record.result import Rpo, RunResult
 from harness.record.run_folder import RESULTS_FILE
@@ -155,9 +156,20 @@ def _conclude(
         episodes=tuple(run.episodes),
         warnings=(*state.warnings, *cut),
     )
+    if state.survivor is None and (state.error or state.recovered is None):
+        result = replace(result, causes=tuple(_without_echoes(result)))
     # All figures on losses come from one checker, because other checkers give the same names other meanings.
     losses = next((check.figures for check in checks if "lost" in check.figures), None)
     return result if losses is None else _with_losses(result, losses)
+
+
+def _without_echoes(result: RunResult) -> Iterator[RootCause]:
+    """Yield the causes of a run that ended early, without the checks that merely lack the rest of the run."""
+    told = result.error is not None
+    for cause in result.causes:
+        if not told or cause.clause or cause.verdict is not Verdict.INCONCLUSIVE:
+            yield cause
+        told = told or cause.checker == soundness.NAME
 
 
 def _with_losses(result: RunResult, losses: Mapping[str, Any]) -> RunResult:

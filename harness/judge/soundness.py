@@ -65,7 +65,7 @@ def judge(
 
 def tally(planned: Sequence[FaultStep], episodes: Sequence[Episode]) -> FaultTally:
     """Return what became of the planned faults."""
-    faults = [episode for episode in episodes if not episode.compared]
+    faults = [each for each in episodes if not each.compared and not _never_struck(each)]
     missing = Counter(step.fault for step in planned) - Counter(episode.fault for episode in faults)
     return FaultTally(
         proved=sum(episode.bit and episode.mended for episode in faults),
@@ -73,6 +73,11 @@ def tally(planned: Sequence[FaultStep], episodes: Sequence[Episode]) -> FaultTal
         idle=tuple(episode.fault for episode in faults if episode.idle),
         unproved=tuple(each.fault for each in faults if not each.idle and not (each.bit and each.mended)),
     )
+
+
+def _never_struck(episode: Episode) -> bool:
+    """Return whether a fault found no target, or was not yet due when the run ended."""
+    return episode.error is not None and episode.idle and episode.injected_ns is None
 
 
 def _of_state(state: RunState | None, acknowledged: int, *, killed: bool) -> Iterator[Finding]:
@@ -125,7 +130,9 @@ def _of_recovery(state: RunState | None, *, expected: bool) -> Iterator[Finding]
 
 def _of_injection(episode: Episode, *, late: bool, drawn: bool) -> Iterator[Finding]:
     what = _label(episode)
-    if episode.error is not None:
+    if _never_struck(episode):
+        yield doubt(f"{what} was never injected: {episode.error}")
+    elif episode.error is not None:
         yield doubt(f"{what} went wrong", episode.error)
     if episode.injected_ns is None:
         if episode.error is None:
@@ -142,7 +149,7 @@ def _of_heal(episode: Episode) -> Iterator[Finding]:
 
 
 def _label(episode: Episode) -> str:
-    return f"{episode.fault} on {', '.join(episode.aimed_at) or 'nothing'}"
+    return f"{episode.fault} on {', '.join(episode.aimed_at)}" if episode.aimed_at else episode.fault
 
 
 def _missed(proofs: Sequence[Proof]) -> tuple[str, ...]:

@@ -2,8 +2,6 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from msgspec.structs import replace
-
 from harness.api.checker import CheckResult
 from harness.api.machine import describe_deaths
 from harness.judge.checking import Judgement
@@ -26,9 +24,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     judged = bool(result.checks) and bool(
         result.acknowledged + result.failed + result.unknown or not result.error
     )
-    yield from finding(
-        result if judged or result.verdict is not Verdict.ERROR else replace(result, causes=())
-    )
+    yield from finding(result)
     system = f"{result.system} {result.version}".rstrip() + ", " if result.system else ""
     yield f"{result.name} ({system}mode {result.mode}, seed {result.seed})"
     if result.error and result.error != result.headline:
@@ -59,7 +55,7 @@ def finding(result: RunResult | Judgement) -> Iterator[str]:
             or not (all_losses or cause.title == result.headline)
         ):
             yield f"{'permitted' if permitted else cause.verdict}: {cause.title}"
-        if cause.sentence:
+        if cause.sentence not in ("", *(earlier.sentence for earlier in result.causes[:number])):
             yield f"  {cause.sentence}"
         for step in () if permitted else cause.steps:
             time = "" if step.at_ns is None else f"{step.at_ns / 1e9:6.3f} s  "

@@ -1,8 +1,10 @@
 from msgspec.structs import replace
 
 from harness.api.episode import Episode, Proof, idle
-from harness.judge.soundness import judge
+from harness.judge.soundness import judge, tally
+from harness.record.result import FaultTally
 from harness.record.run_state import RunState
+from harness.scenario.scenario import FaultStep
 from harness.verdict import Verdict
 
 WENT = RunState(started_ns=1, stopped_ns=9, recovered=True, survivor="n1")
@@ -87,7 +89,7 @@ def test_each_doubt_about_an_episode() -> None:
     assert doubts(WENT, replace(EPISODE, error="no")) == [f"{what} went wrong | no"]
     assert doubts(WENT, replace(EPISODE, injected_ns=None)) == [f"{what} was never injected"]
     assert doubts(WENT, replace(EPISODE, injected_ns=None, error="no", targets=())) == [
-        "kill on nothing went wrong | no"
+        "kill went wrong | no"
     ]
 
 
@@ -126,7 +128,8 @@ def test_a_fault_that_somebody_asked_for_must_have_bitten_all_its_targets() -> N
     half = replace(EPISODE, targets=("n1",), spared=("n2",), injected=(SEEN, idle("not on n2", "n2")))
     assert doubts(WENT, EPISODE, IDLE) == ["nothing shows that kill on n1, n2 acted | nothing ran there"]
     assert doubts(WENT, EPISODE, half) == ["nothing shows that kill on n1, n2 acted | not on n2"]
-    assert doubts(WENT, EPISODE, NEVER) == ["kill on nothing went wrong | no target"]
+    assert doubts(WENT, EPISODE, NEVER) == ["kill was never injected: no target"]
+    assert tally([FaultStep(fault="kill", at_s=1)], [NEVER]) == FaultTally(skipped=("kill",))
     assert doubts(WENT, half, drawn=True) == []
 
 

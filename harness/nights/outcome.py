@@ -207,6 +207,7 @@ def _changes(
     for each in findings:
         if new := [cell for cell in each.cells if (cell, each.key) not in before.open]:
             where = new[0] if len(new) == 1 else plural(len(new), "cell")
+            where += f", but known as {each.known.issue}" if each.known else ""
             yield NightChange("new finding", each.key, f"New in {where}: {each.title} ({each.key}).")
     still_open = {key for cell, key in after.open if cell in after.planned}
     for key in sorted({key for _, key in before.open.keys() - after.open.keys()} - still_open):

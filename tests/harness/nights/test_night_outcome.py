@@ -111,3 +111,8 @@ def test_a_failure_that_was_not_tried_again_is_no_pass(key, verdict):
     result = conclude(night("2", run("a", "lost/async"), known=KNOWN), before)
     assert result.verdict == verdict
     assert ("seed 7 of a" in result.headline) == (key == "stale")
+
+
+def test_a_new_finding_that_is_known_says_so():
+    result = conclude(night("2", run("a", "lost/async"), known=KNOWN), past(night("1", run("a"))))
+    assert result.changes[0].sentence.startswith("New in a, but known as DB-1: ")

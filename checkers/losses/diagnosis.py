@@ -51,12 +51,21 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         sentence=sentence,
         steps=in_order((*map(fault_step, faults), *steps)),
         episodes=tuple(each.id for each in faults),
-        operations=ids,
+        operations=sorted(ids, key=lambda id_: id_ != first.write.id),
         lost=True,
+        lost_ns=_certain_ns(facts, first),
         follows=follows,
         through=through,
         consequence=(len(ids), "acknowledged write was lost", "acknowledged writes were lost"),
     )
+
+
+def _certain_ns(facts: RunFacts, lost: LostElement) -> int | None:
+    """Return when the evidence first shows the loss: at an election, at a successor's write, or in the end."""
+    if election := lost.classification.election:
+        return max(election.at_ns, lost.write.end_ns)  # a deposed primary acknowledges after the election
+    successor = None if lost.classification.copies else _successor(facts, lost)
+    return successor.end_ns if successor else facts.read_ns(lost.write.key)
 
 
 def _explained_by(

@@ -35,6 +35,8 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     """The ids of the operations that went wrong. The steps are about the first."""
     lost: bool = False
     """Whether the `operations` are acknowledged writes that were lost."""
+    lost_ns: int | None = None
+    """When the loss of the first write became certain. That may be long after the promise broke."""
     follows: tuple[str, ...] = ()
     """The causes that would explain these findings, each as "checker", "checker/clause" or a whole key."""
     through: Sequence[Sequence[int]] = ()

@@ -145,6 +145,7 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
     followers = sorted((each for each in symptoms if each.parent), key=lambda each: not each.diagnosis.lost)
     root, told = roots[0], roots[0].diagnosis
     losses = [each for each in symptoms if each.diagnosis.lost]
+    loss = next((each.diagnosis for each in (root, *losses) if each.diagnosis.lost), None)
     shorten = str if root.verdict is Verdict.ERROR else brief
     return RootCause(
         verdict=root.verdict,
@@ -162,6 +163,8 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
         operation=next(map(int, told.operations), None),
         operations=packed(id_ for each in roots for id_ in each.operations),
         lost=packed(id_ for each in losses for id_ in each.operations),
+        lost_write=next(map(int, loss.operations), None) if loss else None,
+        lost_ns=loss.lost_ns if loss else None,
     )
 
 

@@ -6,6 +6,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from harness.api.diagnosis import StoryStep
+from harness.history.operation import Whole
 from harness.verdict import Verdict
 
 Ids = Annotated[str, Meta(pattern=r"^([0-9]{1,19}([,-][0-9]{1,19})*)?$")]
@@ -39,6 +40,10 @@ class RootCause(Struct, frozen=True, kw_only=True):
     """The operations that went wrong."""
     lost: Ids = ""
     """The acknowledged writes that were lost through this cause."""
+    lost_write: int | None = None
+    """The id of one of those writes. It differs from `operation` if the steps are about a write that survived."""
+    lost_ns: Whole | None = None
+    """When the loss of `lost_write` became certain."""
 
 
 def checker_of(key: str) -> str:

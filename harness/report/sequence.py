@@ -63,8 +63,9 @@ def of(recording: Recording, causes: Iterable[RootCause]) -> Chart:
 
     violations = tuple(cause for cause in causes if cause.verdict is Verdict.VIOLATED)
     moments_ns = [step.at_ns for cause in violations[:1] for step in cause.steps if step.at_ns is not None]
+    moments_ns += [cause.lost_ns for cause in violations[:1] if cause.lost_ns is not None]
     history, events = recording.history, recording.reports.events
-    told = history.id == (violations[0].operation if violations else None)
+    told = np.isin(history.id, list(_told(violations[0]) if violations else ()))
     for operation in history.at(np.flatnonzero(told)):
         moments_ns += [
             operation.call_ns,
@@ -117,41 +118,42 @@ def _nearest(times_ns: "Ints", centres_ns: Sequence[int]) -> "Mask":
 
 
 def marked(rows: Sequence[Row], cause: RootCause) -> list[Row]:
-    """Mark the faults and the operation of a cause in time-sorted rows, and add a row for its decisive step."""
-    rows, what = list(rows), "the lost write" if cause.lost else "the operation that shows the violation"
-    turns_ns = []
+    """Mark the faults and the operations of a cause in time-sorted rows, and add a row for its decisive step."""
+    rows, lost, broken_ns = list(rows), list(ranges(cause.lost)), None
 
     def mark(index: int, text: str) -> None:
         rows[index] = replace(rows[index], marks=(*rows[index].marks, text))
 
     for step in cause.steps:
         if step.decisive and step.at_ns is not None:
-            turns_ns.append(step.at_ns)
-            row = Row(at_ns=step.at_ns, who=None, kind="decisive", text=brief(step.text))
+            broken_ns = step.at_ns
+            row = Row(at_ns=broken_ns, who=None, kind="decisive", text=brief(step.text))
             insort(rows, row, key=lambda row: row.at_ns)
-    lost, unmarked = list(ranges(cause.lost)), set(cause.episodes[:MOST_FAULTS])
+    faults = dict.fromkeys(cause.episodes[1:MOST_FAULTS], "a fault that contributes")
+    faults |= dict.fromkeys(cause.episodes[:1], "the fault that matters")
     for index, row in enumerate(rows):
         if row.kind == "ok" and row.operation is not None and _among(lost, row.operation):
             rows[index] = replace(row, kind="lost", text=f"{row.text} (lost)")
-        if row.episode in unmarked:
-            unmarked.remove(row.episode)
-            mark(
-                index,
-                "the fault that matters" if row.episode == cause.episodes[0] else "a fault that contributes",
-            )
-    if own := [
-        at for at, row in enumerate(rows) if row.operation is not None and row.operation == cause.operation
-    ]:
-        rows[own[-1]] = replace(rows[own[-1]], kind="wrong")
-        mark(own[-1], what)
-    if turns_ns:
-        # A deposed primary may acknowledge after the decisive step. There is no loss until it does.
-        certain_ns = max(turns_ns + [rows[at].at_ns for at in own if cause.lost])
-        if before := bisect_left(rows, certain_ns, key=lambda row: row.at_ns):
-            mark(
-                before - 1, f"the last row before the {'loss' if cause.lost else 'violation'} became certain"
-            )
+        if row.episode in faults:
+            mark(index, faults.pop(row.episode))
+    last_rows = {row.operation: index for index, row in enumerate(rows)}
+    for operation, text in _told(cause).items():
+        if (last := last_rows.get(operation)) is not None:
+            rows[last] = replace(rows[last], kind="wrong")
+            mark(last, text)
+    what, certain_ns = ("violation", broken_ns) if cause.lost_ns is None else ("loss", cause.lost_ns)
+    if certain_ns is not None and (before := bisect_left(rows, certain_ns, key=lambda row: row.at_ns)):
+        mark(before - 1, f"the last row before the {what} became certain")
     return rows
+
+
+def _told(cause: RootCause) -> dict[int, str]:
+    """Return the marks of operations by id."""
+    marks = (
+        (cause.operation, "the operation that shows the violation"),
+        (cause.lost_write, "the lost write"),
+    )
+    return {operation: text for operation, text in marks if operation is not None}
 
 
 def _among(ascending: Sequence[range], number: int) -> bool:

@@ -115,6 +115,9 @@ def test_a_primary_is_called_cut_off_only_if_it_reached_no_replica(unreached, sh
     script.episodes[-1] = replace(partition, injected=(proof,))
     (cause,) = causes_of(script)
     assert cause.key == f"durability/forbidden-loss/{shape}"
+    times = {step.text: step.at_ns for step in cause.steps}
+    assert f"n1 acknowledges list-0={cause.lost_write}" in times
+    assert cause.lost_ns == times["n3 acknowledges writes in place of n1"]
     assert ("cut off from all replicas" in cause.sentence) is (len(unreached) == 2)
 
 

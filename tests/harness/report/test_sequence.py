@@ -52,6 +52,8 @@ LOSS = RootCause(
     episodes=(4,),
     operation=7,
     lost="7",
+    lost_write=7,
+    lost_ns=800 * S,
     steps=(StoryStep(800 * S, "n3 is elected", decisive=True),),
 )
 
@@ -131,7 +133,11 @@ def test_the_fault_the_write_and_the_last_chance_are_marked_in_any_excerpt(
     rows = [told(number, f"{number}", kind="routine" if number % 3 else "fault") for number in range(1000)]
     rows[30] = replace(rows[30], episode=4)
     rows[400], rows[acknowledged] = (replace(rows[at], operation=7) for at in (400, acknowledged))
-    kept = [row for row in around(marked(rows, LOSS), [], most=5) if isinstance(row, Row)]
+    kept = [
+        row
+        for row in around(marked(rows, replace(LOSS, lost_ns=(last + 1) * S)), [], most=5)
+        if isinstance(row, Row)
+    ]
     assert {row.text: row.marks for row in kept} == {
         "30": ("the fault that matters",),
         "400": (),
@@ -140,6 +146,16 @@ def test_the_fault_the_write_and_the_last_chance_are_marked_in_any_excerpt(
         "n3 is elected": (),
     }
     assert "▲ the lost write" in map(str.strip, lines_of(kept))
+
+
+def test_a_write_that_survived_with_too_few_copies_is_not_called_lost() -> None:
+    rows = [replace(told(number, "ok", kind="ok"), operation=number) for number in range(12)]
+    shown = marked(rows, replace(LOSS, operation=2, lost_ns=10 * S))
+    assert {row.operation: row.marks for row in shown if row.marks} == {
+        2: ("the operation that shows the violation",),
+        7: ("the lost write",),
+        9: ("the last row before the loss became certain",),
+    }
 
 
 def test_no_lost_write_looks_like_one_that_survived() -> None:
@@ -357,7 +373,7 @@ def test_a_page_says_why_it_has_none(recorded: Path, tmp_path: Path) -> None:
 
 def test_a_very_long_run_has_the_same_marks(recorded: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def marks() -> set[Row]:
-        cause = replace(LOSS, episodes=(0,), steps=(StoryStep(S, "n3 is elected", decisive=True),))
+        cause = replace(LOSS, episodes=(0,), lost_ns=S, steps=(StoryStep(S, "n3 is elected", decisive=True),))
         return {
             row
             for row in sequence.of(Recording(recorded), [cause]).rows

@@ -1,6 +1,6 @@
 """Reads the JSON and JSON Lines files in a run's folder."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
@@ -11,9 +11,6 @@ from harness.errors import DamagedError
 from harness.jargon import plain
 
 T = TypeVar("T", bound=Struct)
-
-Lines = Iterable[tuple[int, bytes]]
-"""The lines of a file with their numbers."""
 
 _DAMAGE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
@@ -31,13 +28,9 @@ def read_record(path: Path, kind: type[T]) -> T:
 
 
 def read(
-    path: Path,
-    kind: type[T],
-    *,
-    on_damage: Callable[[str], None] | None = None,
-    choose: Callable[[Lines], Lines] = iter,
+    path: Path, kind: type[T], *, on_damage: Callable[[str], None] | None = None
 ) -> Iterator[tuple[int, T]]:
-    """Yield the line number, counted from 1, and the record of each line that `choose` passes on.
+    """Yield the line number, counted from 1, and the record of each line.
 
     A killed harness can leave the last line incomplete, so such a line is skipped. Any other damage raises
     DamagedError with file and line. If `on_damage` is given, it receives that message and the reading goes on.
@@ -45,7 +38,7 @@ def read(
     decode = msgspec.json.Decoder(kind).decode
     try:
         with path.open("rb") as file:
-            for number, line in choose(enumerate(file, 1)):
+            for number, line in enumerate(file, 1):
                 try:
                     if line.endswith(b"\n"):
                         yield number, decode(line)

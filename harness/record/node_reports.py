@@ -6,7 +6,6 @@ event could change the verdict either way.
 """
 
 from collections.abc import Callable, Sequence
-from functools import partial
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -15,7 +14,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.api.events import Applied, NodeEvent, Stored
+from harness.api.events import NodeEvent
 from harness.api.machine import LOG_LIMIT_MB, ClockSample
 from harness.api.system import Reports, System
 from harness.clock import Origin
@@ -162,18 +161,15 @@ def files(folder: Path) -> Sequence[Path]:
     return [path for path in everything if not path.name.endswith(_CLOCK) and not path.is_symlink()]
 
 
-def read(
-    folder: Path, nodes: tuple[str, ...], system: System, origin: Origin, *, every_ns: int = 0
-) -> Reported:
+def read(folder: Path, nodes: tuple[str, ...], system: System, origin: Origin) -> Reported:
     """Return the events of a recorded run, or none if the system does not report.
 
     Times are converted to the harness's clock, and the events of each node keep their order. A torn last line is
-    ignored, and other damage raises DamagedError. With `every_ns`, only the last `Stored` and `Applied` events of
-    each such period are read, which is enough for a chart and several times as fast.
+    ignored, and other damage raises DamagedError.
     """
     if not isinstance(system, Reports):
         return Reported((), 0)
-    of_nodes = {node: _of_node(folder, node, system, origin, every_ns) for node in nodes}
+    of_nodes = {node: _of_node(folder, node, system, origin) for node in nodes}
     events = [event for reported in of_nodes.values() for event in reported.events]
     events.sort(key=attrgetter("at_ns"))
     errors_ns = sorted(reported.clock_error_ns for reported in of_nodes.values())
@@ -181,14 +177,13 @@ def read(
     return Reported(tuple(events), sum(errors_ns[-2:]), cut)
 
 
-def _of_node(folder: Path, node: str, system: Reports, origin: Origin, every_ns: int) -> Reported:
+def _of_node(folder: Path, node: str, system: Reports, origin: Origin) -> Reported:
     path, clock = folder / FOLDER / f"{node}.jsonl", folder / FOLDER / f"{node}{_CLOCK}"
     samples = [sample for _, sample in json_lines.read(clock, ClockSample)] if clock.exists() else []
     alignment = Alignments(samples) if samples else None
     events: list[NodeEvent] = []
     last_ns, worst_ns, cut = -1 << 62, 0, False
-    thinned = partial(_thinned, every_ns, lambda line: system.report(node, line, origin.monotonic_ns))
-    for number, heard in json_lines.read(path, ReportLine, choose=thinned if every_ns else iter):
+    for number, heard in json_lines.read(path, ReportLine):
         if heard.cut:
             cut = True
             break
@@ -207,34 +202,3 @@ def _of_node(folder: Path, node: str, system: Reports, origin: Origin, every_ns:
             worst_ns = max(worst_ns, error_ns)
         events.append(event if at_ns == event.at_ns else replace(event, at_ns=at_ns))
     return Reported(tuple(events), worst_ns, (node,) if cut else ())
-
-
-def _thinned(
-    every_ns: int, parse: Callable[[bytes], NodeEvent | None], lines: json_lines.Lines
-) -> json_lines.Lines:
-    """Leave out each report of progress that a later report of the same period supersedes.
-
-    Lines that differ only in their digits count as the same kind of report, so only one of them is parsed.
-    """
-    is_progress: dict[bytes, bool] = {}
-    latest: dict[bytes, tuple[int, bytes]] = {}
-    until_ns, after_name = 0, len(b'{"recv":')
-    for numbered in lines:
-        line = numbered[1]
-        kind = line.translate(None, b"0123456789")
-        try:
-            at_ns = int(line[after_name : line.index(b",")])
-            if (progress := is_progress.get(kind)) is None:
-                event = parse(msgspec.json.decode(line, type=ReportLine).line.encode())
-                progress = is_progress[kind] = isinstance(event, Stored | Applied)
-        except Exception:  # the caller reads this line again, and reports the damage
-            at_ns, progress = 0, False
-        if at_ns >= until_ns or not progress:
-            yield from sorted(latest.values())
-            latest.clear()
-            until_ns = at_ns - at_ns % every_ns + every_ns
-        if progress:
-            latest[kind] = numbered
-        else:
-            yield numbered
-    yield from sorted(latest.values())

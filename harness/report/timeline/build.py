@@ -13,7 +13,6 @@ from harness.api.episode import Episode
 from harness.api.system import System
 from harness.history.columns.values import Ints
 from harness.history.history import History
-from harness.record import node_reports
 from harness.record.causes import RootCause, ranges
 from harness.record.recording import Recording
 from harness.record.result import RunResult
@@ -74,7 +73,7 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
     if system and history.origin:
         names = assembly.node_names(recording.scenario.nodes)
         every_ns = max(10_000_000, axis.end_ns // 8000)
-        reports = node_reports.read(recording.folder, names, system, history.origin, every_ns=every_ns)
+        reports = recording.reports
         facts = replace(facts, names=names, reported=reports.events, complete=not reports.cut)
         if reports.events and not reports.cut:
             ticks_ns = range(every_ns, axis.end_ns, every_ns)

@@ -5,7 +5,7 @@ import pytest
 from fakes import FakeSystem, ReportingSystem
 from test_spool import SmallDisk
 
-from harness.api.events import Applied, NodeEvent, Waiting
+from harness.api.events import NodeEvent, Waiting
 from harness.api.machine import ClockSample
 from harness.clock import Origin
 from harness.errors import DamagedError, IncompleteError
@@ -24,8 +24,6 @@ class Timed(ReportingSystem):
         at, _, what = line.decode().partition(" ")
         if what == "noise":
             return None
-        if what.isdecimal():
-            return Applied(node=node, at_ns=int(at) - origin_ns, offset=int(what))
         return Waiting(node=node, at_ns=int(at) - origin_ns, epoch=1, reason=what)
 
 
@@ -168,17 +166,3 @@ def test_a_clock_that_began_anew_with_the_power_is_not_taken_for_the_one_before(
         (2150, "started with 9"),
     ]
     assert reported.clock_error_ns == 30, "the two lives do not contradict each other"
-
-
-def test_a_chart_reads_the_last_progress_of_each_period_and_every_other_event(tmp_path: Path) -> None:
-    keep(tmp_path, [])
-    path = tmp_path / "evidence" / "n1.jsonl"
-    lines = "".join(
-        f'{{"recv":{at},"line":"{1000 + at} {"waits" if at == 13 else at}"}}\n' for at in range(25)
-    )
-    path.write_text(lines)
-    events = node_reports.read(tmp_path, NODES, Timed(), ORIGIN, every_ns=10).events
-    assert [event.at_ns for event in events] == [9, 12, 13, 19, 24]
-    path.write_text(lines + "garbage\n")
-    with pytest.raises(DamagedError, match=r"n1\.jsonl:26: damaged"):
-        node_reports.read(tmp_path, NODES, Timed(), ORIGIN, every_ns=10)

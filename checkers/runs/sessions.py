@@ -102,6 +102,8 @@ class Sessions:
         summary += f", {counts['replica_reads']} of named nodes"
         if lags_ns:
             summary += f"; replicas up to {seconds(max(map(max, lags_ns.values())))} behind"
+        if not (excuse or late or counts["primary_reads"] or counts["replica_reads"]):
+            excuse = "no client read anything"
         if excuse:
             return result_of(self.name, f"{summary}; not judged: {excuse}", figures=figures, applies=False)
         fencing = (_late_finding(*map(facts.ledger.write, rows)) for rows in late[:STORIES])

@@ -125,7 +125,8 @@ def _causes(result: RunSummary | HistorySummary, about: str) -> Iterator[str]:
     yield text(overview.why(result))
     yield text(about)
     for cause in result.causes[:MOST_CAUSES]:
-        yield f"### {SYMBOLS[cause.verdict]} {text(brief(cause.title))}"
+        if len(result.causes) > 1 or cause.title != result.headline:
+            yield f"### {SYMBOLS[cause.verdict]} {text(brief(cause.title))}"
         yield bullets(overview.story(cause))
     if others := result.causes[MOST_CAUSES:]:
         yield f"The report has {plural(len(others), 'more cause')}."

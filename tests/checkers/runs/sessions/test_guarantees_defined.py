@@ -164,3 +164,10 @@ def test_late_acknowledgements_are_those_that_are_defined(part):
         assert figures["epoch_window_s"] == pytest.approx(max(0, window_ns) / 1e9), seed
         seen[bool(late), any_degraded, window_ns > 0] += 1
     assert sum(count for (some, *_), count in seen.items() if some) > 10, seen
+
+
+def test_a_run_without_reads_is_not_judged():
+    script = Script(Mode.QUORUM)
+    script.final("n1", {"list-0": []})
+    result = Sessions().check(script.run())
+    assert not result.applies and result.summary.endswith("no client read anything")

@@ -104,7 +104,7 @@ class Supervisor:
             victims.update(self._states())  # processes that were forked since the first look
             await self._wait_until_gone(victims)
 
-        self.expect_kill(True)
+        self.expect_kill()
         await self.end_by(kill_all())
         return sorted(victims)
 
@@ -129,10 +129,10 @@ class Supervisor:
                 await process.exited.wait()
         return sorted(found)
 
-    def expect_kill(self, expected: bool) -> None:
-        """Set whether the running processes are about to be killed, so that a SIGKILL is no unexpected exit."""
+    def expect_kill(self) -> None:
+        """Note that the running processes are about to be killed, so that a SIGKILL is no unexpected exit."""
         for process in self._running.values():
-            process.expect_kill = expected
+            process.expect_kill = True
 
     async def end_by(self, action: Awaitable[None]) -> None:
         """Await an action that ends all processes, and then wait until all their events have been sent."""

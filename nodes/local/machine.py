@@ -2,8 +2,8 @@
 
 import asyncio
 import sys
-from collections.abc import Collection, Mapping
-from contextlib import suppress
+from collections.abc import AsyncIterator, Collection, Mapping
+from contextlib import asynccontextmanager, suppress
 
 from harness.api.controls import Point
 from harness.api.machine import CLIENTS, ClusterConfig
@@ -43,23 +43,21 @@ class LocalMachine(AgentMachine):
     async def crash_at(self, point: Point, *, count: int, power: bool, within_s: float) -> Collection[int]:
         """Trace the system calls of all processes, which slows them down, and kill all of them at `point`.
 
-        The process that reaches the point does not pass it. The others may run for another millisecond.
+        The process that reaches the point does not pass it. The others run up to their next system call.
         """
-        victims, sprung = await self.alive(), False
-        arguments = [point, str(count), self._nodes, self._clients, *map(str, victims)]
-        self.service.processes.expect_kill(True)
-        try:
-            sprung = bool(victims) and await _run_trap(arguments, within_s)
-        finally:
-            self.service.processes.expect_kill(sprung)
-        if not sprung:
+        if not (victims := await self.alive()):
             return frozenset()
-        await (self.cut_power() if power else self.kill())
+        arguments = [point, str(count), self._nodes, self._clients, *map(str, victims)]
+        async with _trapped(arguments, within_s) as sprung:
+            if not sprung:
+                return frozenset()
+            await (self.cut_power() if power else self.kill())
         return victims
 
 
-async def _run_trap(arguments: list[str], within_s: float) -> bool:
-    """Run `nodes.local.trap`, and return whether it killed the processes."""
+@asynccontextmanager
+async def _trapped(arguments: list[str], within_s: float) -> AsyncIterator[bool]:
+    """Run `nodes.local.trap`, and yield whether it holds the processes. It holds them until the block ends."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-I", "-S", trap.__file__, *arguments),
         stdin=asyncio.subprocess.DEVNULL,
@@ -69,17 +67,17 @@ async def _run_trap(arguments: list[str], within_s: float) -> bool:
     assert process.stdout is not None and process.stderr is not None, "both are pipes"
     output = b""
     try:
-        async with asyncio.timeout(_ATTACH_S):
-            if await process.stdout.readline() != b"set\n":
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_ATTACH_S):
+                output = await process.stdout.readline()
+            if output != b"set\n":
                 raise HarnessError(
                     f"processes can't be traced here: {last_line(await process.stderr.read())}"
                 )
-        async with asyncio.timeout(within_s):
-            output = await process.stdout.readline()
-    except TimeoutError:
-        pass  # the trap may still have sprung at the same moment
+            async with asyncio.timeout(within_s):
+                output = await process.stdout.readline()
+        yield output == b"sprung\n"
     finally:
         with suppress(ProcessLookupError):
-            process.terminate()  # a trap that has begun to kill ignores this
+            process.terminate()
         await process.wait()
-    return (output + await process.stdout.read()).endswith(b"sprung\n")

@@ -1,11 +1,13 @@
-"""A small tracer that kills processes at a chosen step of their work.
+"""A small tracer that holds processes at a chosen step of their work.
 
     python -I -S trap.py POINT COUNT NODES CLIENTS PID...
 
 NODES and CLIENTS are comma-separated addresses. The tracer attaches to all threads, prints `set`, and inspects
 every system call (see ptrace(2)). When a thread is about to take the step POINT for the COUNTth time, the tracer
-kills all processes and prints `sprung`. It catches the step `flushed` before the call returns. If the tracer
-exits for any reason, the surviving processes continue.
+prints `sprung`, and lets no thread enter or leave a system call any more. It catches the step `flushed` before
+the call returns. If the tracer exits for any reason, the surviving processes continue.
+
+The caller ends the processes. A kill from here would close their connections, which a power cut must not do.
 
 This is a separate program, because a single thread must do all the tracing and wait for nothing else.
 """
@@ -91,7 +93,7 @@ class Trap:
             seized |= fresh
 
     def wait(self) -> bool:
-        """Kill the processes at the crash point; return False if all of them exit before it."""
+        """Let the processes run up to the crash point; return False if all of them exit before it."""
         while True:
             try:
                 thread, status = os.waitpid(-1, _WALL)
@@ -103,11 +105,6 @@ class Trap:
             number, event = os.WSTOPSIG(status), status >> 16
             if number == _MARKED_TRAP:
                 if self._is_crash_point(thread):
-                    # Once the killing starts, SIGTERM must not suppress the report.
-                    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
-                    for pid in self._pids:
-                        with suppress(ProcessLookupError):
-                            os.kill(pid, signal.SIGKILL)
                     return True
                 _ptrace(_SYSCALL, thread)
             elif event == _EVENT_STOP and number != signal.SIGTRAP:
@@ -187,6 +184,9 @@ def main(point: str, count: str, nodes: str, clients: str, *pids: str) -> None:
     os.write(1, b"set\n")
     if trap.wait():
         os.write(1, b"sprung\n")
+        with suppress(ChildProcessError):
+            while True:
+                os.waitpid(-1, _WALL)  # a traced process can't end until its tracer has waited for it
 
 
 if __name__ == "__main__":

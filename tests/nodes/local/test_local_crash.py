@@ -149,3 +149,19 @@ async def _told(deaths: list[Death]) -> None:
 
 def test_a_process_that_does_not_come_to_the_step_goes_on(tmp_path: Path) -> None:
     on_cluster(missed, tmp_path, machines=2)
+
+
+async def unheard(cluster: LocalCluster) -> None:
+    pair = Pair(cluster)
+    await pair.start()
+    client = asyncio.create_task(pair.ask_on_and_on())
+    await pair.said.wait_for(b"replied 1")
+    assert await pair.n1.crash_at(Point.FLUSH, count=1, power=True, within_s=20.0)
+    await asyncio.wait([client], timeout=0.3)
+    assert not client.done(), "a machine without power closed its connection"
+    client.cancel()
+    await asyncio.wait([client])
+
+
+def test_peers_hear_nothing_of_a_power_cut_at_a_step(tmp_path: Path) -> None:
+    on_cluster(unheard, tmp_path, machines=2)

@@ -83,7 +83,7 @@ def test_what_is_ended_on_purpose_or_waited_for_is_no_death(tmp_path: Path) -> N
 async def before_the_kill(cluster: LocalCluster, deaths: list[Death]) -> None:
     n1 = cluster.machines["n1"]
     await n1.start("early", ["sleep", "60"])
-    n1.service.processes.expect_kill(True)  # but the process ends in another way first
+    n1.service.processes.expect_kill()  # but the process ends in another way first
     for pid in await n1.alive():
         os.kill(pid, signal.SIGTERM)
     await until(lambda: bool(deaths), "the end is told of")

@@ -25,11 +25,14 @@ class FailOn(enum.StrEnum):
     INCONCLUSIVE = "inconclusive"
     FLAKY = "flaky"
 
-    def exit_code(self, verdict: Verdict, *, interrupted: bool = False, flaky: bool = False) -> "ExitCode":
-        """Return the exit code of a merged verdict. `flaky` says that a run held only at its second try."""
+    def exit_code(self, verdict: Verdict, *, interrupted: bool, flaky: bool, some_held: bool) -> "ExitCode":
+        """Return the exit code of a merged verdict. `flaky` says that a run held only at its second try.
+
+        A mild outcome is forgiven only if some cell held. Otherwise a job that tested nothing would pass.
+        """
         if self is FailOn.FLAKY:
             verdict = merge((verdict, Verdict.INCONCLUSIVE)) if flaky else verdict
-        elif _RANK[verdict] < _RANK[Verdict(self.value)]:
+        elif some_held and _RANK[verdict] < _RANK[Verdict(self.value)]:
             verdict = Verdict.HOLDS
         return exit_code(verdict, interrupted=interrupted)
 

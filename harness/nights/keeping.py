@@ -47,11 +47,12 @@ def discard(folder: Path) -> None:
 
 
 def prune_all(root: Path, plan: NightPlan, now: datetime) -> None:
-    """Prune the runs of all nights in `root`. This needs no room on the disk."""
+    """Prune the runs of the plan's nights in `root`. This needs no room on the disk."""
     keeper = Keeper(plan.keep, plan.known)
     with opening.locked(root, "shared", wait=True):
         for folder in night_folder.nights_in(root):
-            keeper.add_night(folder, night_folder.read(folder))
+            if plan.made(night := night_folder.read(folder)):
+                keeper.add_night(folder, night)
         keeper.prune(now)
 
 

@@ -3,7 +3,7 @@
 from msgspec import Struct
 
 from harness.nights.known import KnownFinding
-from harness.nights.records import NightCell
+from harness.nights.records import Night, NightCell
 from harness.scenario.scenario import SIMULATED, Scenario
 
 DAY_S = 86_400
@@ -51,6 +51,10 @@ class NightPlan(Struct, frozen=True, kw_only=True):
     keep: KeepPolicy = KeepPolicy()
     known: tuple[KnownFinding, ...] = ()
     cells: tuple[PlannedCell, ...]
+
+    def made(self, night: Night) -> bool:
+        """Return whether a plan of this name ran the night. Only then may this plan's policy prune it."""
+        return all(shard.plan == self.name for shard in night.shards)
 
     def cells_of(self, number: int, of: int) -> tuple[PlannedCell, ...]:
         """Return the cells of a shard. Similar cells are dealt out in turn, so that the shards get equal work."""

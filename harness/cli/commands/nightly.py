@@ -124,8 +124,12 @@ def command(
         result = night.end(shard)
     if as_json:
         print_json(result)
-    flaky = any(cell.state is CellState.FLAKY for cell in result.cells)
-    return fail_on.exit_code(result.verdict, interrupted=night.interrupts.stop.is_set(), flaky=flaky)
+    return fail_on.exit_code(
+        result.verdict,
+        interrupted=night.interrupts.stop.is_set(),
+        flaky=any(cell.state is CellState.FLAKY for cell in result.cells),
+        some_held=any(cell.state.verdict is Verdict.HOLDS for cell in result.cells),
+    )
 
 
 def _open(root: Path, plan: NightPlan, name: str | None, part: tuple[int, int]) -> tuple[Path, Shard]:
@@ -161,10 +165,12 @@ class _Tonight:
             )
         for each in folders[: folders.index(folder) + 1]:
             night = night_folder.read(each)
-            self._keeper.add_night(each, night)
             if each != folder:
                 self._past.add(night)
-                self._keeper.forget(each, now)
+            if self._plan.made(night):
+                self._keeper.add_night(each, night)
+                if each != folder:
+                    self._keeper.forget(each, now)
         self._keeper.prune(now)
 
     def work(self, shard: Shard, hosts: Sequence[str]) -> None:

@@ -114,7 +114,10 @@ def command(
     if failure:
         return exit_code(result.verdict, interrupted=interrupted)
     return fail_on.exit_code(
-        result.verdict, interrupted=interrupted, flaky=any(cell.flaky for cell in result.cells)
+        result.verdict,
+        interrupted=interrupted,
+        flaky=any(cell.flaky for cell in result.cells),
+        some_held=any(cell.verdict is Verdict.HOLDS for cell in result.cells),
     )
 
 

@@ -504,6 +504,14 @@ def test_the_exit_code_of_a_verification_is_its_worst_verdict(
     assert "report: " in out
 
 
+@pytest.mark.parametrize("behaviour,code", [("crash", 3), ("doubtful", 2), ("skipped", 2)])
+def test_a_verification_in_which_nothing_held_never_passes(
+    acked: Acked, fake_cells: Callable[..., None], behaviour: str, code: int
+) -> None:
+    fake_cells({"async-kill": behaviour})
+    assert acked("verify", "--mode", "async", "--fault", "kill", "--fail-on", "violated")[0] == code
+
+
 @pytest.mark.parametrize("title,cells", [("Modes and faults", 0), ("Cases", 1)])
 def test_a_table_says_what_was_tried_on_a_narrow_terminal_too(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], title: str, cells: int

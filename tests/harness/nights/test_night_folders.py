@@ -163,3 +163,8 @@ def test_shards_can_prune_at_the_same_time(folder, tmp_path):
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(lambda _: keeping.prune_all(tmp_path, PLAN, day(99)), range(4)))
     assert not any(tmp_path.glob("*/cells/*"))
+
+
+def test_a_full_disk_is_no_reason_to_prune_for_another_plan(folder):
+    keeping.prune_all(folder.parent, replace(PLAN, name="other"), day(99))
+    assert len(list(folder.rglob("history.jsonl"))) == len(RUNS)

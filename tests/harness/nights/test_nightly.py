@@ -151,3 +151,16 @@ def test_a_finding_of_a_real_database_is_shrunk_with_real_runs():
     shortest = scenario_file.load(Path("nights", finding["shortest"]))
     assert (shortest.system, len(shortest.faults)) == ("redis", 1)
     assert shortest.time_limit_s in (2, 5)
+
+
+def test_a_plan_does_not_prune_the_nights_of_another_plan():
+    plan("reference")
+    nightly("--night", "kept", code=0)
+    plan("reference", name="other", keep={"passed": "0s", "nights": "0s"})
+    nightly(code=0)
+    assert list(Path("nights/kept").rglob("report.html"))
+
+
+def test_a_night_in_which_nothing_held_never_passes():
+    plan("hanging.py:Hanging", run_limit="1s")
+    nightly("--fail-on", "violated", code=3)

@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from harness.cli.commands.selftest import _show
+from harness.cli.display import Display
 from harness.search.executors import LocalProcesses
 from harness.search.machines import SearchMachines
 from harness.search.selftest import Hunt, Hunter, SelfTestLimits
@@ -32,7 +34,9 @@ def workers(tmp_path: Path) -> Iterator[LocalProcesses]:
     executor.close()
 
 
-def test_an_early_acknowledgement_is_found_on_real_processes(workers: LocalProcesses, tmp_path: Path) -> None:
+def test_an_early_acknowledgement_is_found_on_real_processes(
+    workers: LocalProcesses, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     kept = tmp_path / "kept"
     hunter = Hunter(workers, limits=LIMITS, watcher=Nobody(), machines=SearchMachines("local", kept))
     result = hunter.run([BUGS["ack-before-local-flush"], BUGS["wall-clock-lease"]])
@@ -44,3 +48,5 @@ def test_an_early_acknowledgement_is_found_on_real_processes(workers: LocalProce
     assert (result.canary.seed, result.canary.errors) == (None, 0)
     assert (result.silence.accused, result.silence.errors, result.silence.seeds) == ((), (), 2)
     assert not any((kept / "store").glob("*"))
+    _show(Display(), result)
+    assert "waits for clock-jump" in capsys.readouterr().out

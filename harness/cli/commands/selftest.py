@@ -137,7 +137,9 @@ def _show(display: Display, result: SelfTest) -> None:
         (hunt.name, hunt.way, hunt.checker or missed, hunt.seeds, hunt.seconds, hunt.faults, hunt.operations)
         for hunt in result.bugs
     ]
-    rows += [(bug.name, bug.way, f"waits for {bug.fault}") for bug in result.waiting]
+    rows += [
+        (bug.name, bug.way, f"waits for {bug.fault}", *(None for _ in figures)) for bug in result.waiting
+    ]
     display.table("Planted bugs", ("bug", "way", "found by", *figures), rows, right=("way", *figures))
     for line in _notes(result):
         display.say(line)

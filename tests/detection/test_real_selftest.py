@@ -48,5 +48,5 @@ def test_an_early_acknowledgement_is_found_on_real_processes(
     assert (result.canary.seed, result.canary.errors) == (None, 0)
     assert (result.silence.accused, result.silence.errors, result.silence.seeds) == ((), (), 2)
     assert not any((kept / "store").glob("*"))
-    _show(Display(), result)
+    _show(Display(stderr=False), result)
     assert "waits for clock-jump" in capsys.readouterr().out

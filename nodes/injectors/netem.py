@@ -13,6 +13,7 @@ import json
 import socket
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from nodes.linux.programs import call
@@ -150,6 +151,9 @@ def change(
     clear()
     for number in range(len(links)):
         call("ip", "link", "add", _device(number), "type", "ifb")
+        if Path("/proc/net/if_inet6").exists():
+            # With an IPv6 address the device would solicit routers, and those packets would count as duplicates.
+            call("ip", "link", "set", _device(number), "addrgenmode", "none")
         call("ip", "link", "set", _device(number), "up")
     if links:
         call("tc", "-batch", "-", text=tc_batch(interfaces, links, spared_paths))

@@ -4,6 +4,7 @@ import asyncio
 import os
 import shutil
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from msgspec.structs import replace
 
 from harness.api.machine import CLIENTS, ClusterConfig
 from harness.api.network import PacketFaults
+from nodes.injectors.netem import ShapedLink
 from nodes.linux.programs import feed, search_path
 from nodes.local import LocalCluster
 from nodes.local.network import BRIDGE, ports
@@ -35,6 +37,14 @@ async def up(lab: Lab) -> SshCluster:
     cluster = SshCluster(ClusterConfig(names=names, folder=lab.folder / "run"), lab.hosts())
     await cluster.up()
     return cluster
+
+
+async def counts_at_rest(cluster: SshCluster, links: Sequence[ShapedLink]) -> list[dict[str, int]]:
+    """Return n1's counters once they stand still. They are read one by one, while a probe may still be closing."""
+    before = None
+    while (counts := await cluster.machines["n1"].host.injectors.packet_counts(links)) != before:
+        before = counts
+    return counts
 
 
 async def took_s(cluster: SshCluster, source: str, target: str) -> float:
@@ -95,7 +105,7 @@ async def queues(local: LocalCluster) -> None:
         assert await took_s(cluster, "n2", "n1") >= 0.0
         assert await took_s(cluster, "n2", "n1") > 0.05, "a queue of 1000 bytes a second"
         assert await took_s(cluster, CLIENTS, "n1") < 0.3
-        slowed, inward, outward = await n1.packet_counts(lines)
+        slowed, inward, outward = await counts_at_rest(cluster, lines)
         assert slowed["arrived"] >= slowed["sent"] > 0
         assert inward["arrived"] == inward["sent"] > 0 and outward["arrived"] == outward["sent"] > 0
         seen = inward["arrived"]
@@ -134,8 +144,10 @@ async def two_cards(local: LocalCluster) -> None:
         lines = [([local.machines["n2"].address], True, "pfifo limit 100")]
         await cluster.machines["n1"].host.injectors.shape(lines)
         assert await cluster.reach("n2", "n1")
-        (counted,) = await cluster.machines["n1"].host.injectors.packet_counts(lines)
-        assert counted["arrived"] == counted["sent"] > 0
+        (counted,) = await counts_at_rest(cluster, lines)
+        assert counted["arrived"] == counted["sent"] > 0, counted
+        own = await lab.run("n1", ["ip", "-oneline", "address", "show", "dev", "acked-way0"])
+        assert not own, "a queue's device with an address sends packets of its own"
         await cluster.cut("k", [("n2", "n1")])
         assert not await cluster.reach("n2", "n1")
     finally:

@@ -1,23 +1,36 @@
-# `make verify`, `make test` and `make vm` need nothing but make on a fresh Debian or Ubuntu: what is missing is installed
-# when run as root, and named otherwise.
+# Each target needs nothing but make on a fresh Debian or Ubuntu. As root it installs what is missing; an ordinary user
+# is told what to install.
 #
 #   make verify ARGS="--mode sync --seed 7"     options for `acked verify`
 #   make test PYTEST_ARGS="-k schema"           options for pytest
-#   make test PYTHON=python3.12                 another Python (3.11 or newer)
+#   make test PYTHON=python3.12                 another Python (3.11 to 3.14)
 #   make vm ARGS="--mode sync"                  the same as `make verify`, on three virtual machines (as root)
 
 SHELL := /bin/bash
 ARGS ?=
 PYTEST_ARGS ?=
 VENV := .venv
-READY := $(VENV)/ready
 RUN := $(VENV)/bin/python -m
 
-.PHONY: verify test docs databases test-long kills grouping mutation vm schemas clean
-.DELETE_ON_ERROR:
+# Tests on real processes wait most of the time, so they get more workers than there are cores.
+WORKERS ?= $(shell echo $$(($$(nproc) + 2)))
+PYTEST := pytest --numprocesses $(WORKERS)
 
-verify: $(READY)
+# Tests start thousands of interpreters. Without bytecode, each would compile Acked again.
+unexport PYTHONDONTWRITEBYTECODE
+
+.PHONY: install verify test test-quick test-long test-newest test-sanitized docs databases grouping mutation schemas \
+	constraints vm clean
+
+install:
 	@.ci/host run
+	@.ci/host venv $(VENV)
+
+# Adds an extra of pyproject.toml to the environment: `make install-databases` adds the drivers.
+install-%:
+	@.ci/host venv $(VENV) $*
+
+verify: install
 ifeq ($(shell id -u),0)
 	$(RUN) harness verify $(ARGS)
 else
@@ -25,53 +38,59 @@ else
 	$(RUN) harness verify --allow-skipped $(ARGS)
 endif
 
-test: $(READY)
+test: install-test
 	@.ci/host test
 	$(RUN) ruff check .
 	$(RUN) ruff format --check .
 	$(RUN) mypy
-	.ci/tests $(VENV)/bin/python $(PYTEST_ARGS)
+	$(RUN) $(PYTEST) $(PYTEST_ARGS)
 
-docs: $(READY)
+# The tests that need no root, no server and no browser, and that are over soon.
+test-quick: install-test
+	$(RUN) pytest --numprocesses auto --quick $(PYTEST_ARGS)
+
+# Every sweep whole, and every property with many new examples (tests/effort.py).
+test-long: install-test
+	@.ci/host test
+	ACKED_LONG=1 $(RUN) $(PYTEST) $(PYTEST_ARGS)
+
+# A selection on conda-forge's Python 3.14, which lacks some of the system calls that other builds have.
+test-newest: install-test
+	@.ci/host run
+	@.ci/newest $(PYTEST_ARGS)
+
+# The C extensions under AddressSanitizer and UndefinedBehaviorSanitizer.
+test-sanitized: install-test
+	@.ci/sanitized $(PYTEST_ARGS)
+
+docs: install-docs
 	$(RUN) sphinx --quiet --fail-on-warning docs build/docs
 	@echo "The documentation: build/docs/index.html"
 
 # Installs the real databases and runs each case of the track record once (as root). A second call resumes.
-databases: $(READY)
+databases: install-databases
 	@.ci/host databases
 	$(RUN) harness calibrate --install --resume runs/databases.jsonl $(ARGS)
 
-# Compares the shortcut for registers with the full search on 100,000 histories, and reads 100,000 damaged files.
-test-long: $(READY)
-	ACKED_HISTORIES=100000 ACKED_INPUTS=100000 $(RUN) pytest tests/checkers/linearizability/test_zones.py \
-		tests/hostile $(PYTEST_ARGS)
-
-# The harness is killed at random moments of runs on local machines and on hosts, KILLS times on each (as root).
-KILLS ?= 250
-kills: $(READY)
-	@.ci/host test
-	ACKED_KILLS=$(KILLS) $(RUN) pytest tests/nodes/ssh/test_killed_harness.py $(PYTEST_ARGS)
-
 # How well the findings of each planted bug fall into one group (docs/causes.md): ARGS="BUG BUG".
-grouping: $(READY)
+grouping: install-test
 	@$(RUN) tests.detection.grouping runs/grouping $(ARGS)
 
 # Mutation testing of the checkers: ARGS="--minutes 60 --only transactions".
-mutation: $(READY)
+mutation: install-test
 	$(VENV)/bin/python tests/mutation/mutation.py $(ARGS)
 
 # Writes the published JSON schemas again, after a change of the records.
-schemas: $(READY)
+schemas: install
 	for file in docs/schemas/*.json; do $(RUN) harness schema $$(basename $$file .json) > $$file || exit; done
 
-vm: $(READY)
+# Pins the newest version of every package in .ci/constraints.txt. The oldest Python decides which versions fit.
+constraints:
+	@PYTHON=$${PYTHON:-python3.11} .ci/host constraints
+
+vm: install-test
 	@.ci/host vm
 	@.ci/vm $(ARGS)
-
-# Rebuilds the environment when pyproject.toml changes. The marker file is written only after a complete install.
-$(READY): pyproject.toml
-	@PYTHON="$(PYTHON)" .ci/host venv $(VENV)
-	@touch $@
 
 clean:
 	rm -rf $(VENV) .cache build dist *.egg-info .mypy_cache .pytest_cache .ruff_cache .hypothesis

@@ -1,22 +1,38 @@
-"""What all tests share: nothing may be skipped unnoticed where continuous integration asks for that."""
+"""What all tests share: which of them run, how examples are drawn, and that nothing is skipped unnoticed."""
 
+import gc
 from collections.abc import Iterator
 
 import pytest
+from effort import LONG, size
 from hypothesis import HealthCheck, Phase, settings
+from hypothesis.internal.conjecture import providers
 
-ACKED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
+ACKED = settings(
+    max_examples=size(30, 1000),
+    derandomize=not LONG,
+    database=None,
+    print_blob=True,
+    deadline=None,  # no test may fail because the machine is busy
+    suppress_health_check=[HealthCheck.too_slow],
+)
 settings.register_profile("acked", ACKED)
-settings.load_profile("acked")  # no test may fail because the machine is busy
+settings.load_profile("acked")
 
 # For `make mutation`: that a property fails is enough, no smaller example is looked for.
-settings.register_profile("mutation", ACKED, phases=(Phase.explicit, Phase.generate), database=None)
+settings.register_profile("mutation", ACKED, max_examples=100, phases=(Phase.explicit, Phase.generate))
+
+if not LONG:
+    # Hypothesis also draws constants from the modules that are loaded, so earlier tests would change the examples.
+    providers.is_local_module_file = lambda path: False
+
+NOT_QUICK = {"slow", "cluster", "root", "redis"}
+"""The markers of the tests that `--quick` leaves out."""
 
 EXPECTED_SKIPS: dict[str, str] = {
     "tests/nodes/vagrant/test_vagrantfile.py": "Vagrant is installed by make vm, not by make test",
-    "tests/checkers/linearizability/test_compiled.py": "there is no compiler, and the search in Python is tested",
     "tests/checkers/linearizability/test_check.py::test_verdicts_of_others_histories": (
-        "the histories with known verdicts are not part of the repository"
+        "the histories with known verdicts are not part of the repository: ACKED_ORACLES names their folder"
     ),
 }
 """Tests that may be skipped even as root in continuous integration: the beginning of the id, and why."""
@@ -28,6 +44,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="Fail when a test is skipped that tests/conftest.py does not list.",
     )
+    parser.addoption("--quick", action="store_true", help="Leave out what is slow, or needs root or servers.")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    unwanted = (set() if LONG else {"long"}) | (NOT_QUICK if config.getoption("--quick") else set())
+    left_out = {item for item in items if any(mark.name in unwanted for mark in item.iter_markers())}
+    config.hook.pytest_deselected(items=list(left_out))
+    items[:] = [item for item in items if item not in left_out]
+    gc.freeze()  # or each full collection in a test would walk through thousands of collected tests
 
 
 class UnexpectedSkips:

@@ -1,10 +1,11 @@
-"""The guard against skips that nobody notices."""
+"""Which tests run, which examples they draw, and the guard against skips that nobody notices."""
 
 from pathlib import Path
 
 import pytest
 
 pytest_plugins = ["pytester"]
+pytestmark = pytest.mark.slow
 
 CONFTEST = Path(__file__).with_name("conftest.py").read_text()
 
@@ -23,12 +24,66 @@ def test_expected_to_fail():
     assert False
 """
 
+SWEEP = """
+import importlib
+import pytest
+from effort import sample
+from hypothesis import given, strategies as st
+
+@pytest.mark.parametrize("case", sample([1, 2, 3], [2]))
+def test_sweep(case):
+    pass
+
+@pytest.mark.root
+def test_root():
+    pass
+
+def drawn():
+    numbers = []
+    given(st.integers())(lambda number: numbers.append(number))()
+    return numbers
+
+def test_same_examples():
+    first = drawn()
+    importlib.import_module("constants")
+    assert drawn() == first
+"""
+
+
+@pytest.fixture(autouse=True)
+def _our_conftest(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("ACKED_LONG", raising=False)
+    monkeypatch.delenv("CI", raising=False)
+    pytester.makeconftest(CONFTEST)
+    pytester.makepyfile(effort=Path(__file__).with_name("effort.py").read_text())
+
+
+@pytest.mark.parametrize(
+    "options,long,outcomes",
+    [
+        (["--quick"], "", {"passed": 2, "deselected": 3}),
+        ([], "", {"passed": 3, "deselected": 2}),
+        ([], "1", {"passed": 4, "failed": 1}),
+    ],
+)
+def test_only_the_long_tests_run_whole_sweeps_and_draw_new_examples(
+    pytester: pytest.Pytester,
+    monkeypatch: pytest.MonkeyPatch,
+    options: list[str],
+    long: str,
+    outcomes: dict[str, int],
+) -> None:
+    monkeypatch.setenv("ACKED_LONG", long)
+    pytester.makepyfile(test_it=SWEEP, constants=f"NUMBERS = {list(range(7001, 7100))}")
+    done = pytester.runpytest_subprocess("-o", "markers=long\nroot", *options)
+    assert done.parseoutcomes() == outcomes
+
 
 @pytest.mark.parametrize(
     "options,expected,code",
     [
         ([], "{}", 0),
-        (["--no-unexpected-skips"], "{}", 1),
+        (["--no-unexpected-skips", "--numprocesses=1"], "{}", 1),
         (["--no-unexpected-skips"], "{'test_it.py::test_skipped': 'why'}", 0),
     ],
 )

@@ -1,4 +1,5 @@
-# Every night: Acked's own plan with its site, every shape and target of the matrix, and the real databases.
+# Every night: Acked's own plan with its site, every shape and target of the matrix, the long tests, and the real
+# databases.
 name: nightly
 
 on:
@@ -24,7 +25,7 @@ jobs:
         with:
           persist-credentials: false
       - name: Install Acked
-        run: sudo .ci/host run && sudo make .venv/ready
+        run: sudo make install
       - name: Restore the earlier nights
         uses: actions/cache/restore@v6
         with:
@@ -86,14 +87,9 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v7
-      - name: Test
-        run: sudo .ci/run
+      - run: sudo make install
       - name: Verify every mode against every fault
-        if: ${{ !cancelled() }}
         run: sudo .venv/bin/acked verify --full --seed "$GITHUB_RUN_NUMBER"
-      - name: Kill the harness at any moment
-        if: ${{ !cancelled() }}
-        run: sudo make kills KILLS=50 ACKED_SEED=${{ github.run_number }}
       - name: Write the job summary
         if: always()
         run: |
@@ -108,6 +104,21 @@ jobs:
             !runs/latest
           if-no-files-found: error
 
+  tests:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 340
+    container:
+      image: debian:12
+      options: --privileged --init --volume /dev:/dev
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test-long, test-sanitized]
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
+      - uses: actions/checkout@v7
+      - run: make ${{ matrix.target }} PYTEST_ARGS=--no-unexpected-skips
+
   databases:
     runs-on: ubuntu-24.04
     timeout-minutes: 340
@@ -121,7 +132,7 @@ jobs:
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
       - uses: actions/checkout@v7
-      - run: .ci/host databases && make .venv/ready
+      - run: .ci/host databases && make install-databases
       - name: Run each case ten times # not through make, which turns every exit code into 2
         run: .venv/bin/acked calibrate --install ${{ matrix.system }} --resume runs/databases.jsonl --repeat 10 --table runs/track-record.md
       - name: Run each safe configuration for 20 minutes

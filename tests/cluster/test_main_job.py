@@ -8,11 +8,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from effort import size
 
 pytestmark = [pytest.mark.cluster, pytest.mark.root]
 
-MODES = {"async", "semi_sync", "semi_sync_memory", "sync", "quorum", "hybrid"}
-FAULTS = {"none", "partition", "kill", "pause", "power-cut", "disk-loss", "failover"}
+MODES = size(
+    {"async", "semi_sync", "sync"}, {"async", "semi_sync", "semi_sync_memory", "sync", "quorum", "hybrid"}
+)
+FAULTS = size({"failover"}, {"none", "partition", "kill", "pause", "power-cut", "disk-loss", "failover"})
 LOSING = {
     "01-async-failover",
     "04-sync-degraded-loss",
@@ -23,6 +26,13 @@ LOSING = {
     "10-mirror-forced",
 }
 """The textbook cases that are there to show a loss."""
+CASES = size({"07-memory-power-cut", "08-hybrid-third-site"}, LOSING)
+
+SAMPLE = [
+    f"--{what}={name}"
+    for what, names in (("mode", MODES), ("fault", FAULTS), ("case", CASES))
+    for name in sorted(names)
+]
 
 
 def verify(folder: Path, *options: str) -> tuple[int, dict[str, Any]]:
@@ -39,7 +49,7 @@ def verify(folder: Path, *options: str) -> tuple[int, dict[str, Any]]:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="power cuts need root: loop mounts")
 def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path) -> None:
-    status, result = verify(tmp_path)
+    status, result = verify(tmp_path, *size(SAMPLE, []))
     unlike = [cell for cell in result["cells"] if cell["verdict"] != "holds"]
     assert not unlike, unlike
     assert status == 0
@@ -48,7 +58,7 @@ def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path)
     assert all(cell["acknowledged"] > 50 for cell in matrix)
     assert all(cell["failovers"] for cell in matrix if cell["fault"] == "failover")
     textbook = {cell["name"]: cell for cell in result["cells"] if cell["name"][0].isdigit()}
-    assert textbook.keys() >= LOSING
+    assert textbook.keys() >= CASES
     for name, cell in textbook.items():
         assert cell["forbidden"] == 0
         assert (cell["permitted"] > 0) is (name in LOSING), f"{name}: {cell['permitted']} lost"

@@ -1,6 +1,7 @@
 """The findings of a planted bug fall into one group, and bugs with different stories into different groups."""
 
 import pytest
+from effort import sample
 
 from tests.detection.grouping import GOAL, largest_group, violated_runs
 
@@ -21,7 +22,7 @@ GROUPS = {
 """For each bug, the number of violated runs and their key. Users keep these keys in their files."""
 
 
-@pytest.mark.parametrize("bug", GROUPS)
+@pytest.mark.parametrize("bug", sample(GROUPS, ["half-is-a-quorum", "promote-the-shortest-log"]))
 def test_the_findings_of_a_bug_fall_into_its_own_group(bug, tmp_path):
     count, expected = GROUPS[bug]
     runs = violated_runs(bug, tmp_path, count)

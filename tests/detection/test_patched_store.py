@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from effort import sample
 
 ROOT = Path(__file__).parents[2]
 
@@ -78,7 +79,7 @@ PATCHES = {
 }
 
 
-@pytest.mark.parametrize("name", PATCHES)
+@pytest.mark.parametrize("name", sample(PATCHES, ["the replica acknowledges before its flush"]))
 def test_an_early_acknowledgement_is_found(name: str, tmp_path: Path) -> None:
     mode, *patch = PATCHES[name]
     status, result = run(tmp_path, mode, patched(tmp_path / "code", *patch))
@@ -87,7 +88,7 @@ def test_an_early_acknowledgement_is_found(name: str, tmp_path: Path) -> None:
     assert verdicts(result)["copies"] == "violated"
 
 
-@pytest.mark.parametrize("mode", ["async", "semi_sync", "sync"])
+@pytest.mark.parametrize("mode", sample(["async", "semi_sync", "sync"], ["semi_sync"]))
 def test_the_store_as_it_is_stands_unaccused(mode: str, tmp_path: Path) -> None:
     unchanged = "peer: feed.written if memory else feed.flushed"
     code = patched(tmp_path / "code", "protection.py", unchanged, unchanged)

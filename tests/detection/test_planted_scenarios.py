@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from effort import sample
 from msgspec.structs import replace
 
 from harness.record.recording import Recording
@@ -19,7 +20,7 @@ def scenario_of(file: Path, seed: int) -> Scenario:
 
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", sample([1, 2, 3], [1]))
 def test_each_finds_its_bug(tmp_path: Path, file: Path, seed: int) -> None:
     scenario = scenario_of(file, seed)
     assert scenario.settings["bug"] == scenario.name == file.stem

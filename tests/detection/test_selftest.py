@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from statistics import median
 
 import pytest
+from effort import size
 
 from harness.search.executors import LocalProcesses
 from harness.search.machines import SearchMachines
@@ -20,7 +21,7 @@ QUICK = (
 )
 """Bugs that are found in a few seeds."""
 
-LIMITS = SelfTestLimits(time_s=600, bug_seeds=15, canary=10, silence=60)
+LIMITS = SelfTestLimits(time_s=600, bug_seeds=15, canary=size(3, 10), silence=size(10, 60))
 
 
 class Nobody:
@@ -50,13 +51,13 @@ def hunted(
 def test_planted_bugs_are_found_and_shrunk_and_the_correct_store_is_not_accused(
     workers: LocalProcesses,
 ) -> None:
-    result = hunted(workers, LIMITS, *QUICK)
+    result = hunted(workers, LIMITS, *size(QUICK[:3], QUICK))
     assert [hunt.name for hunt in result.bugs if hunt.seed is None] == []
     assert result.silence is not None and result.canary is not None
     assert (result.silence.accused, result.silence.errors, result.silence.seeds) == ((), (), LIMITS.silence)
     assert result.canary.seed is None
     sizes = [(hunt.faults, hunt.operations) for hunt in result.bugs]
-    assert all(None not in size for size in sizes)
+    assert all(None not in each for each in sizes)
     assert median(faults or 0 for faults, _ in sizes) <= 3, sizes
     assert median(operations or 0 for _, operations in sizes) <= 10, sizes
     assert result.passed

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from effort import size
 
 from harness.api.checker import CheckResult
 from harness.api.contract import Mode
@@ -23,9 +24,9 @@ def check(result: RunResult, checker: str) -> CheckResult:
     return found
 
 
-def cuts(folder: Path, aim: Aim) -> Iterator[CheckResult]:
+def cuts(folder: Path, aim: Aim, seeds: range = SEEDS) -> Iterator[CheckResult]:
     """Yield what is said of the cuts in each seed that has any."""
-    for seed in SEEDS:
+    for seed in seeds:
         (folder / str(seed)).mkdir()
         result = running.perform(Recording(folder / str(seed), drawn_scenarios.scenario(seed, aim)))
         if (found := check(result, "truncation")).applies:
@@ -39,7 +40,7 @@ def test_a_log_that_is_cut_too_far_is_found_in_a_few_seeds(bug: str, tmp_path: P
 
 def test_a_log_that_is_cut_rightly_is_not(tmp_path: Path) -> None:
     aim = Aim(modes=(Mode.ASYNC,), faults=("kill", "partition"))
-    assert {each.verdict for each in cuts(tmp_path, aim)} == {Verdict.HOLDS}
+    assert {each.verdict for each in cuts(tmp_path, aim, size(SEEDS[:4], SEEDS))} == {Verdict.HOLDS}
 
 
 def test_what_was_rightly_cut_off_may_survive_a_second_failover(tmp_path: Path) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from effort import sample
 
 from harness import plugins
 from harness.api.contract import Mode
@@ -60,7 +61,7 @@ def simulate(
     return running.perform(Recording(folder, scenario))
 
 
-@pytest.mark.parametrize("target", ["primary", "replica"])
+@pytest.mark.parametrize("target", sample(["primary", "replica"], ["primary"]))
 @pytest.mark.parametrize("name", NAMES)
 def test_each_fault_bites_heals_and_leads_to_no_false_accusation(
     tmp_path: Path, name: str, target: str

@@ -1,6 +1,6 @@
 """Whatever a file holds, a reader returns or says in one line what is wrong: no traceback.
 
-`make test-long` tries 100,000 files of each kind (ACKED_INPUTS), where each may take 5 CPU-s and 500 MB.
+`make test-long` tries 100,000 files of each kind, where each may take 5 CPU-s and 500 MB.
 """
 
 import contextlib
@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 import tampering
 import zstandard
+from effort import size
 from history_files import HEADER, op
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -35,13 +36,13 @@ from harness.scenario import scenario_file
 from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import FaultStep, Scenario
 
-INPUTS = int(os.environ.get("ACKED_INPUTS", "0"))
+INPUTS = size(0, 100_000)
 
 MOST_S = 5.0
 MOST_MB = 500
 
 
-def tried(test: Any, short: int = 60, long: int = INPUTS) -> Callable[[], None]:
+def tried(test: Any, short: int = 25, long: int = INPUTS) -> Callable[[], None]:
     """Give a property its inputs. Long runs feed it random bytes, which is quicker, but does not shrink."""
     checks = list(HealthCheck)
     test = settings(
@@ -56,7 +57,7 @@ def tried(test: Any, short: int = 60, long: int = INPUTS) -> Callable[[], None]:
     return many if long else test
 
 
-tried_on_pages = functools.partial(tried, short=10, long=INPUTS // 100)
+tried_on_pages = functools.partial(tried, short=4, long=INPUTS // 100)
 
 
 class TooLongError(BaseException):

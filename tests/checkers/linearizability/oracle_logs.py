@@ -1,4 +1,4 @@
-"""Reads the histories with known verdicts that lie beside the repository."""
+"""Reads the histories with known verdicts from the folder that ACKED_ORACLES names."""
 
 import json
 import os
@@ -8,16 +8,15 @@ from pathlib import Path
 from checkers.linearizability.columns import CallsBuilder, CallTable
 from checkers.linearizability.model import UNKNOWN
 
-FOLDER = Path(os.environ.get("ACKED_ORACLES") or Path(__file__).parents[4] / "shared" / "oracles")
+FOLDER = Path(os.environ.get("ACKED_ORACLES", ""))
 
 ETCD = re.compile(r"INFO\s+jepsen\.util - (\d+)\s+:(\w+)\s+:(\w+)\s+(.*)")
 KV = re.compile(r'\{:process (\d+), :type :(\w+), :f :(\w+), :key "(.*?)", :value (.*)\}')
 
 
 def verdicts() -> dict[str, str]:
-    """Return what is known of each file, by its name; nothing where the folder is not there."""
-    index = FOLDER / "verdicts.json"
-    return json.loads(index.read_text()) if index.is_file() else {}
+    """Return what is known of each file, by its name; nothing if no folder is named."""
+    return json.loads((FOLDER / "verdicts.json").read_text()) if os.environ.get("ACKED_ORACLES") else {}
 
 
 def read(name: str) -> tuple[CallTable, str]:

@@ -7,6 +7,7 @@ import msgspec
 import oracle_logs
 import pytest
 from brute_orders import Op, explains, linearizable
+from effort import size
 from small_histories import calls_of, history, unique
 
 from checkers.histories.linearizable import Linearizable
@@ -28,7 +29,7 @@ from harness.history.reading.read import read
 from harness.judge.checking import judge_history
 from harness.verdict import Verdict
 
-HISTORIES = 150
+HISTORIES = size(30, 600)
 
 
 def verdict(expected: bool) -> Verdict:
@@ -108,7 +109,7 @@ def renamed(ops: tuple[Op, ...], names: dict[int | None, int | None]) -> tuple[O
 @pytest.mark.parametrize("start", [0, 50])
 def test_registers_of_unique_values_are_judged_alike_whatever_they_begin_as(start: int) -> None:
     names = {value: value for value in range(1, 20)} | {None: start, 3: None}
-    for seed in range(500):
+    for seed in range(size(100, 2000)):
         ops = unique(seed)
         plain = check(calls_of(ops), MODELS["cas-register"])
         calls = calls_of(renamed(ops, names))
@@ -151,7 +152,7 @@ def test_a_counter_begins_with_a_number() -> None:
         MODELS["counter"].starting("x")
 
 
-@pytest.mark.skipif(not oracle_logs.verdicts(), reason="the histories with known verdicts are not here")
+@pytest.mark.skipif(not oracle_logs.verdicts(), reason="ACKED_ORACLES is not set")
 def test_verdicts_of_others_histories() -> None:
     wrong = {}
     for name, expected in oracle_logs.verdicts().items():
@@ -163,7 +164,7 @@ def test_verdicts_of_others_histories() -> None:
     assert wrong == {}
 
 
-@pytest.mark.skipif(not oracle_logs.verdicts(), reason="the histories with known verdicts are not here")
+@pytest.mark.skipif(not oracle_logs.verdicts(), reason="ACKED_ORACLES is not set")
 @pytest.mark.parametrize("failed_cas", [False, True])
 def test_verdicts_of_others_histories_as_files(failed_cas: bool) -> None:
     judges = [Linearizable({"failed_cas": failed_cas})]
@@ -172,7 +173,7 @@ def test_verdicts_of_others_histories_as_files(failed_cas: bool) -> None:
         assert judge_history(BareHistory(table), available=judges).verdict == expected, name
 
 
-@pytest.mark.skipif(not oracle_logs.verdicts(), reason="the histories with known verdicts are not here")
+@pytest.mark.skipif(not oracle_logs.verdicts(), reason="ACKED_ORACLES is not set")
 def test_verdicts_of_others_histories_without_the_extension(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine, "COMPILED", False)
     test_verdicts_of_others_histories()

@@ -3,6 +3,7 @@
 import numpy as np
 import pytest
 from brute_orders import Op, explains, linearizable
+from effort import size
 from msgspec.structs import replace
 from numpy.typing import NDArray
 from small_histories import calls_of, history
@@ -13,7 +14,7 @@ from checkers.linearizability.models import MODELS
 from checkers.linearizability.problem import events_of
 from checkers.linearizability.program import program
 
-HISTORIES = 150
+HISTORIES = size(60, 600)
 
 
 def nobody(calls: CallTable) -> NDArray[np.bool_]:

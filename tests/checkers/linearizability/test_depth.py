@@ -5,6 +5,7 @@ from typing import Any
 import numpy as np
 import pytest
 from brute_orders import Op, explains, linearizable
+from effort import size
 from msgspec.structs import replace
 from small_histories import calls_of, history
 
@@ -18,7 +19,7 @@ from checkers.linearizability.problem import events_of
 
 pytestmark = pytest.mark.skipif(not engine.COMPILED, reason="the extension was not built: no compiler")
 
-HISTORIES = 300
+HISTORIES = size(80, 1000)
 
 
 def excused(ops: tuple[Op, ...], seed: int) -> tuple[Op, ...]:

@@ -5,6 +5,7 @@ import random
 import numpy as np
 import pytest
 from brute_orders import Op, explains, linearizable
+from effort import size
 from msgspec.structs import replace
 from small_histories import DRAWS, answer, calls_of, history
 
@@ -19,7 +20,7 @@ from harness.verdict import Verdict
 def test_what_is_guessed_is_an_order_and_mostly_there_is_one(name: str) -> None:
     model = MODELS[name]
     holding = guessed = 0
-    for seed in range(400):
+    for seed in range(size(150, 1500)):
         ops = history(name, seed)
         calls = calls_of(ops)
         rows = np.argsort(calls.call_ns, kind="stable")

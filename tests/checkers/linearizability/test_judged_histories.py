@@ -2,6 +2,7 @@
 
 import pytest
 from brute_orders import Op, linearizable
+from effort import size
 from msgspec.structs import replace
 from small_histories import history
 
@@ -14,7 +15,7 @@ from harness.history.operation import Operation, Outcome
 from harness.judge import checking
 from harness.verdict import Verdict
 
-HISTORIES = 100
+HISTORIES = size(20, 400)
 
 MERELY_DONE = ("add", "remove", "increment", "decrement", "put", "append", "enqueue", "write")
 """What clients repeat in the answer to these is no result."""

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from brute_orders import Op, linearizable
+from effort import size
 from history_files import history as written
 from history_files import op
 from small_histories import calls_of, history
@@ -27,7 +28,7 @@ def test_objects_that_grow_are_judged_as_all_orders_say(name: str) -> None:
     assert isinstance(model, GrowOnly)
     seen = dict.fromkeys((Verdict.HOLDS, Verdict.VIOLATED), 0)
     lost = 0
-    for seed in range(1_500):
+    for seed in range(size(600, 5000)):
         ops = history(name, seed)
         if model.grows(each.call for each in ops):
             calls = calls_of(ops)

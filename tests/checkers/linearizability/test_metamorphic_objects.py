@@ -7,6 +7,7 @@ from typing import Any
 import numpy as np
 import pytest
 from brute_orders import Op
+from effort import size
 from msgspec.structs import replace
 from small_histories import calls_of, history, unique
 
@@ -15,7 +16,7 @@ from checkers.linearizability.columns import NEVER
 from checkers.linearizability.model import Call
 from harness.verdict import Verdict
 
-HISTORIES = 60
+HISTORIES = size(8, 200)
 UNIQUE = "cas-register, unique values"
 KINDS = (*MODELS, UNIQUE)
 
@@ -109,7 +110,7 @@ def test_what_is_not_known_to_have_happened_may_be_dropped(kind: str) -> None:
                 dropped += 1
                 fewer = ops[:index] + ops[index + 1 :]
                 assert judged(kind, fewer).verdict is result.verdict, (seed, index, ops)
-    assert dropped > 10
+    assert dropped > HISTORIES / 6
 
 
 @kinds

@@ -3,6 +3,7 @@
 import numpy as np
 import pytest
 from brute_orders import Op, explains, linearizable
+from effort import size
 from small_histories import DRAWS, history
 
 from checkers.linearizability.automaton import Automaton
@@ -12,7 +13,7 @@ from checkers.linearizability.models import MODELS
 from checkers.linearizability.problem import Question, events_of, showing
 from checkers.linearizability.search import dive, full_order, sweep
 
-HISTORIES = 400
+HISTORIES = size(80, 1500)
 
 
 def ask(model: Model, ops: tuple[Op, ...]) -> Question:

@@ -1,14 +1,9 @@
-"""Zones against the search, on many small histories with unique values.
-
-make test-long                      100,000 histories
-ACKED_HISTORIES=100000 pytest …     the same
-"""
-
-import os
+"""Zones against the search, on many small histories with unique values."""
 
 import numpy as np
 import pytest
 from brute_orders import Op, explains, linearizable
+from effort import size
 from hypothesis import given
 from hypothesis import strategies as st
 from small_histories import calls_of, chained, unique
@@ -20,7 +15,7 @@ from checkers.linearizability.model import UNKNOWN, Call
 from checkers.linearizability.models import MODELS
 from checkers.linearizability.zones import ZoneOutcome
 
-HISTORIES = int(os.environ.get("ACKED_HISTORIES", "3000"))
+HISTORIES = size(600, 100_000)
 MODEL = MODELS["cas-register"]
 
 

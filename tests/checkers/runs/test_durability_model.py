@@ -4,6 +4,7 @@ import random
 from collections import Counter
 
 import pytest
+from effort import size
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from log_model import STEPS, World
@@ -48,7 +49,7 @@ def outcomes(world: World) -> Counter[str]:
     return Counter(world.ruling(ack) for ack in world.lost())
 
 
-@settings(max_examples=300)
+@settings(max_examples=size(30, 1500))
 @given(mode=st.sampled_from(MODES), degrades=st.booleans(), steps=steps)
 def test_checker_agrees_with_the_model(mode, degrades, steps):
     world = World(mode, degrades=degrades)
@@ -62,11 +63,11 @@ def test_checker_agrees_with_the_model(mode, degrades, steps):
 def test_checker_agrees_with_the_model_on_random_runs(mode, degrades):
     draw = random.Random(f"{mode}-{degrades}")
     seen: Counter[str] = Counter()
-    for _ in range(250):
+    for _ in range(runs := size(50, 1000)):
         world = World(mode, degrades=degrades)
         for _ in range(draw.randrange(20, 90)):
             world.step(draw.choice(STEPS), draw.randrange(4), draw.randrange(16))
         assert disagreements(world) == []
         seen += outcomes(world)
-    assert seen["permitted"] >= 5
-    assert seen["forbidden"] >= 5
+    assert seen["permitted"] >= runs / 50
+    assert seen["forbidden"] >= runs / 50

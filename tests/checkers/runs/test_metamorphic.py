@@ -4,7 +4,8 @@ import random
 from collections.abc import Callable
 
 import pytest
-from hypothesis import given, settings
+from effort import size
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from log_model import NODES, STEPS, World
 from msgspec.structs import replace
@@ -75,7 +76,8 @@ def with_nodes(run: RecordedRun, names: dict[str, str]) -> RecordedRun:
     def renamed(event: NodeEvent) -> NodeEvent:
         event = replace(event, node=names[event.node])
         if isinstance(event, Elected):
-            event = replace(event, heard=tuple(names[node] for node in event.heard))
+            heard = tuple(names[node] for node in event.heard)
+            event = replace(event, heard=heard, gave_up_on=names.get(event.gave_up_on))
         return event
 
     return replace(
@@ -100,7 +102,7 @@ seeds = st.integers(0, 10_000)
 
 
 @runs
-@settings(max_examples=20)
+@settings(max_examples=size(4, 200))
 @given(seed=seeds, by_ns=st.integers(1, 10**15))
 def test_a_later_origin_changes_nothing(mode, seed, by_ns):
     run = recorded(seed, mode)
@@ -108,7 +110,7 @@ def test_a_later_origin_changes_nothing(mode, seed, by_ns):
 
 
 @runs
-@settings(max_examples=20)
+@settings(max_examples=size(4, 200))
 @given(seed=seeds, factor=st.integers(1, 10**12), sign=st.sampled_from((1, -1)))
 def test_other_values_change_nothing(mode, seed, factor, sign):
     run = recorded(seed, mode)
@@ -116,8 +118,9 @@ def test_other_values_change_nothing(mode, seed, factor, sign):
 
 
 @runs
-@settings(max_examples=20)
+@settings(max_examples=size(4, 200))
 @given(seed=seeds, order=st.permutations(NODES))
+@example(seed=184, order=NODES)  # an election gives up on the primary
 def test_other_names_change_nothing(mode, seed, order):
     run = recorded(seed, mode)
     names = dict(zip(NODES, (f"host-{node}" for node in order), strict=True))
@@ -125,7 +128,7 @@ def test_other_names_change_nothing(mode, seed, order):
 
 
 @runs
-@settings(max_examples=20)
+@settings(max_examples=size(4, 200))
 @given(seed=seeds)
 def test_reports_that_do_not_matter_change_nothing(mode, seed):
     run = recorded(seed, mode)
@@ -135,7 +138,7 @@ def test_reports_that_do_not_matter_change_nothing(mode, seed):
 
 
 @runs
-@settings(max_examples=20)
+@settings(max_examples=size(4, 200))
 @given(seed=seeds)
 def test_faults_elsewhere_change_nothing(mode, seed):
     run = recorded(seed, mode)
@@ -144,7 +147,7 @@ def test_faults_elsewhere_change_nothing(mode, seed):
 
 
 @runs
-@settings(max_examples=20)
+@settings(max_examples=size(4, 200))
 @given(seed=seeds)
 def test_reports_of_different_nodes_at_one_moment_come_in_any_order(mode, seed):
     run = recorded(seed, mode)

@@ -3,6 +3,7 @@
 import random
 
 import pytest
+from effort import size
 from log_model import STEPS, World
 from recorded_runs import Script, ms, told
 
@@ -143,7 +144,7 @@ def test_violations_are_told_first():
 def test_it_agrees_with_a_model_that_knows_every_log(mode):
     draw = random.Random(f"{mode}")
     cuts = wrong = 0
-    for _ in range(200):
+    for _ in range(size(40, 800)):
         world = World(mode)
         for _ in range(draw.randrange(20, 90)):
             world.step(draw.choice(STEPS), draw.randrange(4), draw.randrange(16))

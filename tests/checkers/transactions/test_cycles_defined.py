@@ -6,6 +6,7 @@ from itertools import product
 
 import networkx as nx
 import numpy as np
+from effort import size
 
 from checkers.transactions.anomalies import Anomaly, TimeOrder, cycle
 from checkers.transactions.cycles import cycles
@@ -69,7 +70,7 @@ def everything(edges, doubtful):
 
 def test_the_models_that_are_ruled_out_are_those_of_all_cycles():
     seen = Counter()
-    for seed in range(1500):
+    for seed in range(size(200, 3000)):
         count, edges = drawn(seed)
         src, dst, kind = (np.array(column) for column in zip(*edges, strict=True)) if edges else ([], [], [])
         graph = Graph(

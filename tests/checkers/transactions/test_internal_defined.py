@@ -4,6 +4,7 @@ import random
 from collections import Counter
 
 import pytest
+from effort import size
 from small_transactions import a, columns, r, t, w
 
 from checkers.transactions import check
@@ -81,7 +82,7 @@ def contradicts_register(micro, place):
 def test_every_read_that_contradicts_its_own_transaction(lists):
     workload, wrong = ("list-append", contradicts_list) if lists else ("rw-register", contradicts_register)
     seen = Counter()
-    for seed in range(700):
+    for seed in range(histories := size(140, 2000)):
         txns = drawn(seed, lists=lists)
         expected = sum(
             wrong(txn.micro, place)
@@ -94,4 +95,4 @@ def test_every_read_that_contradicts_its_own_transaction(lists):
         told = sum(each.count for each in result.found if each.anomaly in ("internal", "unrepeatable-read"))
         assert told == expected, (seed, txns)
         seen[min(told, 2)] += 1
-    assert min(seen[count] for count in range(3)) > 40, seen
+    assert min(seen[count] for count in range(3)) > histories / 18, seen

@@ -1,8 +1,7 @@
 """The checker against the definitions, on all kinds of small histories."""
 
-import os
-
 import pytest
+from effort import size
 from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
 from isolation_definitions import atomically_read, holds, serializable, snapshot_isolated
@@ -12,9 +11,8 @@ from checkers.transactions import check
 from checkers.transactions.anomalies import Anomaly, TimeOrder
 from checkers.transactions.models import model, ruled_out
 
-EXAMPLES = int(os.environ.get("ACKED_HISTORIES", "300"))
+EXAMPLES = size(40, 2000)
 
-settings.register_profile("transactions", deadline=None, max_examples=EXAMPLES)
 UPDATES = {Anomaly.LOST_UPDATE, Anomaly.G_CURSOR, Anomaly.FRACTURED_READ}
 """What is told without a cycle, though it is one."""
 ORDERS = {"": TimeOrder.NONE, "process": TimeOrder.PROCESS, "realtime": TimeOrder.REALTIME}
@@ -59,7 +57,7 @@ def _shown(txns):
     return {(k, v) for txn in txns if txn.is_ok for f, k, vs in txn.micro if f == "r" for v in vs or ()}
 
 
-@settings(deadline=None, max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
+@settings(max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
 @given(executions(lists=True))
 def test_lists_are_serializable_exactly_if_some_order_explains_them(txns):
     ruled, result = impossible(txns, "list-append")
@@ -71,7 +69,7 @@ def test_lists_are_serializable_exactly_if_some_order_explains_them(txns):
             assert serializable(txns, order, lists=True), result
 
 
-@settings(deadline=None, max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
+@settings(max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
 @given(executions(lists=True, most=4))
 def test_lists_are_snapshot_isolated_exactly_if_some_execution_explains_them(txns):
     ruled, result = impossible(txns, "list-append")
@@ -83,7 +81,7 @@ def test_lists_are_snapshot_isolated_exactly_if_some_execution_explains_them(txn
             assert snapshot_isolated(txns, order, lists=True), result
 
 
-@settings(deadline=None, max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
+@settings(max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
 @given(st.booleans().flatmap(lambda torn: executions(lists=True, most=4, torn=torn)))
 def test_levels_of_lists_are_adyas(txns):
     result = check(columns(txns), "list-append")
@@ -100,7 +98,7 @@ def test_levels_of_lists_are_adyas(txns):
                 assert holds(txns, base, order, lists=True), result
 
 
-@settings(deadline=None, max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
+@settings(max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
 @given(st.booleans().flatmap(lambda torn: executions(lists=True, most=4, torn=torn)))
 def test_lists_are_read_atomically_exactly_if_some_order_and_sight_explain_them(txns):
     ruled, result = impossible(txns, "list-append")
@@ -112,7 +110,7 @@ def test_lists_are_read_atomically_exactly_if_some_order_and_sight_explain_them(
             assert atomically_read(txns, order, lists=True), result
 
 
-@settings(deadline=None, max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
+@settings(max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
 @given(st.booleans().flatmap(lambda torn: executions(lists=False, most=4, torn=torn)))
 def test_registers_are_never_accused_wrongly_of_reads_that_are_not_atomic(txns):
     ruled, result = impossible(txns, "rw-register")
@@ -139,7 +137,7 @@ def test_whatever_is_read_lists_are_at_exactly_the_levels_that_explain_it(seed):
             assert base not in ruled or not holds(registers, base, lists=False), (base, each, result)
 
 
-@settings(deadline=None, max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
+@settings(max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
 @given(executions(lists=False))
 def test_registers_are_never_accused_wrongly(txns):
     ruled, result = impossible(txns, "rw-register")
@@ -148,7 +146,7 @@ def test_registers_are_never_accused_wrongly(txns):
             assert not serializable(txns, order, lists=False), result
 
 
-@settings(deadline=None, max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
+@settings(max_examples=EXAMPLES, suppress_health_check=list(HealthCheck))
 @given(executions(lists=False, most=4))
 def test_registers_under_snapshot_isolation_are_never_accused_wrongly(txns):
     ruled, result = impossible(txns, "rw-register")

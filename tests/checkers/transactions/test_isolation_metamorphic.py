@@ -4,6 +4,7 @@ import random
 from dataclasses import replace
 
 import pytest
+from effort import size
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from small_transactions import columns, executions
@@ -105,7 +106,7 @@ def test_two_histories_of_different_keys_have_the_anomalies_of_both(workload, da
     assert both == timeless
 
 
-@settings(max_examples=50)
+@settings(max_examples=size(10, 500))
 @given(st.integers(0, 10_000), st.integers(2, 8))
 def test_what_is_done_one_after_the_other_is_strictly_serializable(seed, clients):
     for lists in (True, False):

@@ -4,11 +4,11 @@ What is said to be impossible is tried: all orders of versions and of commits. H
 that most of it is wrong in one way or another.
 """
 
-import os
 import random
 from collections import Counter
 
 import pytest
+from effort import size
 from isolation_definitions import atomically_read, holds, serializable, snapshot_isolated
 from small_transactions import columns, t
 
@@ -18,7 +18,7 @@ from checkers.transactions.models import model
 from harness.history.operation import Outcome
 
 OK, FAIL, INFO = Outcome.OK, Outcome.FAIL, Outcome.INFO
-SEEDS = int(os.environ.get("ACKED_HISTORIES", "300"))
+SEEDS = size(60, 3000)
 LEVELS = (
     "read-committed", "read-atomic", "cursor-stability", "consistent-view", "repeatable-read",
     "snapshot-isolation", "serializable",

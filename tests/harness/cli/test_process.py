@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 import test_cli
+from effort import sample
 
 from harness.run import signals
 
@@ -98,16 +99,19 @@ def full() -> int:
     return os.open("/dev/full", os.O_WRONLY)
 
 
-@pytest.mark.parametrize("make", [gone, hung_up])
 @pytest.mark.parametrize(
-    "args,verdict,code",
+    "make,args,verdict,code",
     [
-        (["--help"], "holds", 0),
-        (["--version"], "holds", 0),
-        (["run", "s.yaml"], "holds", 0),
-        (PASS, "violated", 1),
-        (["check", "gone", "--json"], "holds", 64),
-        (VERIFY, "holds", 0),
+        pytest.param(make, *case, marks=() if make is usual else pytest.mark.long)
+        for usual, *case in [
+            (gone, ["--help"], "holds", 0),
+            (hung_up, ["--version"], "holds", 0),
+            (hung_up, ["run", "s.yaml"], "holds", 0),
+            (gone, PASS, "violated", 1),
+            (hung_up, ["check", "gone", "--json"], "holds", 64),
+            (gone, VERIFY, "holds", 0),
+        ]
+        for make in (gone, hung_up)
     ],
 )
 def test_a_reader_that_goes_away_changes_nothing(make, args: list[str], verdict: str, code: int) -> None:  # type: ignore[no-untyped-def]
@@ -145,7 +149,7 @@ def test_output_that_can_not_be_delivered_is_told_in_a_line(args: list[str], ver
     assert "Traceback" not in done.stderr
 
 
-@pytest.mark.parametrize("make", [gone, full])
+@pytest.mark.parametrize("make", sample([gone, full], [full]))
 @pytest.mark.parametrize("args", [PASS, VERIFY])
 def test_complaints_that_nobody_gets_cost_nothing(make, args: list[str]) -> None:  # type: ignore[no-untyped-def]
     end = make()
@@ -176,7 +180,7 @@ STAYING = "    import ctypes; libc = ctypes.CDLL(None); libc.__cxa_atexit(libc.p
 """Lets the process wait for a signal when the interpreter is gone already."""
 
 
-@pytest.mark.parametrize("number", signals.SIGNALS)
+@pytest.mark.parametrize("number", sample(signals.SIGNALS, [signal.SIGINT]))
 @pytest.mark.parametrize("doing", [CALLED, IMPORTING, BEFORE])
 def test_a_signal_before_there_is_anything_to_judge(doing: str, number: signal.Signals) -> None:
     done = acked(PASS, doing=doing, number=number)
@@ -185,7 +189,7 @@ def test_a_signal_before_there_is_anything_to_judge(doing: str, number: signal.S
     assert done.stderr.strip() == "acked: interrupted"
 
 
-@pytest.mark.parametrize("number", signals.SIGNALS)
+@pytest.mark.parametrize("number", sample(signals.SIGNALS, [signal.SIGTERM]))
 @pytest.mark.parametrize("doing", [REPORTING, EXITING])
 @pytest.mark.parametrize("args,verdict", [(PASS, "holds"), (VERIFY, "holds"), (PASS, "violated")])
 def test_a_signal_after_the_verdict_changes_nothing(

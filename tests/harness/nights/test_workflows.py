@@ -39,7 +39,10 @@ def shell(script, **variables):
 
 @pytest.mark.parametrize(
     ("schema", "paths"),
-    [("github-workflows", [READY / "github.yml", OURS]), ("gitlab-ci", [READY / "gitlab-ci.yml"])],
+    [
+        ("github-workflows", [READY / "github.yml", *OURS.parent.iterdir()]),
+        ("gitlab-ci", [READY / "gitlab-ci.yml"]),
+    ],
 )
 def test_a_workflow_follows_its_schema(schema, paths):
     subprocess.run([sys.executable, "-m", "check_jsonschema", "--builtin-schema", schema, *paths], check=True)

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from effort import sample
 from fakes import FakeClient, FakeSystem
 from test_lifecycle import KILL, Play
 
@@ -74,7 +75,7 @@ def test_a_table_that_is_gone_loses_every_write(tmp_path: Path) -> None:
     assert {op.error for op in answered} == {"there is no table lists"}
 
 
-@pytest.mark.parametrize("says", [OperationFailed, PermissionError, TimeoutError])
+@pytest.mark.parametrize("says", sample([OperationFailed, PermissionError, TimeoutError], [OperationFailed]))
 def test_a_refusal_is_no_loss(tmp_path: Path, says: type[Exception]) -> None:
     _, result = play(tmp_path, Forgetful(says=says, table=True))
     assert result.verdict is Verdict.INCONCLUSIVE

@@ -4,6 +4,7 @@ from dataclasses import fields
 from itertools import pairwise
 
 import pytest
+from effort import size
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
@@ -12,7 +13,7 @@ from harness.scenario.scenario import FaultStep
 from harness.search import drawn_scenarios, fault_plans
 from nodes.reference.settings import MS, NodeSettings
 
-SEEDS = range(300)
+SEEDS = range(size(100, 1000))
 
 
 def test_the_same_seed_gives_the_same_scenario():

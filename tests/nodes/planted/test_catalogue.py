@@ -5,6 +5,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
+from effort import size
 from msgspec.structs import replace
 
 from harness import plugins
@@ -58,7 +59,7 @@ def test_a_bug_needs_faults_that_there_are(bug: Bug) -> None:
 
 @every_bug
 def test_what_is_drawn_for_a_bug_is_a_scenario_that_anybody_may_run(bug: Bug, tmp_path: Path) -> None:
-    for seed in range(8):
+    for seed in range(size(1, 8)):
         file = tmp_path / f"{seed}.yaml"
         file.write_text(scenario_file.dump(scenario(seed, replace(planted(bug), machines="local"))))
         assert scenario_file.load(file).nodes >= 2

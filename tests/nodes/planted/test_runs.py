@@ -4,6 +4,7 @@ from pathlib import Path
 from types import ModuleType
 
 import pytest
+from effort import sample
 
 from harness.api.contract import Mode
 from harness.api.planted_bug import Bug
@@ -63,7 +64,7 @@ def run(
     return running.perform(Recording(folder, scenario))
 
 
-@pytest.mark.parametrize("bug", BUGS.values(), ids=lambda bug: bug.name)
+@pytest.mark.parametrize("bug", sample(BUGS.values(), list(BUGS.values())[::12]), ids=lambda bug: bug.name)
 def test_the_store_works_with_each_bug_while_nothing_happens(bug: Bug, tmp_path: Path) -> None:
     result = run(tmp_path, bug)
     assert result.error is None

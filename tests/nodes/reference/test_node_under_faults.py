@@ -3,11 +3,12 @@
 import random
 
 import pytest
+from effort import size
 from little_world import MS, S, World
 
 from nodes.reference.settings import Failover, Mode, Visibility
 
-SEEDS = range(40)
+SEEDS = range(size(2, 100))
 
 CLUSTERS = {
     "semi_sync": {"mode": Mode.SEMI_SYNC},
@@ -117,7 +118,7 @@ def test_one_lost_disk_at_a_time_loses_nothing(name: str) -> None:
         wiped += sum(
             event["event"] == "started" and event["log_offset"] == 0 for event in world.events
         ) - len(world.names)
-    assert wiped > 5, "no disk was lost: the test shows nothing"
+    assert wiped > len(SEEDS) / 8, "no disk was lost: the test shows nothing"
 
 
 def in_memory(**changes: int) -> World:
@@ -177,7 +178,7 @@ def test_replicas_give_up_on_the_last_primary_when_they_are_told_to_and_keep_tha
 
 def test_async_loses_only_the_end_of_an_epoch() -> None:
     losses = 0
-    for seed in SEEDS:
+    for seed in range(size(8, 100)):
         world = run(seed, mode=Mode.ASYNC)
         gone = lost(world)
         losses += len(gone)

@@ -355,7 +355,7 @@ STEP = st.one_of(
 )
 
 
-@settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(steps=st.lists(STEP, max_size=30))
 def test_what_was_synced_is_there_after_any_crash(
     tmp_path_factory: pytest.TempPathFactory, steps: list[tuple[str, int]]

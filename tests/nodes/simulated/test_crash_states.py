@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from disk_choices import Same, Seeded
 from disk_crash import clone, crash_states
+from effort import sample, size
 from store_lives import BLANK, HOME, SETTINGS, Life, Moment, Promise
 
 from nodes.reference.files import CorruptDiskError
@@ -165,7 +166,7 @@ def check(disk: SimulatedDisk, moment: Moment, where: str) -> None:
 @pytest.mark.parametrize("work", WORKS)
 def test_it_starts_from_whatever_a_power_cut_leaves(work: Work) -> None:
     for moment in lived(work):
-        for number, disk in enumerate(crash_states(moment.disk, limit=200)):
+        for number, disk in enumerate(crash_states(moment.disk, limit=size(20, 200))):
             check(disk, moment, f"state {number}")
 
 
@@ -188,7 +189,7 @@ def live_on(disk: SimulatedDisk, promise: Promise, where: str) -> None:
         check(after_power_cut(moment, kept=False), moment, where)
 
 
-@pytest.mark.parametrize("work", WORKS)
+@pytest.mark.parametrize("work", sample(WORKS, [cut, meta]))
 def test_what_a_power_cut_leaves_behind_does_not_come_to_life_after_the_next_one(work: Work) -> None:
     seen = set()
     for moment in lived(work):
@@ -200,7 +201,7 @@ def test_what_a_power_cut_leaves_behind_does_not_come_to_life_after_the_next_one
                 live_on(disk, moment.promise, f"{moment.where} ({'all' if kept else 'nothing'} kept), then")
 
 
-@pytest.mark.parametrize("work", WORKS)
+@pytest.mark.parametrize("work", sample(WORKS, [group_commit]))
 def test_what_a_kill_left_in_the_page_cache_is_not_relied_upon(work: Work) -> None:
     for moment in lived(work):
         live_on(moment.disk, moment.promise, f"killed in {moment.where}, then")

@@ -87,7 +87,7 @@ def beyond(call: tuple[Any, ...], host: Path) -> bool:
     return call[0] == "rename" and (Path(f"{host}{call[1]}").is_dir() or call[1].startswith(f"{call[2]}/"))
 
 
-@settings(max_examples=300, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(calls=st.lists(CALL, max_size=30))
 def test_it_answers_as_the_host_does(
     tmp_path_factory: pytest.TempPathFactory, calls: Sequence[tuple[Any, ...]]

@@ -7,7 +7,7 @@ import pytest
 from disk_choices import Same, Seeded, every_way
 from disk_crash import crash_states
 from disk_spec import Contents, Operation, allowed, allows, carry_out
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from nodes.simulated.disk import PowerCutLoss, SimulatedDisk
@@ -338,7 +338,6 @@ def possible(chosen: Sequence[Operation]) -> list[Operation]:
     return done
 
 
-@settings(max_examples=300)
 @given(chosen=st.lists(OPERATION, max_size=7))
 def test_the_crash_states_are_what_the_rules_allow_and_nothing_else(chosen: list[Operation]) -> None:
     operations = possible(chosen)

@@ -1,6 +1,6 @@
 """The harness is killed at any moment of a run, and on hosts what heals them, too: nothing is left anywhere.
 
-A few kills are tried here; `make kills` tries hundreds. ACKED_SEED draws others.
+`make test-long` tries many kills, and new ones each time. ACKED_SEED repeats those of a failure.
 """
 
 import asyncio
@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from effort import size
 from lab import Lab
 from local_cluster import on_cluster, until
 
@@ -28,8 +29,10 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="an ordinary user's machines have less that could be left"),
 ]
 
-KILLS = int(os.environ.get("ACKED_KILLS", "2"))
-SEED = int(os.environ.get("ACKED_SEED", "1"))
+KILLS = size(1, 50)
+SEED = int(
+    os.environ.setdefault("ACKED_SEED", str(size(1, random.randrange(2**32))))
+)  # child processes agree
 PATIENCE_S = 1
 HEALED_S = 150
 """An agent waits for a minute for the first word of a harness; a busy machine takes its time, too."""

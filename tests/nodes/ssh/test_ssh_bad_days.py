@@ -441,5 +441,6 @@ async def many(local: LocalCluster) -> None:
         assert await cluster.reach("n50", "n1")
 
 
+@pytest.mark.long
 def test_fifty_machines(tmp_path: Path) -> None:
     on_cluster(many, tmp_path, machines=50, timeout_s=300)

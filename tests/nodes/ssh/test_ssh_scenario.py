@@ -128,5 +128,6 @@ async def with_an_operator(local: LocalCluster) -> None:
         )
 
 
+@pytest.mark.long
 def test_an_operator_helps_on_three_kinds_of_machines_alike(tmp_path: Path) -> None:
     on_cluster(with_an_operator, tmp_path, machines=3, timeout_s=400)

@@ -6,6 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from effort import sample
 from lab import USER, Lab
 from local_cluster import Lines, on_cluster
 
@@ -128,7 +129,7 @@ async def writes(local: LocalCluster) -> None:
     assert (result["verdict"], result["warnings"]) == ("holds", [])
 
 
-@pytest.mark.parametrize("ip", [4, 6])
+@pytest.mark.parametrize("ip", sample([4, 6], [4]))
 def test_a_stranger_can_not_write_to_the_store(tmp_path: Path, ip: int) -> None:
     """With an `ip` of 6 the hosts have no IPv4, of which the scenario says nothing."""
     on_cluster(writes, tmp_path, machines=4, ip=ip, timeout_s=400)

@@ -4,6 +4,7 @@ import random
 from collections import Counter
 
 import pytest
+from effort import size
 from recorded_runs import MS, Script
 
 from checkers.runs.sessions import Sessions
@@ -104,7 +105,7 @@ def lag_ns(read, surviving):
     return max((age for age in ages if age > 0), default=0)
 
 
-@pytest.mark.parametrize("part", range(4))
+@pytest.mark.parametrize("part", range(size(1, 8)))
 def test_what_is_counted_is_what_is_defined(part):
     seen = Counter()
     for seed in range(250 * part, 250 * (part + 1)):
@@ -141,7 +142,7 @@ def test_what_is_counted_is_what_is_defined(part):
     assert len(seen) >= 16, seen  # each guarantee, on the primary and on replicas
 
 
-@pytest.mark.parametrize("part", range(4))
+@pytest.mark.parametrize("part", range(size(1, 8)))
 def test_late_acknowledgements_are_those_that_are_defined(part):
     seen = Counter()
     for seed in range(250 * part, 250 * (part + 1)):

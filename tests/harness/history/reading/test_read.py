@@ -2,7 +2,6 @@ import bz2
 import copy
 import gzip
 import lzma
-from pathlib import Path
 
 import pytest
 import zstandard
@@ -19,8 +18,6 @@ from harness.history.reading.formats import EDN, JSON, LOG, OWN, recognized
 from harness.history.reading.read import read
 from harness.history.recorder import Recorder
 from harness.history.spool import Spool
-
-ORACLES = Path(__file__).parents[5] / "shared" / "oracles"
 
 EDN_LINES = """\
 {:type :invoke, :f :read, :value nil, :process 0, :time 10, :index 0}

@@ -2,6 +2,7 @@ from itertools import pairwise
 
 import numpy as np
 import pytest
+from effort import size
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -45,7 +46,7 @@ def test_what_is_made_is_never_violated(workload, seed, unknown, operations, cli
     "workload,anomaly", [(name, anomaly) for name in JUDGED for anomaly in WORKLOADS[name].anomalies]
 )
 @pytest.mark.parametrize("unknown", [0.0, 0.05])
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(size(2, 20)))
 def test_a_planted_anomaly_is_found(workload, anomaly, unknown, seed):
     wanted = HistorySpec(
         workload=workload, operations=400, seed=seed, unknown=unknown, reads=5, anomaly=anomaly
@@ -148,7 +149,7 @@ def test_registers_are_linearizable(workload, seed, unknown, unique, clients):
 
 @pytest.mark.parametrize("workload", ["register", "cas-register"])
 @pytest.mark.parametrize("unique", [False, True])
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(size(2, 20)))
 def test_a_stale_read_is_not_linearizable(workload, unique, seed):
     wanted = HistorySpec(
         workload=workload,
@@ -271,7 +272,7 @@ def test_snapshots_have_write_skews_and_serial_ones_none():
 
 
 @pytest.mark.parametrize("lists", [True, False])
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(size(2, 20)))
 def test_an_aborted_read_shows_what_a_failed_transaction_wrote(lists, seed):
     wanted = HistorySpec(
         workload="list-append" if lists else "rw-register",
@@ -302,7 +303,7 @@ def test_an_aborted_read_shows_what_a_failed_transaction_wrote(lists, seed):
 
 
 @pytest.mark.parametrize("lists", [True, False])
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(size(2, 20)))
 def test_a_lost_update_has_two_that_read_one_version_and_write(lists, seed):
     wanted = HistorySpec(
         workload="list-append" if lists else "rw-register", operations=600, seed=seed, anomaly="lost-update"

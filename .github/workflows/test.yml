@@ -1,0 +1,31 @@
+# Every push and pull request: the README's test command, on each Python that Acked supports.
+name: test
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: test-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 70
+    container: # the tests of databases are about Debian 12's versions, and Ubuntu's Chromium is a snap
+      image: python:${{ matrix.python }}-bookworm
+      options: --privileged --init --volume /dev:/dev
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14"]
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: .ci/run

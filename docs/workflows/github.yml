@@ -27,7 +27,7 @@ jobs:
       - name: Install Acked # and add the packages of your system here
         run: |
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends e2fsprogs iproute2 nftables procps python3-venv
+          sudo apt-get install -y --no-install-recommends e2fsprogs iproute2 nftables procps python3-venv gcc libc6-dev python3-dev
           python3 -m venv .venv
           .venv/bin/pip install -r acked/requirements.txt
       - name: Restore the earlier nights

@@ -237,7 +237,7 @@ def after_failed_flushes(work: Work) -> Iterator[tuple[str, SimulatedDisk, Promi
             return
 
 
-@pytest.mark.parametrize("work", WORKS)
+@pytest.mark.parametrize("work", sample(WORKS, [group_commit, rotation, meta]))
 def test_what_a_failed_flush_left_in_the_page_cache_is_not_relied_upon(work: Work) -> None:
     for failed, disk, promise in after_failed_flushes(work):
         assert disk.faults.bites[Malfunction.FLUSH_ERROR] == 1

@@ -49,7 +49,7 @@ test: install-test
 test-quick: install-test
 	$(RUN) pytest --numprocesses auto --quick $(PYTEST_ARGS)
 
-# Every sweep whole, and every property with many new examples (tests/effort.py).
+# Every sweep whole, and every property with many new examples (tests/support/effort.py).
 test-long: install-test
 	@.ci/host test
 	ACKED_LONG=1 $(RUN) $(PYTEST) $(PYTEST_ARGS)

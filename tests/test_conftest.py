@@ -55,7 +55,7 @@ def _our_conftest(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.delenv("ACKED_LONG", raising=False)
     monkeypatch.delenv("CI", raising=False)
     pytester.makeconftest(CONFTEST)
-    pytester.makepyfile(effort=Path(__file__).with_name("effort.py").read_text())
+    pytester.makepyfile(effort=(Path(__file__).parent / "support/effort.py").read_text())
 
 
 @pytest.mark.parametrize(

@@ -70,7 +70,7 @@ docs: install-docs
 # Installs the real databases and runs each case of the track record once (as root). A second call resumes.
 databases: install-databases
 	@.ci/host databases
-	$(RUN) harness calibrate --install --resume runs/databases.jsonl $(ARGS)
+	$(RUN) harness calibrate --install --third-party --resume runs/databases.jsonl $(ARGS)
 
 # How well the findings of each planted bug fall into one group (docs/causes.md): ARGS="BUG BUG".
 grouping: install-test

@@ -5,6 +5,7 @@ Built-in plug-ins use the same entry points as third parties, which shows that t
 
 import contextlib
 import difflib
+import dis
 import functools
 import hashlib
 import importlib
@@ -18,6 +19,7 @@ from types import ModuleType
 from typing import Any
 
 from harness.errors import AckedError, PluginError, SettingError, UsageError
+from harness.extras import pip_command
 
 GROUPS = {
     "acked.machines": "kind of machines",
@@ -145,12 +147,25 @@ def _from_entry_point(group: str, name: str) -> Any:
         try:
             return point.load()
         except (ImportError, AttributeError) as error:
+            if isinstance(error, ModuleNotFoundError) and (command := _installs_imports(point, error.name)):
+                raise UsageError(f"{GROUPS[group]} {name!r} needs {error.name}: run `{command}`") from error
             raise UsageError(f"{GROUPS[group]} {name!r} ({point.value}) can't be loaded: {error}") from error
     names = installed(group)
     nearest = difflib.get_close_matches(name, names, n=1)
     hint = f"; did you mean {nearest[0]!r}?" if nearest else ""
     listing = ", ".join(names) or "none"
     raise UsageError(f"no {GROUPS[group]} is called {name!r} (installed: {listing}){hint}")
+
+
+def _installs_imports(point: metadata.EntryPoint, failed: str | None) -> str:
+    """Return the command that installs the module `failed`, and the plug-in's other imports that are missing."""
+    names = [failed or ""]
+    with contextlib.suppress(ImportError, AttributeError):
+        spec: Any = importlib.util.find_spec(point.module)
+        steps = dis.get_instructions(spec.loader.get_code(point.module))
+        imported = {step.argval.partition(".")[0] for step in steps if step.opname == "IMPORT_NAME"}
+        names += [name for name in imported if name and importlib.util.find_spec(name) is None]
+    return pip_command(*names, package=point.dist.name) if point.dist else ""
 
 
 def _from_file(path: Path, attribute: str) -> Any:

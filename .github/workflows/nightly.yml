@@ -134,10 +134,10 @@ jobs:
       - uses: actions/checkout@v7
       - run: .ci/host databases && make install-databases
       - name: Run each case ten times # not through make, which turns every exit code into 2
-        run: .venv/bin/acked calibrate --install ${{ matrix.system }} --resume runs/databases.jsonl --repeat 10 --table runs/track-record.md
+        run: .venv/bin/acked calibrate --install --third-party ${{ matrix.system }} --resume runs/databases.jsonl --repeat 10 --table runs/track-record.md
       - name: Run each safe configuration for 20 minutes
         if: ${{ !cancelled() }}
-        run: .venv/bin/acked calibrate --install ${{ matrix.system }} --resume runs/databases.jsonl --soak 1200
+        run: .venv/bin/acked calibrate --install --third-party ${{ matrix.system }} --resume runs/databases.jsonl --soak 1200
       - uses: actions/upload-artifact@v7
         if: always()
         with:

@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from checkers.transactions.dependencies import Graph
 from harness import memory
 from harness.errors import MissingError
+from harness.extras import pip_command
 from harness.history.columns.values import Ints, Mask
 
 Nodes = NDArray[np.int32]
@@ -63,7 +64,7 @@ def _scipy() -> tuple[Callable[..., Any], Callable[..., Any]]:
         from scipy.sparse import csr_array
         from scipy.sparse.csgraph import connected_components
     except ModuleNotFoundError as error:
-        raise MissingError(f"{UNSEARCHED}, which takes scipy: pip install 'acked[check]'") from error
+        raise MissingError(f"{UNSEARCHED}, which takes scipy: run `{pip_command('scipy')}`") from error
     except ImportError as error:
         raise MissingError(f"{UNSEARCHED}: scipy can't be loaded: {error}") from error
     finally:

@@ -257,7 +257,7 @@ class OwnFiles(Protocol):
 
     @property
     def software(self) -> str:
-        """A folder for the system's software. It survives power cuts and wipes."""
+        """A folder for the system's software, which every user can enter. It survives power cuts and wipes."""
 
 
 @runtime_checkable

@@ -154,6 +154,27 @@ class Versioned(Protocol):
         """Ask a running node for its exact version; raises NodeError if the node does not answer."""
 
 
+class ServerOrigin(Struct, frozen=True, kw_only=True):
+    """Where a server came from.
+
+    `program` is its path on the machine, and `sha256` the hash of that file. `package_sha256` is the hash of the
+    package that `source` names, if Acked has fetched that package.
+    """
+
+    source: str
+    program: str
+    sha256: str
+    package_sha256: str | None = None
+
+
+@runtime_checkable
+class KnowsOrigin(Protocol):
+    """The system knows where its server came from, which the run records."""
+
+    async def origin(self, node: str) -> ServerOrigin:
+        """Return the origin of the server on a node; raises NodeError if the machine does not answer."""
+
+
 @runtime_checkable
 class KeepsLogs(Protocol):
     """The system writes log files that should be saved with the run."""

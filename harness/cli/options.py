@@ -46,6 +46,9 @@ input_format = click.option(
 assignments = click.option(
     "--set", "assignments", multiple=True, metavar="KEY=VALUE", help="Change a field: settings.k=2"
 )
+third_party = click.option(
+    "--third-party", is_flag=True, help="Accept third parties' wheels for releases that conda-forge lacks."
+)
 repeat = click.option("--repeat", type=COUNT, default=1, help="Run this often, each time with a new seed.")
 fail_on = click.option(
     "--fail-on",

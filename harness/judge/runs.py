@@ -48,9 +48,8 @@ def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = 
             verdict = Verdict.ERROR if state.error else check.verdict
             return with_checks(unjudged(scenario, state, verdict), [check])
         with blaming_damage(run):
-            return replace(
-                _judge(run, scenario, recording.state, killed=killed), system=name, version=state.version
-            )
+            result = _judge(run, scenario, recording.state, killed=killed)
+            return replace(result, system=name, version=state.version, server=state.server)
 
 
 def unjudged(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult:

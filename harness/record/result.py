@@ -8,6 +8,7 @@ from harness.api.checker import CheckResult
 from harness.api.contract import Promise
 from harness.api.episode import Episode
 from harness.api.machine import Death
+from harness.api.system import ServerOrigin
 from harness.record.causes import RootCause, gravest_title
 from harness.text import lost_of
 from harness.verdict import Verdict
@@ -77,6 +78,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """The name that the system reports. Empty if the run was not judged."""
     version: str = ""
     """The version that the server reported; empty if it reported none."""
+    server: ServerOrigin | None = None
+    """Where the server of the first primary came from; None if the system does not know."""
     promise: Promise | None = None
     """What the scenario demands beyond the contract of the mode."""
     machines: str = ""

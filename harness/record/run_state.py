@@ -6,6 +6,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from harness.api.machine import Death
+from harness.api.system import ServerOrigin
 from harness.history import json_lines
 
 FILE = "course.json"
@@ -37,6 +38,7 @@ class RunState(Struct, kw_only=True):
     sealed: bool = False
     installed: tuple[str, ...] = ()
     version: str = ""
+    server: ServerOrigin | None = None
     round_trip_s: float | None = None
     """The time of a probe from the clients to the first primary and back."""
     seconds: Mapping[str, float] = {}

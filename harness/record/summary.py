@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
 from harness.api.machine import Death
+from harness.api.system import ServerOrigin
 from harness.record.causes import RootCause
 from harness.record.result import FaultTally, Latency, Rpo, RunResult
 from harness.verdict import NOT_JUDGED, Verdict
@@ -80,6 +81,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     mode: str
     system: str = ""
     version: str = ""
+    server: ServerOrigin | None = None
     fault: str | None = None
     variant: str = ""
     verdict: Verdict

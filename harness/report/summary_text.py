@@ -27,6 +27,8 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     yield from finding(result)
     system = f"{result.system} {result.version}".rstrip() + ", " if result.system else ""
     yield f"{result.name} ({system}mode {result.mode}, seed {result.seed})"
+    if server := result.server:
+        yield f"  server: SHA-256 {server.sha256[:12]}, from {server.source}"
     if result.error and result.error != result.headline:
         yield f"  error: {result.error}"
     if result.interrupted and result.checks:

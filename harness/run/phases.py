@@ -6,7 +6,16 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness import files
-from harness.api import Exposed, Generator, KeepsConnections, KeepsLogs, Machine, Reports, Versioned
+from harness.api import (
+    Exposed,
+    Generator,
+    KeepsConnections,
+    KeepsLogs,
+    KnowsOrigin,
+    Machine,
+    Reports,
+    Versioned,
+)
 from harness.api.generators import by_turns, rate, time_limit
 from harness.api.machine import CLIENTS, LOG_CUT
 from harness.api.workload import MOST_ATTEMPTS, reserve
@@ -84,6 +93,11 @@ async def _start(run: RunContext) -> None:
             run.state.version = await asyncio.wait_for(system.version(primary), run.scenario.ready_s)
         except (NodeError, TimeoutError) as error:
             run.warn(f"{primary} did not report its version: {str(error) or 'timed out'}")
+    if isinstance(system, KnowsOrigin):
+        try:
+            run.state.server = await asyncio.wait_for(system.origin(primary), run.scenario.ready_s)
+        except (NodeError, TimeoutError) as error:
+            run.warn(f"the origin of the server on {primary} is unknown: {str(error) or 'timed out'}")
 
 
 async def _round_trip_s(run: RunContext, node: str) -> float | None:

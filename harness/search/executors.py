@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
 from harness.errors import HarnessError, MissingError, UsageError
+from harness.extras import pip_command
 from harness.run.signals import SIGNALS
 from harness.scratch import Scratch, in_memory
 
@@ -133,7 +134,7 @@ class DaskCluster:
         try:
             dask: Any = importlib.import_module("distributed")
         except ImportError as error:
-            raise MissingError("Dask is not installed: pip install 'acked[dask]'") from error
+            raise MissingError(f"Dask is not installed: run `{pip_command('distributed')}`") from error
         try:
             # Check the address first: a client that never connected takes 20 s to close, and prints errors.
             dask.comm.get_address_host_port(scheduler)

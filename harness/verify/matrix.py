@@ -8,7 +8,7 @@ import functools
 import hashlib
 import random
 from collections.abc import Iterator, Mapping, Sequence
-from importlib import resources
+from pathlib import Path
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -18,6 +18,7 @@ from harness.api.planning import Column, Variant
 from harness.api.runbook import PROMOTE
 from harness.api.system import MOST_ADVANCED
 from harness.errors import UsageError
+from harness.scenario import scenario_file
 from harness.scenario.planned_faults import in_matrix, ours
 from harness.scenario.problems import hint
 from harness.scenario.scenario import FaultStep, Scenario
@@ -103,12 +104,14 @@ def seed_of(seed: int, name: str) -> int:
     return int.from_bytes(hashlib.sha256(f"{seed}/{name}".encode()).digest()[:6])
 
 
+def textbook_files() -> list[Path]:
+    """Return the file of every textbook case, sorted by name."""
+    return sorted(Path(scenario_file.__file__).with_name("textbook").glob("*.yaml"))
+
+
 def textbook_texts() -> Iterator[tuple[str, str]]:
     """Yield file name and text of every textbook case, sorted by name."""
-    folder = resources.files("harness.scenario") / "textbook"
-    for file in sorted(folder.iterdir(), key=lambda file: file.name):
-        if file.name.endswith(".yaml"):
-            yield file.name, file.read_text(encoding="utf-8")
+    return ((file.name, file.read_text(encoding="utf-8")) for file in textbook_files())
 
 
 def _own(plan: Plan) -> Iterator[Cell]:

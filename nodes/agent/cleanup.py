@@ -61,7 +61,11 @@ def _clean_once(folder: Path) -> Iterator[str]:
     steps: list[Callable[[], Iterator[str] | None]] = []
     if os.geteuid() == 0:
         steps += [firewall.clear, lambda: cgroup.remove(folder), netem.clear, lambda: clock.restore(folder)]
-        steps += [mapped_disk.clear, Path(user_folders.MOUNT_POINT).rmdir]
+        steps += [
+            mapped_disk.clear,
+            Path(user_folders.MOUNT_POINT).rmdir,
+            Path(user_folders.SOFTWARE_POINT).rmdir,
+        ]
     steps += [lambda: _remove_files(folder), lambda: _check_folder(folder)]
     if os.geteuid() == 0:
         steps += [_check_kernel, lambda: _check_images(folder)]

@@ -18,7 +18,7 @@ from nodes.agent.injectors import Injectors
 from nodes.agent.service import MachineService, missing_abilities
 from nodes.injectors import clock
 from nodes.injectors.mapped_disk import MappedDisk
-from nodes.linux import kernel, probe
+from nodes.linux import kernel, probe, user_folders
 from nodes.linux.disk import SIZE_BYTES, DataDisk, DirectoryDisk, Ext4Disk, why_no_ext4
 from nodes.linux.processes import Emit
 
@@ -107,20 +107,22 @@ class HostService:
             missing["Switch"] = firewall.why_down
             missing.setdefault("PowerControl", firewall.why_down)
         exposed = await firewall.reject_strangers(self._cgroup)
+        software = self._folder / "software"
+        software.mkdir(parents=True, exist_ok=True)
         self.machine = MachineService(
             spec["name"],
             disk,
             None if firewall.why_down else firewall,
             limit_output(self._emit, spec["log_limit_mb"]),
             namespaces=() if os.geteuid() == 0 else ("--user", "--map-root-user"),
+            mounts=[user_folders.mount_script(software, user_folders.SOFTWARE_POINT)],
         )
         self.injectors = Injectors(self.machine, self._folder, firewall.management)
         missing |= await self.injectors.prepare(spec["address"], spec["everyone"])
-        software = self._folder / "software"
-        software.mkdir(parents=True, exist_ok=True)
         await (self.machine.hardware.install() if blank else self.machine.hardware.switch_on())
+        reachable = str(software) if user_folders.why_not() else user_folders.SOFTWARE_POINT
         return MachineFacts(
-            directory=str(disk.directory), software=str(software), missing=missing, exposed=exposed
+            directory=str(disk.directory), software=reachable, missing=missing, exposed=exposed
         )
 
     async def upload(self, name: str, chunk: bytes) -> None:

@@ -2,6 +2,7 @@
 
 Such a server can't enter the agent's folder, and often not the run's folder either. So the disk is also mounted on
 MOUNT_POINT, inside the machine only. Every user can pass through that folder, but only root can list it.
+On a remote host, the folder for the system's software is mounted on SOFTWARE_POINT in the same way.
 """
 
 import os
@@ -9,6 +10,7 @@ import shlex
 from pathlib import Path
 
 MOUNT_POINT = "/run/acked-disk"
+SOFTWARE_POINT = "/run/acked-software"
 
 CREATE_SCRIPT = f"""
 id -- "$1" > /dev/null
@@ -27,7 +29,7 @@ def why_not() -> str | None:
     return None
 
 
-def mount_script(directory: Path) -> str:
-    """Return shell commands that mount the disk at `directory` on MOUNT_POINT, if the machine has other users."""
-    disk = shlex.quote(str(directory))
-    return "" if why_not() else f"chmod 711 {disk}\nmkdir -p {MOUNT_POINT}\nmount --bind {disk} {MOUNT_POINT}"
+def mount_script(directory: Path, point: str = MOUNT_POINT) -> str:
+    """Return shell commands that mount `directory` on `point`, if the machine has other users."""
+    source = shlex.quote(str(directory))
+    return "" if why_not() else f"chmod 711 {source}\nmkdir -p {point}\nmount --bind {source} {point}"

@@ -102,6 +102,7 @@ class EtcdSystem:
         options = Options(config.settings, (*Build.SETTINGS, "writes", "parameters"))
         require_mode(config, Mode.QUORUM, self.name)
         self._build = Build(self.name, config.settings)
+        self.origin = self._build.origin
         self._guarded = options.choice("writes", "put", ("put", "txn")) == "txn"
         self._parameters = server_parameters(options, _RESERVED)
         self._nodes = config.nodes
@@ -116,7 +117,7 @@ class EtcdSystem:
         """Find the server on each machine."""
         self._machines = cluster.machines
         for node, machine in cluster.machines.items():
-            self._programs[node] = await self._build.program(machine, "etcd", package="etcd-server")
+            self._programs[node] = await self._build.program(machine, "etcd")
 
     async def start(self, machine: Machine) -> None:
         """Start a member. A node that has lost its disk joins as a new member, if the others have a quorum."""

@@ -76,6 +76,7 @@ class LitestreamSystem:
         if len(config.nodes) != 1:
             raise SettingError("nodes", f"litestream has one node, not {len(config.nodes)}", ("1",))
         self._build = Build(self.name, config.settings)
+        self.origin = self._build.origin
         self._parameters = server_parameters(options, ("path", "replica"))
         self._nodes = config.nodes
         self._cleanup = contextlib.ExitStack()
@@ -89,7 +90,7 @@ class LitestreamSystem:
         """Find the programs, create the database, and choose the folder of the replica."""
         machine = self._machine = cluster.machines[self._nodes[0]]
         self._program = await self._build.program(machine, "litestream")
-        sqlite = await Build("sqlite", {}).program(machine, "sqlite3", package="sqlite3")
+        sqlite = await Build("sqlite", {}).program(machine, "sqlite3")
         await output_of(machine, sqlite, _database(machine), _SCHEMA)
         if isinstance(machine, OwnFiles):
             self._replica = f"{machine.software}/litestream-replica"

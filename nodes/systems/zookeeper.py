@@ -17,7 +17,6 @@ from harness.api import (
     Cluster,
     Contract,
     Machine,
-    MissingError,
     Mode,
     NodeError,
     NodeStatus,
@@ -125,6 +124,7 @@ class ZooKeeperSystem:
         options = Options(config.settings, (*Build.SETTINGS, "parameters"))
         require_mode(config, Mode.QUORUM, self.name)
         self._build = Build(self.name, config.settings)
+        self.origin = self._build.origin
         self._parameters = server_parameters(options, _RESERVED)
         if self._parameters.get("forceSync", "yes") not in ("yes", "no"):
             raise SettingError(
@@ -142,14 +142,11 @@ class ZooKeeperSystem:
         self._machines = cluster.machines
         for node, machine in cluster.machines.items():
             folder = await self._build.folder_on(machine)
-            if not await machine.exists(needed := f"{folder}/lib" if folder else _DEBIAN_JARS[0]):
-                advice = (
-                    "set `build` to a binary distribution" if folder else "run `apt-get install zookeeper`"
-                )
-                raise MissingError(f"{node} has no {needed}: {advice}")
+            await self._build.program(machine, "zookeeper-[0-9]*.jar" if folder else _DEBIAN_JARS[0])
+            java = await Build("java", {}).program(machine, "java")
             jars = (f"{folder}/lib/*", f"{folder}/conf") if folder else _DEBIAN_JARS
             main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-            self._commands[node] = ["java", *_JVM, "-cp", ":".join(jars), main]
+            self._commands[node] = [java, *_JVM, "-cp", ":".join(jars), main]
 
     async def start(self, machine: Machine) -> None:
         """Start a server. After a lost disk it has its old id, and fetches a snapshot from the leader."""

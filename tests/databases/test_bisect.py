@@ -6,31 +6,31 @@ from pathlib import Path
 
 import pytest
 
-from harness.verify import calibration
-
 ACKED = (sys.executable, "-m", "harness")
+SCENARIO = """
+mode: semi_sync
+machines: sim
+time_limit_s: 1
+"""
+BUG = "settings: {bug: ack-before-replica-flush}"
 
 
-@pytest.mark.cluster
-def test_bisection_finds_the_release_of_litestream_that_stops_replicating(tmp_path: Path) -> None:
+def test_bisection_finds_the_commit_that_loses_writes(tmp_path: Path) -> None:
     def git(*args: str) -> str:
         command = ["git", "-c", "user.name=Test", "-c", "user.email=test@example.com", *args]
         output = subprocess.run(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True, check=False)
         assert output.returncode == 0, output.stdout
         return output.stdout
 
-    (case,) = calibration.cases(["23a"])
     git("init")
-    for release in ("0.3.13", "0.5.5", "0.5.6", "0.5.7"):
-        subprocess.run([*ACKED, "install", "litestream", release], check=True)
-        (tmp_path / "loss.yaml").write_text(case.text.replace('"0.5.6"', f'"{release}"'))
+    for number, bug in enumerate(("", "", BUG, BUG)):
+        (tmp_path / "loss.yaml").write_text(f"name: commit-{number}\n{SCENARIO}{bug}")
         git("add", "loss.yaml")
-        git("commit", "--message", release)
+        git("commit", "--message", str(number))
     git("bisect", "start", "HEAD", "HEAD~3")
-    # 0.5.6 does not lose writes in every run.
-    output = git("bisect", "run", *ACKED, "run", "loss.yaml", "--repeat", "4", "--exit-codes", "bisect")
-    assert git("log", "-1", "--format=%s", "bisect/bad") == "0.5.6\n", output
-    assert "HOLDS after 4 of 4 runs" in output
+    output = git("bisect", "run", *ACKED, "run", "loss.yaml", "--repeat", "2", "--exit-codes", "bisect")
+    assert git("log", "-1", "--format=%s", "bisect/bad") == "2\n", output
+    assert "HOLDS after 2 of 2 runs" in output
 
 
 @pytest.mark.parametrize(

@@ -34,6 +34,7 @@ _CONCLUSIONS = {
 @click.argument("wanted", metavar="[CASE]...", nargs=-1)
 @click.option("--short", is_flag=True, help="Only the cases that CI runs.")
 @click.option("--install", is_flag=True, help="First fetch the exact releases that the cases need.")
+@options.third_party
 @click.option("--soak", type=options.SECONDS, metavar="S", help="Run each safe configuration for this long.")
 @click.option("--resume", type=options.FILE, help="Record runs in this journal, and skip recorded runs.")
 @click.option("--table", type=options.FILE, help="Write the track record to this Markdown file.")
@@ -48,6 +49,7 @@ def command(
     wanted: tuple[str, ...],
     short: bool,
     install: bool,
+    third_party: bool,
     soak: float | None,
     resume: Path | None,
     table: Path | None,
@@ -59,6 +61,8 @@ def command(
 ) -> int:
     if resume and options.bisecting():
         raise UsageError("--resume would give every commit of a bisection the first commit's verdict")
+    if third_party and not install:
+        raise UsageError("--third-party needs --install")
     changes = [overrides.of_set(assignment) for assignment in assignments]
     cases = calibration.cases(wanted, short=short, soak_s=soak, changes=changes)
     display = Display(stderr=as_json)
@@ -66,7 +70,7 @@ def command(
         scenarios = (case.scenario for case in cases if case.scenario)
         pins = {(each.system, version) for each in scenarios if (version := each.settings.get("version"))}
         for system, version in sorted(pins):
-            display.say(plugins.load("acked.commands", "install")(system, version))
+            display.say(plugins.load("acked.commands", "install")(system, version, third_party=third_party))
     folder = steps.new_folder(results, "calibrate", 0)
     state = Calibration(cases, resume or folder / "calibration.jsonl", repeat=repeat)
     with display:

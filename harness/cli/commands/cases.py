@@ -48,7 +48,7 @@ def command(*, name: str | None, as_json: bool) -> int:
 
 
 def _of_textbook(name: str, text: str) -> tuple[CatalogueEntry, Scenario | None]:
-    scenario, facts = scenario_file.parse(text, name), {"run it": f"`acked verify --case {name}`"}
+    scenario, facts = scenario_file.parse(text, name), {"run it": f"`acked run {name}`"}
     return CatalogueEntry(name=name, description=[scenario.description], facts=facts), scenario
 
 
@@ -63,7 +63,7 @@ def _of_database(path: Path, known: calibration.KnownBehaviour) -> tuple[Catalog
         "source": known.source,
         "expected": known.verdict,
         "still open": known.open,
-        "run it": f"`acked calibrate {name}`" if case.scenario else None,
+        "run it": f"`acked run {name}`" if case.scenario else None,
     }
     description = [f"{known.setting}; {known.fault}", case.scenario.description if case.scenario else ""]
     entry = CatalogueEntry(

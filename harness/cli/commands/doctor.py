@@ -17,8 +17,9 @@ import click
 
 from harness import plugins
 from harness.api.machine import Check, ProbesHost
-from harness.cli import options
+from harness.cli import options, systems
 from harness.cli.display import Coloured, Display, print_result
+from harness.extras import pip_command
 from harness.verdict import ExitCode, Verdict
 
 ENOUGH_FREE_BYTES = 1 << 30
@@ -45,7 +46,9 @@ def command(*, as_json: bool) -> int:
     else:
         conclusion = "acked verify can run here" + (f", without {', '.join(missing)}" if missing else "")
     rows = [{**check._asdict(), "needed": check.what in NEEDED} for check in checks]
-    print_result({"verify": not needed, "checks": rows}, ["", conclusion], as_json=as_json)
+    states = list(systems.states())
+    result = {"verify": not needed, "checks": rows, "systems": [state._asdict() for state in states]}
+    print_result(result, ["", *systems.lines(states), "", conclusion], as_json=as_json)
     return ExitCode.INCONCLUSIVE if needed else ExitCode.HOLDS
 
 
@@ -60,9 +63,8 @@ def examine(results: Path) -> Iterator[Check]:
     )
     fast = importlib.util.find_spec("uvloop") is not None
     yield Check(
-        "uvloop", fast, "installed" if fast else "makes clients 4 × faster: pip install 'acked[fast]'"
+        "uvloop", fast, "installed" if fast else f"makes clients 4 × faster: run `{pip_command('uvloop')}`"
     )
-    yield _program("redis-server", "redis-server", "needed only to test Redis")
     folder = next(each for each in (results.resolve(), *results.resolve().parents) if each.is_dir())
     rate = _flushes_per_second(folder)
     advice = "verdicts stay correct, but latencies mean little; use a faster disk or fewer --jobs"

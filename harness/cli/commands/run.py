@@ -1,4 +1,7 @@
-"""Run one scenario and judge it."""
+"""Run one scenario and judge it.
+
+SCENARIO is a file, or the name of a case that `acked cases` lists.
+"""
 
 import asyncio
 import socket
@@ -15,15 +18,16 @@ from harness import files
 from harness.cli import host_options, live, options, steps
 from harness.cli.cells import CellProgress
 from harness.cli.display import Display, print_result
-from harness.errors import KilledError, PluginError
+from harness.errors import KilledError, PluginError, UsageError
 from harness.record import summary
 from harness.record.recording import Recording
 from harness.report import certainty, html, summary_text
 from harness.run import progress_log, running
 from harness.scenario import assembly, overrides, scenario_file
+from harness.scenario.problems import nearest
 from harness.scenario.scenario import Scenario, files_named
 from harness.verdict import Verdict, exit_code, merge
-from harness.verify import verification
+from harness.verify import calibration, matrix, verification
 from harness.verify.matrix import Cell
 
 
@@ -58,6 +62,7 @@ def command(
     changes += [
         overrides.of_option(f"--{key}", key, value) for key, value in fields.items() if value is not None
     ]
+    path = _scenario_path(path)
     text = scenario_file.read_text(path)
     try:
         scenario, system, workload = scenario_file.build(text, str(path), changes, base=path.parent)
@@ -96,6 +101,19 @@ def command(
             result, verdict=merge((result.verdict, Verdict.ERROR)), error=result.error or failure
         )
     return steps.print_run(result, run, as_json=as_json)
+
+
+def _scenario_path(path: Path) -> Path:
+    """Return the file of the case that `path` names. A file of the user's with that name comes first."""
+    if path.suffix or path.name != str(path) or (path.exists() and not path.is_dir()):
+        return path
+    cases = {file.stem: file for file in (*matrix.textbook_files(), *dict(calibration.catalogue()))}
+    if path.name not in cases:
+        guess = f" did you mean '{near}'?" if (near := nearest(path.name, cases)) else ""
+        raise UsageError(f"no file or case is called {path.name!r};{guess} `acked cases` lists all cases")
+    if not cases[path.name].exists():
+        raise UsageError(f"the case {path} has no scenario yet; `acked cases {path}` says why")
+    return cases[path.name]
 
 
 def _repeated(scenario: Scenario, repeat: int, folder: Path, hosts: Sequence[str], *, as_json: bool) -> int:

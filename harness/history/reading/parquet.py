@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 
 from harness.clock import Origin
 from harness.errors import DamagedError, MissingError, UsageError
+from harness.extras import pip_command
 from harness.history.columns.building import Concatenation, ValuesBuilder
 from harness.history.columns.values import NONE, Ints, Kind, Values
 from harness.history.history import OUTCOMES, History, LogPositions
@@ -38,7 +39,7 @@ def pyarrow() -> Any:
     try:
         import pyarrow.parquet
     except ImportError:
-        raise MissingError("Parquet needs pyarrow: pip install 'acked[parquet]'") from None
+        raise MissingError(f"Parquet needs pyarrow: run `{pip_command('pyarrow')}`") from None
     return pyarrow
 
 

@@ -18,6 +18,7 @@ import numpy as np
 from msgspec import Struct
 
 from harness.errors import DamagedError, MissingError, UsageError
+from harness.extras import pip_command
 
 BLOCK_BYTES = 2**20
 """The approximate size of a piece."""
@@ -27,7 +28,9 @@ def _zstd(raw: IO[bytes]) -> Any:
     try:
         import zstandard
     except ImportError:
-        raise MissingError("a file compressed with Zstandard needs: pip install 'acked[zstd]'") from None
+        raise MissingError(
+            f"a file compressed with Zstandard needs zstandard: run `{pip_command('zstandard')}`"
+        ) from None
     return zstandard.ZstdDecompressor().stream_reader(raw, read_across_frames=True)
 
 

@@ -51,9 +51,7 @@ class MariaDBServer(SqlServer):
     async def find_programs(self) -> None:
         """Find the server's programs; raises MissingError."""
         for name in _PROGRAMS:
-            self._programs[name] = await self._settings.build.program(
-                self.machine, name, package="mariadb-server"
-            )
+            self._programs[name] = await self._settings.build.program(self.machine, name)
 
     @override
     async def version(self) -> str:

@@ -20,6 +20,7 @@ class MariaDBSystem(SqlSystem[MariaDBServer]):
     def __init__(self, config: SystemConfig) -> None:
         options = Options(config.settings, SETTINGS)
         self._settings = MariaDBSettings(config, options)
+        self.origin = self._settings.build.origin
         super().__init__(self._settings.contract, options)
 
     async def stop_applying(self, node: str) -> str:

@@ -68,6 +68,7 @@ class NatsSystem:
             raise SettingError("nodes", f"a stream has at most 5 replicas, not {count}")
         require_mode(config, Mode.QUORUM if count > 1 else Mode.ASYNC, f"an R{count} stream")
         self._build = Build(self.name, config.settings)
+        self.origin = self._build.origin
         self._parameters = server_parameters(options, _RESERVED)
         if interval := options.text("sync_interval", ""):
             if not re.fullmatch(r"always|([0-9]+(ms|s|m|h))+", interval):
@@ -88,7 +89,7 @@ class NatsSystem:
         self._machines = cluster.machines
         self._admin = _Admin(cluster.machines)
         for node, machine in cluster.machines.items():
-            self._programs[node] = await self._build.program(machine, "nats-server", package="nats-server")
+            self._programs[node] = await self._build.program(machine, "nats-server")
 
     async def start(self, machine: Machine) -> None:
         """Start a server. After a lost disk it has its old name, and fetches the stream from its peers."""

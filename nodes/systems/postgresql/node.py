@@ -46,7 +46,7 @@ class PostgresNode:
     async def find_programs(self) -> None:
         """Find the folder of the server's programs; raises MissingError."""
         packaged = await packaged_program(self.machine, "postgres")
-        server = await self._settings.build.program(self.machine, packaged, package="postgresql")
+        server = await self._settings.build.program(self.machine, packaged)
         self.programs = server.rpartition("/")[0]
         await self.account.make_home()
         version = (await self.account.run(server, "--version")).partition(") ")[2]

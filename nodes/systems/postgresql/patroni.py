@@ -52,6 +52,7 @@ class PatroniSystem:
         if "synchronous_standby_names" in options.mapping("parameters"):
             raise SettingError("parameters", "Patroni sets synchronous_standby_names itself")
         self._settings = PostgresSettings(config, options, Failover.AUTOMATIC)
+        self.origin = self._settings.build.origin
         self._dynamic = _dynamic_configuration(self._settings, options.mapping("patroni"))
         self._password = secrets.token_hex(16)
         self._nodes: dict[str, PostgresNode] = {}
@@ -67,8 +68,8 @@ class PatroniSystem:
         """Find the programs on all machines."""
         require_users(self.name, cluster)
         for name, machine in cluster.machines.items():
-            for program, package in (("patroni", "patroni python3-etcd"), ("etcd", "etcd-server")):
-                await Build(program, {}).program(machine, program, package=package)
+            for program in ("patroni", "etcd"):
+                await Build(program, {}).program(machine, program)
             self._nodes[name] = PostgresNode(machine, self._settings, self._password)
         await together(node.find_programs() for node in self._nodes.values())
 

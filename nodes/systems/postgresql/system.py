@@ -20,6 +20,7 @@ class PostgresSystem(SqlSystem[PostgresServer]):
     def __init__(self, config: SystemConfig) -> None:
         options = Options(config.settings, (*SETTINGS, *FAILOVER_SETTINGS))
         self._settings = PostgresSettings(config, options, read_failover(options))
+        self.origin = self._settings.build.origin
         super().__init__(self._settings.contract, options)
 
     async def cancel_waits(self, node: str) -> str:

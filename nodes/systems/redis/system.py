@@ -34,6 +34,7 @@ class RedisSystem:
     def __init__(self, config: SystemConfig) -> None:
         options = Options(config.settings, (*Build.SETTINGS, *_SETTINGS))
         self._build = Build(self.name, config.settings)
+        self.origin = self._build.origin
         self._parameters = server_parameters(options, _RESERVED)
         self._failover = options.choice("failover", "manual", ("manual", "automatic", "sentinel"))
         self._silence_s = options.number("failover_after_s", 2.0, above=0, below=3600)
@@ -68,7 +69,7 @@ class RedisSystem:
         """Find the server on each machine."""
         name, servers = f"{self.name}-server", {}
         for node, machine in cluster.machines.items():
-            program = await self._build.program(machine, name, package=name)
+            program = await self._build.program(machine, name)
             servers[node] = RedisServer(machine, program, self._parameters)
         self._group: OperatedGroup | SentinelGroup
         if self._failover == "sentinel":

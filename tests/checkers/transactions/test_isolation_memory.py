@@ -15,6 +15,7 @@ from checkers.transactions import check, components
 from checkers.transactions.findings import summary
 from harness import memory
 from harness.cli import command_line
+from harness.extras import pip_command
 from harness.history.operation import Outcome
 from harness.verdict import Verdict
 
@@ -56,7 +57,7 @@ def without(unloaded, monkeypatch):
     return fail
 
 
-MISSING = "cycles of transactions were not searched, which takes scipy: pip install 'acked[check]'"
+MISSING = f"cycles of transactions were not searched, which takes scipy: run `{pip_command('scipy')}`"
 
 
 @pytest.mark.parametrize(

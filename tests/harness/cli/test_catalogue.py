@@ -76,7 +76,7 @@ def test_a_mode_has_the_defaults_of_the_store() -> None:
 @pytest.mark.cluster
 def test_a_case_says_what_to_install(tmp_path: Path) -> None:
     (case,) = listed("cases", "litestream-stops", ACKED_RELEASES=str(tmp_path)).values()
-    assert "run `acked install litestream " in case["machines"]["local"]["why"]
+    assert "acked install litestream " in case["machines"]["local"]["why"]
     assert case["machines"]["sim"]["works"] is False
 
 

@@ -21,20 +21,28 @@ pytestmark = [
 
 
 async def copy_runs(local):
+    os.umask(0o027)
     lab = await Lab.build(local)
     folder = lab.folder / "my build"
-    (folder / "bin").mkdir(parents=True)
-    shutil.copy("/bin/echo", folder / "bin")
+    for name in ("bin", "conda-meta"):
+        (folder / name).mkdir(parents=True)
+    # As conda leaves them: a text and a program that contain the path of their folder.
+    (folder / "bin/show").write_text(f"#!/bin/sh\ncat '{folder}/data'\n")
+    (folder / "bin/show").chmod(0o750)
+    (folder / "data").write_bytes(bytes(folder / "share").ljust(300, b"\0") + b"end")
     cluster = SshCluster(ClusterConfig(names=("n1",), folder=lab.folder / "run"), lab.hosts())
     await cluster.up()
     try:
-        host = cluster.machines["n1"]
-        program = await Build("mine", {"build": str(folder)}).program(host, "echo")
+        host, build = cluster.machines["n1"], Build("mine", {"build": str(folder)})
+        program = await build.program(host, "show")
         shutil.rmtree(folder)
-        assert (await host.run([program, "copied"])).stdout == b"copied\n"
+        done = await host.run(["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups", program])
+        assert done.stdout == f"{host.software}/mine/share".encode().ljust(300, b"\0") + b"end", done.stderr
+        assert (await build.origin("n1")).source == f"the build in {folder}"
     finally:
         await cluster.down()
+    assert not await lab.left_behind("n1")
 
 
-def test_a_host_runs_its_own_copy_of_a_build(tmp_path):
+def test_every_user_of_a_host_can_run_its_copy_of_a_build(tmp_path):
     on_cluster(copy_runs, tmp_path, machines=1)

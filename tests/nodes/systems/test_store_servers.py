@@ -2,17 +2,19 @@
 
 import asyncio
 import contextlib
+import hashlib
 import json
 import re
+import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from local_cluster import on_cluster
 
 from harness import plugins
 from harness.api import KeepsConnections, Mode, NodeError, OperationFailed, Role, SystemConfig, together
-from nodes.systems import releases
 from nodes.systems.servers import until
 
 pytestmark = pytest.mark.cluster
@@ -88,8 +90,10 @@ async def etcd(cluster):
 
 
 async def jetstream(cluster):
-    async with running("nats", Mode.QUORUM, cluster, version="2.12.1") as system:
-        assert await system.version("n1") == "2.12.1"
+    async with running("nats", Mode.QUORUM, cluster) as system:
+        program = (await system.origin("n1")).program
+        said = (await cluster.machines["n1"].run([program, "--version"])).stdout.decode()
+        assert said.split()[-1] == f"v{await system.version('n1')}"
         await promotion_and_outcomes(system, cluster)
 
 
@@ -110,8 +114,6 @@ async def redis_with_wait(cluster):
 
 @pytest.mark.parametrize("steps", [etcd, jetstream, sentinel])
 def test_a_promoted_node_takes_writes_and_only_unsent_writes_fail(steps, tmp_path):
-    if steps is jetstream:
-        releases.install("nats", "2.12.1")
     on_cluster(steps, tmp_path, ip=6, timeout_s=300)
 
 
@@ -119,11 +121,13 @@ def test_a_short_count_from_wait_is_an_unknown_outcome(tmp_path):
     on_cluster(redis_with_wait, tmp_path, machines=2)
 
 
-def test_the_version_of_a_packaged_server_is_in_the_record_the_summary_and_the_page(tmp_path):
+def test_version_origin_and_hash_of_a_packaged_server_are_in_the_record_the_summary_and_the_page(tmp_path):
     version = re.search(r"v=(\S+)", subprocess.check_output(["redis-server", "--version"], text=True))[1]
     (tmp_path / "s.yaml").write_text("{name: s, system: redis, mode: async, nodes: 1, time_limit_s: 1}")
     command = [sys.executable, "-m", "harness", "run", tmp_path / "s.yaml", "--results", tmp_path]
-    assert f"redis {version}," in subprocess.check_output(command, text=True)
+    sha256 = hashlib.sha256(Path(shutil.which("redis-server")).read_bytes()).hexdigest()
+    for text in (subprocess.check_output(command, text=True), (tmp_path / "latest/report.html").read_text()):
+        assert all(part in text for part in (f"redis {version}", "the Debian package redis-", sha256[:12]))
     for name in ("course.json", "results.json"):
-        assert json.loads((tmp_path / "latest" / name).read_text())["version"] == version
-    assert f"redis {version}" in (tmp_path / "latest/report.html").read_text()
+        record = json.loads((tmp_path / "latest" / name).read_text())
+        assert (record["version"], record["server"]["sha256"]) == (version, sha256)

@@ -5,7 +5,6 @@
   source: https://jepsen.io/analyses/nats-2.12.1
   verdict: violated
   loses: true
-  ci: true
 
 17b-nats-one-power-cut-and-a-split:
   setting: R3, default sync_interval

@@ -1,0 +1,33 @@
+"""Words the commands that install what is missing, so that they work when the user pastes them.
+
+Acked's environment is often not on the PATH, least of all under sudo. So each command names its program in full.
+"""
+
+import os
+import re
+import shlex
+import shutil
+import sys
+import sysconfig
+from importlib import metadata
+from pathlib import Path
+
+
+def pip_command(*modules: str, package: str = "acked") -> str:
+    """Return the command that installs modules which the extras of `package` require; "" if they require none.
+
+    A requirement provides a module if the module's name is a word of its own name: `nats-py` provides `nats`.
+    """
+    optional = (
+        line.partition(";")[0].strip() for line in metadata.requires(package) or () if "extra" in line
+    )
+    wanted = {each for each in optional if set(re.split(r"[^\w-]", each)[0].split("-")) & set(modules)}
+    return shlex.join([sys.executable, "-m", "pip", "install", *sorted(wanted)]) if wanted else ""
+
+
+def acked_command(*arguments: str) -> str:
+    """Return the command that calls this installation of Acked as the current user."""
+    program = str(Path(sysconfig.get_path("scripts"), "acked"))
+    if shutil.which("acked") == program or not Path(program).exists():
+        program = "acked"
+    return shlex.join([*(["sudo"] if os.environ.get("SUDO_UID", "0") != "0" else []), program, *arguments])

@@ -1,0 +1,59 @@
+"""A missing driver or server names the command that installs it, and `acked doctor` lists each system."""
+
+import json
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness import extras, plugins
+
+WITHOUT_DRIVERS = """
+import runpy, sys
+sys.modules.update(dict.fromkeys(["aiohttp", "aiomysql", "kazoo", "nats", "psycopg", "redis"]))
+runpy.run_module("harness", run_name="__main__")
+"""
+
+
+def acked(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-c", WITHOUT_DRIVERS, *arguments]
+    return subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+
+
+def requirements(message: str) -> list[str]:
+    python, *arguments = shlex.split(message.split("`")[1])
+    assert [python, *arguments[:3]] == [sys.executable, "-m", "pip", "install"]
+    return [each.partition(">=")[0] for each in arguments[3:]]
+
+
+def test_a_run_without_its_driver_is_one_line_with_the_command(tmp_path: Path) -> None:
+    done = acked(tmp_path, "run", "02b-postgresql-driver-timeout")
+    (line,) = done.stderr.splitlines()
+    assert requirements(line) == ["psycopg[binary]"]
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.cluster
+def test_doctor_lists_all_that_each_system_lacks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ACKED_RELEASES", str(tmp_path))
+    systems = {
+        each["what"]: each for each in json.loads(acked(tmp_path, "doctor", "--json").stdout)["systems"]
+    }
+    assert tuple(systems) == plugins.installed("acked.systems")
+    assert systems["reference"]["ok"]
+    assert requirements(systems["nats"]["detail"]) == ["aiohttp", "nats-py"]
+    assert requirements(systems["managed"]["detail"]) == ["aiomysql", "psycopg[binary]"]
+    assert requirements(systems["zookeeper"]["detail"]) == ["kazoo"]
+    assert "acked install litestream " in systems["litestream"]["detail"]
+
+
+def test_a_command_names_acked_in_full_unless_the_path_finds_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    program = Path(sys.executable).with_name("acked")
+    monkeypatch.setenv("SUDO_UID", "1000")
+    monkeypatch.setenv("PATH", "/nowhere")
+    assert shlex.split(extras.acked_command("doctor")) == ["sudo", str(program), "doctor"]
+    monkeypatch.delenv("SUDO_UID")
+    monkeypatch.setenv("PATH", str(program.parent))
+    assert extras.acked_command("doctor") == "acked doctor"

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 _WORD = re.compile(
     r"""(\ *)(
-        (?<=:\ )(?:sudo\ )?(?:acked|pip\ install|apt-get)\ [^;]*;?                    # a command after a label
+        (?<=:\ )(?:sudo\ )?(?:acked|apt-get)\ [^;]*;?                                 # a command after a label
       | (?:(?<=\bpage:\ )|(?<=\breport:\ )|(?<=\bcertificate:\ )|(?<=\bkept\ in\ ))\S*/[^;]*;?   # a path
       | [^\ `]*`[^`]*`[^\ ]*
       | (?:p\d\d\ )?\(?[\d.,]*\d\ [a-z]{1,12}\b[,.;:)]*(?=\ |$)                      # a number with its unit

@@ -90,11 +90,21 @@ async def etcd(cluster):
 
 
 async def jetstream(cluster):
-    async with running("nats", Mode.QUORUM, cluster) as system:
-        program = (await system.origin("n1")).program
-        said = (await cluster.machines["n1"].run([program, "--version"])).stdout.decode()
-        assert said.split()[-1] == f"v{await system.version('n1')}"
-        await promotion_and_outcomes(system, cluster)
+    """One node, because a replica of Debian 12's NATS may never serve reads."""
+    async with running("nats", Mode.ASYNC, cluster) as system:
+        machine = cluster.machines["n1"]
+        said = await machine.run([(await system.origin("n1")).program, "--version"])
+        assert said.stdout.decode().split()[-1] == f"v{await system.version('n1')}"
+        client = system.client(process=0, node="n1")
+        await client.append("key", 9)
+        await shows(system, "n1", [9])
+        await machine.pause()
+        with pytest.raises(TimeoutError):  # not OperationFailed: the write may still happen
+            await asyncio.wait_for(client.append("key", 1), 1)
+        await client.close()
+        await machine.kill()
+        with pytest.raises(OperationFailed):
+            await call(system, "n1", "append", "key", 2)
 
 
 async def sentinel(cluster):
@@ -112,9 +122,13 @@ async def redis_with_wait(cluster):
         await shows(system, "n1", [2])
 
 
-@pytest.mark.parametrize("steps", [etcd, jetstream, sentinel])
+@pytest.mark.parametrize("steps", [etcd, sentinel])
 def test_a_promoted_node_takes_writes_and_only_unsent_writes_fail(steps, tmp_path):
     on_cluster(steps, tmp_path, ip=6, timeout_s=300)
+
+
+def test_only_unsent_messages_of_jetstream_fail(tmp_path):
+    on_cluster(jetstream, tmp_path, machines=1, ip=6)
 
 
 def test_a_short_count_from_wait_is_an_unknown_outcome(tmp_path):

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from faults.base import BaseFault, able
+from harness import environment
 from harness.api import Effect, Identifies, NodeError, Options, Proof, SettingError, World
 from harness.tasks import cancel_and_wait
 
@@ -77,6 +78,7 @@ class FailoverCommand(BaseFault):
                     stdin=asyncio.subprocess.DEVNULL,
                     stdout=output,
                     stderr=output,
+                    env=environment.of_caller(),
                     start_new_session=True,
                 )
             except OSError as error:

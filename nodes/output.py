@@ -2,18 +2,33 @@
 
 import asyncio
 import os
+import re
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
 from harness.api.machine import LOG_CUT, OnLine
 from harness.errors import FolderError
-from nodes.linux.programs import last_line
 
 LONGEST_LINE_BYTES = 1 << 20
 
 _WARN_AT = 0.8
-_TAIL_BYTES = 1 << 10
+_TAIL_BYTES = 1 << 15
+"""Enough for an error and the list of options that some servers print after it."""
+_SHOWN_CHARACTERS = 1 << 10
+_PAUSE_NS = 5_000_000_000
+"""What a process printed before a pause of this length does not explain its exit."""
+
+_REASONS = (
+    re.compile(
+        r"address already in use|cannot assign requested|unrecognized|unknown (variable|option|field)"
+        r"|not defined|invalid value|^caused by",
+        re.IGNORECASE,
+    ),
+    re.compile(r"\b(FATAL|PANIC|ERROR|FTL|panic)[]:](?! Aborting)|^[\w.$]+(Error|Exception):"),
+)
+"""How servers word the cause of a failure, and how they mark an error."""
 
 
 class LineBuffer:
@@ -64,15 +79,25 @@ class LogStream:
         self._listeners = [listener for listener in (recorder, on_line) if listener is not None]
         self._buffer = LineBuffer()
         self._tail = b""
+        self._tail_ns = 0
+
+    @property
+    def lines(self) -> list[str]:
+        """The last non-blank lines of the log, complete or not, with unprintable characters replaced."""
+        text = self._tail.decode(errors="replace")
+        lines = (line.expandtabs(1).rstrip()[:_SHOWN_CHARACTERS] for line in text.splitlines())
+        return ["".join(letter if letter.isprintable() else "?" for letter in line) for line in lines if line]
 
     @property
     def last_line(self) -> str:
-        """The last non-blank line, complete or not, with unprintable characters replaced."""
-        return "".join(letter if letter.isprintable() else "?" for letter in last_line(self._tail))
+        """The last of `lines`, or an empty string."""
+        return "".join(self.lines[-1:])
 
     def take(self, at_ns: int, chunk: bytes) -> None:
         """Handle output that arrived at `at_ns`."""
-        self._tail = (self._tail + chunk[-_TAIL_BYTES:])[-_TAIL_BYTES:]
+        if not self._recorded:
+            earlier = self._tail if at_ns - self._tail_ns < _PAUSE_NS else b""
+            self._tail, self._tail_ns = (earlier + chunk)[-_TAIL_BYTES:], at_ns
         block, lines = self._buffer.feed(chunk)
         if self._recorded and lines:
             block = block.replace(b"\n".join((*lines, b"")), b"", 1)
@@ -114,6 +139,13 @@ class LogStream:
         if self._log is not None:
             os.close(self._log)
             self._log = None
+
+
+def reason_among(lines: Sequence[str]) -> str:
+    """Return the line that says why a server exited. Its very last line often says only that it did."""
+    unindented = [line for line in reversed(lines) if not line.startswith(" ")]
+    found = (line for pattern in _REASONS for line in unindented if pattern.search(line))
+    return next(found, lines[-1] if lines else "")
 
 
 def open_log(

@@ -10,7 +10,7 @@ from harness.api.machine import MACHINE, ClusterConfig, Death, OnLine
 from harness.errors import NodeError
 from nodes.linux.boot import KILLED
 from nodes.linux.processes import Supervisor
-from nodes.output import LogStream, open_log
+from nodes.output import LogStream, open_log, reason_among
 
 
 class ProcessHandle:
@@ -42,6 +42,11 @@ class ProcessHandle:
         if self.returncode is None:
             self.watchers += 1
             await self._supervisor.stop(self.number, grace_s)
+
+    def reason(self) -> str:
+        """Return the line of the output that best explains the exit. A killed process explains nothing."""
+        out, err = self.streams
+        return err.last_line if self.returncode == KILLED else reason_among([*out.lines, *err.lines])
 
     def on_exit(self, status: int) -> None:
         """Record the exit status."""
@@ -85,9 +90,11 @@ class ProcessTable:
                 process = self._processes[number]
                 process.on_exit(status)
                 if unexpected and not process.watchers:
-                    self._report(process.name, status, process.streams[1].last_line, self._log(process.name))
+                    self._report(process.name, status, process.reason(), self._log(process.name))
             case {"event": "lost", "text": text}:
                 self._report(MACHINE, KILLED, text, "")
+            case {"event": "stranger", "text": text} if self._config.on_stranger:
+                self._config.on_stranger(text)
 
     def abandon(self) -> None:
         """Count all processes as killed, because the machine's host is gone."""

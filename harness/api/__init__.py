@@ -117,6 +117,7 @@ from harness.api.system import (
     KeepsConnections,
     KeepsLogs,
     KnowsOrigin,
+    Listens,
     NodeStatus,
     Operable,
     Promotes,

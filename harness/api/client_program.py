@@ -18,6 +18,7 @@ import msgspec
 from harness.errors import DoesNotExist, MissingError, NodeError, OperationFailed, UsageError
 from harness.history.operation import Reply
 from harness.jargon import plain
+from harness.scratch import Scratch
 
 _LONGEST_LINE_BYTES = 1 << 28
 
@@ -32,10 +33,15 @@ class _Answer(Reply, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class ClientProgram:
-    """Runs a client program on the harness's host. A system starts it in `setup`, stops it in `disconnect`."""
+    """Runs a client program on the harness's host. A system starts it in `setup`, stops it in `disconnect`.
 
-    def __init__(self, argv: Sequence[str]) -> None:
+    The program's environment is PATH, LANG, a HOME that is empty, and `env`.
+    """
+
+    def __init__(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None) -> None:
         self._argv = tuple(argv)
+        self._env = env or {}
+        self._home: Scratch | None = None
         self._ids = itertools.count(1)
         self._starting = asyncio.Lock()
         self._running: _Running | None = None
@@ -48,6 +54,9 @@ class ClientProgram:
         """Kill the program and its children."""
         if self._running is not None:
             await self._running.stop()
+        if self._home is not None:
+            self._home.close()
+            self._home = None
 
     def client(self, server: Server) -> "ProgramClient":
         """Return a client for `System.client`."""
@@ -77,9 +86,16 @@ class ClientProgram:
 
     async def _spawn(self) -> asyncio.subprocess.Process:
         pipe = asyncio.subprocess.PIPE
+        self._home = self._home or Scratch()
+        env = {"PATH": os.environ.get("PATH", os.defpath), "HOME": str(self._home.path), "LANG": "C.UTF-8"}
         try:  # in a session of its own, because the final reads need the program after a Ctrl-C
             return await asyncio.create_subprocess_exec(
-                *self._argv, stdin=pipe, stdout=pipe, limit=_LONGEST_LINE_BYTES, start_new_session=True
+                *self._argv,
+                stdin=pipe,
+                stdout=pipe,
+                env={**env, **self._env},
+                limit=_LONGEST_LINE_BYTES,
+                start_new_session=True,
             )
         except OSError as error:
             raise MissingError(f"the client program {self._argv[0]} can't be started: {error}") from error

@@ -33,9 +33,9 @@ OnMachineLine = Callable[[str, int, bytes], None]
 class Death(Struct, frozen=True, kw_only=True):
     """The unexpected end of a supervised process: no fault or `stop` ended it, and no caller waited for it.
 
-    A negative `status` is a signal. `last_line` is the last line of standard error, and `log` is a path within
-    the run's folder. A machine reports `at_ns` as CLOCK_MONOTONIC, and the run converts it to time since its
-    origin.
+    A negative `status` is a signal. `last_line` is the line of its last output that gives the reason, and `log`
+    is a path within the run's folder. A machine reports `at_ns` as CLOCK_MONOTONIC, and the run converts it to
+    time since its origin.
     """
 
     node: str
@@ -99,6 +99,10 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     Process output goes to `folder/logs/<machine>/`, and the machines' working files go to `folder/machines/`. A
     log that reaches `log_limit_mb` ends with a LOG_CUT line. The same limit applies to each `Machine.get`.
 
+    `ports` are the system's TCP ports by name, or None if it does not declare them. Machines that share their
+    network with other servers must keep the run away from those: `up` and `Machine.start` raise NodeError if a
+    stranger listens on one of the ports, and `on_stranger` receives the same message if one begins to.
+
     `on_line` receives the standard output of all supervised processes, which is then left out of the logs.
     `on_clock` receives periodic samples from machines that have their own clocks. All callbacks run on the event
     loop, and must neither block nor raise.
@@ -109,6 +113,8 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     ip: int = 4
     seed: int = 0
     log_limit_mb: int = LOG_LIMIT_MB
+    ports: Mapping[str, int] | None = {}
+    on_stranger: Callable[[str], None] | None = None
     on_line: OnMachineLine | None = None
     on_death: OnDeath | None = None
     on_clock: OnClock | None = None

@@ -101,6 +101,18 @@ class Options:
             raise SettingError(name, f"{name} is a mapping of names to values, not {value!r}")
         return value
 
+    def ports(self, **defaults: int) -> dict[str, int]:
+        """Return the option `ports`: a different TCP port for each name in `defaults`."""
+        ports = {**defaults, **self.mapping("ports")}
+        for name, port in ports.items():
+            if name not in defaults:
+                raise SettingError("ports", f"there is no port {name!r}", tuple(defaults))
+            if not is_port(port):
+                raise SettingError("ports", f"{name} is a whole number from 1 to 65535, not {port!r}")
+            if list(ports.values()).count(port) > 1:
+                raise SettingError("ports", f"{name} needs a port of its own, and {port} is used twice")
+        return ports
+
     def flag(self, name: str, default: bool) -> bool:
         """Return true or false."""
         value = self._options.get(name, default)
@@ -111,3 +123,8 @@ class Options:
     def _number(self, name: str, default: float) -> float | None:
         value = self._options.get(name, default)
         return value if isinstance(value, int | float) and not isinstance(value, bool) else None
+
+
+def is_port(value: object) -> bool:
+    """Return whether a value is the number of a TCP port."""
+    return type(value) is int and 0 < value < 1 << 16

@@ -112,6 +112,15 @@ class System(Protocol):
 
 
 @runtime_checkable
+class Listens(Protocol):
+    """The system declares its ports. Without that it can't run on hosts, where other servers may have them."""
+
+    @property
+    def ports(self) -> Mapping[str, int]:
+        """All TCP ports on which a node may listen, by name. `Options.ports` reads them from the settings."""
+
+
+@runtime_checkable
 class Promotes(Protocol):
     """An operator can make a named node the primary, even a lagging one."""
 

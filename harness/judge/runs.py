@@ -36,7 +36,7 @@ def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = 
     scenario, state = recording.scenario, recording.state or RunState()
     if state.skipped is not None:
         return unjudged(scenario, state, Verdict.INCONCLUSIVE)
-    if not recording.has_history:
+    if state.stranger or not recording.has_history:
         return unjudged(scenario, state, Verdict.ERROR if state.error else Verdict.INCONCLUSIVE)
     name, limits = recording.system.name, limits or Limits()
     killed = not live and not (recording.folder / RESULTS_FILE).exists()

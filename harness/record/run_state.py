@@ -33,6 +33,8 @@ class RunState(Struct, kw_only=True):
     skipped: str | None = None
     interrupted: bool = False
     error: str | None = None
+    stranger: bool = False
+    """Whether another server took a port of the system. The history may then hold that server's answers."""
     warnings: tuple[str, ...] = ()
     deaths: tuple[Death, ...] = ()
     sealed: bool = False

@@ -62,6 +62,8 @@ class RunContext:
         """Set in a steered run when the system has acknowledged a client's write."""
         self.died = asyncio.Event()
         """Set when the first process dies that no fault has killed."""
+        self.stranger = asyncio.Event()
+        """Set when a server that is not the run's own takes a port of the system."""
         self.cluster = machines(
             ClusterConfig(
                 names=assembly.node_names(self.scenario.nodes),
@@ -69,6 +71,8 @@ class RunContext:
                 ip=self.scenario.ip,
                 seed=self.scenario.seed,
                 log_limit_mb=self.scenario.log_limit_mb,
+                ports=assembly.ports(self.system),
+                on_stranger=self._on_stranger,
                 on_line=self._on_line if isinstance(self.system, Reports) else None,
                 on_death=self._on_death,
                 on_clock=self.evidence.take_clock,
@@ -151,3 +155,9 @@ class RunContext:
     def _on_death(self, death: Death) -> None:
         self.state.deaths += (replace(death, at_ns=death.at_ns - self.clock.origin.monotonic_ns),)
         self.died.set()
+        if self.started.is_set() and not self.simulated:  # an earlier death ends the run
+            self.observer.on_warning(death.description)
+
+    def _on_stranger(self, message: str) -> None:
+        self.state.error, self.state.stranger = message, True
+        self.stranger.set()

@@ -29,7 +29,7 @@ from harness.run.faults import FaultSchedule
 from harness.run.interrupts import Interrupted, unless
 from harness.run.readiness import write_until_acknowledged
 from harness.run.session import Session, own_session
-from harness.run.status import ANSWER_S, ask, primary_of
+from harness.run.status import ANSWER_S, ask, primary_of, silences
 from harness.run.steering import Steering
 from harness.run.targets import SILENT_S, Targets
 from harness.scenario.scenario import EXTERNAL
@@ -84,7 +84,9 @@ async def _start(run: RunContext) -> None:
             primary = run.state.first_primary = await unless(run.died.wait(), _first_write(run, session))
         except (NodeError, Interrupted) as error:
             deaths = "; ".join(death.description for death in run.state.deaths)
-            why = deaths if isinstance(error, Interrupted) else error
+            why = deaths if isinstance(error, Interrupted) else str(error)
+            if not deaths and not run.state.stranger:
+                why += await silences(system, run.nodes)
             raise NodeError(f"{system.name} did not come up: {why}; logs: {run.folder / LOGS}") from error
     if not run.simulated and run.scenario.machines != EXTERNAL:  # a probe would change a simulated history
         run.state.round_trip_s = await _round_trip_s(run, primary)

@@ -2,7 +2,7 @@
 
 Whatever fails, the run heals its faults, judges what it recorded, and then tears down the machines. After the
 first interrupt (Ctrl-C, SIGTERM) it stops the clients and goes through the remaining phases quickly. After the
-second interrupt it only heals and tears down.
+second interrupt it only heals and tears down. It does the same when a stranger takes a port of the system.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 
 from msgspec.structs import replace
 
-from harness import files
+from harness import environment, files
 from harness.api import Hosts, KeepsConnections, MachineKind, OwnLoop, SealedDisk, Watched
 from harness.api.observer import Observer
 from harness.errors import AckedError, FolderError, NodeError
@@ -27,6 +27,7 @@ from harness.run import abilities, final_reads, phases, recovery, sampling
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, Interrupts, unless
 from harness.scenario import assembly
+from harness.scenario.scenario import EXTERNAL
 from harness.tasks import cancel_and_wait, own_cancellation, uninterrupted
 from harness.verdict import Verdict, merge
 
@@ -92,22 +93,24 @@ async def _record(run: RunContext) -> None:
         with Spool(threaded=not run.simulated) as spool, contextlib.closing(run.evidence):
             run.open_files(spool)
             async with _watching(run, spool):
-                await _recorded_phases(run)
+                with contextlib.ExitStack() as stack, contextlib.suppress(Interrupted):
+                    work = _recorded_phases(run, stack)
+                    await (work if run.simulated else unless(run.stranger.wait(), work))
             for failure in filter(None, (run.evidence.error, run.episodes.error)):
                 run.fail(failure)
     except FolderError as error:
         run.fail(error)
 
 
-async def _recorded_phases(run: RunContext) -> None:
+async def _recorded_phases(run: RunContext, stack: contextlib.ExitStack) -> None:
     try:
         with _recording_errors(run):
-            work = _until_clients_stop(run)
+            work = _until_clients_stop(run, stack)
             await (unless(_machine_lost(run.cluster), work) if isinstance(run.cluster, Watched) else work)
     finally:
         with _recording_errors(run):
             await phases.heal(run)
-    if run.state.started_ns is not None:
+    if run.state.started_ns is not None and not run.state.stranger:
         with _recording_errors(run):
             await recovery.recover(run)
         with _recording_errors(run):
@@ -117,9 +120,11 @@ async def _recorded_phases(run: RunContext) -> None:
             await phases.fetch_logs(run)
 
 
-async def _until_clients_stop(run: RunContext) -> None:
+async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> None:
     generator = phases.reserve_writes(run)
     await phases.up(run)
+    if not run.simulated and run.scenario.machines != EXTERNAL:
+        stack.enter_context(environment.withheld())
     if phases.check_abilities(run):  # some machines learn only now what they lack
         await phases.start(run)
         await phases.run_clients(run, generator)

@@ -1,7 +1,7 @@
 """Asks the nodes for their status, and finds the primary and the most advanced replica."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import combinations
 from weakref import WeakValueDictionary
@@ -49,6 +49,19 @@ async def ask(
     finally:
         await together(cancel_and_wait(task) for task in asked if task in pending)
     return {node: statuses[node] for node in nodes if node in statuses}
+
+
+async def silences(system: System, nodes: Iterable[str]) -> str:
+    """Ask nodes for their status, and return why they give none, as a suffix for a message."""
+
+    async def why(node: str) -> str:
+        try:
+            await asyncio.wait_for(system.status(node), ANSWER_S)
+        except Exception as error:  # the system may not have been started, and its code may raise anything
+            return f"; no status from {node}: {str(error).removeprefix(f'{node}: ') or 'timed out'}"
+        return ""
+
+    return "".join(await together(map(why, nodes)))
 
 
 async def ask_when_free(system: System, node: str) -> NodeStatus | None:

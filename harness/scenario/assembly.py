@@ -17,7 +17,8 @@ from harness.api.expectation import Expectation
 from harness.api.fault import Fault, NeedsSystem, effects_of
 from harness.api.hosts import Hosts, OnHosts
 from harness.api.machine import MachineKind, RefusesFolders, SlowMachines
-from harness.api.system import System, SystemConfig
+from harness.api.options import is_port
+from harness.api.system import Listens, System, SystemConfig
 from harness.api.workload import ChoosesCheckers, NeedsClients, Workload
 from harness.errors import SettingError, UsageError
 from harness.scenario.problems import hint
@@ -84,6 +85,15 @@ def contract(system: System) -> Contract:
     """Return the contract of a system."""
     with plugins.blaming(f"the contract of {type(system).__name__}"):
         return system.contract()
+
+
+def ports(system: System) -> Mapping[str, int] | None:
+    """Return the ports that a system declares, or None. Raises UsageError if they are malformed."""
+    if not isinstance(system, Listens):
+        return None
+    if not isinstance(system.ports, Mapping) or not all(map(is_port, system.ports.values())):
+        raise UsageError(f"the `ports` of {system.name} must map names to port numbers, not {system.ports!r}")
+    return dict(system.ports)
 
 
 def workload(scenario: Scenario) -> Workload:

@@ -22,7 +22,10 @@ from harness.api import (
     System,
     together,
 )
-from harness.scenario.scenario import Scenario
+from harness.run.interrupts import unless
+from harness.run.status import silences
+from harness.scenario import assembly
+from harness.scenario.scenario import EXTERNAL, SIMULATED, Scenario
 
 T = TypeVar("T")
 
@@ -30,6 +33,8 @@ ANSWER_S = 5.0
 """How long one call may take. A client's own time-out is tested only if it is shorter."""
 
 _KEY = "l0"
+_FIRST_EPHEMERAL_PORT = 32768
+"""From here on, the kernel chooses a free port for a server that asks for any."""
 
 
 class Probed(NamedTuple):
@@ -44,6 +49,10 @@ class _Wrong(Exception):
     """The adapter does not keep to the interface."""
 
 
+class _Alarm(Exception):
+    """A server has died, or has lost its port."""
+
+
 class _Missing(Exception):
     """The adapter lacks an optional ability."""
 
@@ -52,8 +61,17 @@ class _NotTried(Exception):
     """The machines can't do what the step needs."""
 
 
-async def probe(scenario: Scenario, system: System, cluster: Cluster) -> AsyncIterator[Probed]:
-    """Yield the result of each step. The cluster must be up; the caller tears it down."""
+async def probe(
+    scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[str]
+) -> AsyncIterator[Probed]:
+    """Yield the result of each step. The cluster must be up; the caller tears it down.
+
+    `alarms` receives a message when a server dies, or when a stranger takes its port. That ends the check.
+    """
+
+    async def alarm() -> None:
+        raise _Alarm(await alarms.get())
+
     subject, blocked = _Subject(scenario, system, cluster), None
     for name, step, vital in _STEPS:
         if blocked:
@@ -61,7 +79,9 @@ async def probe(scenario: Scenario, system: System, cluster: Cluster) -> AsyncIt
             continue
         try:
             async with asyncio.timeout(scenario.ready_s + 2 * scenario.recovery_s + 3 * ANSWER_S):
-                result = Probed(name, "ok", await step(subject))
+                result = Probed(name, "ok", await unless(alarm(), step(subject)))
+        except _Alarm as error:
+            result, blocked = Probed(name, "wrong", str(error)), name
         except _Missing as error:
             result = Probed(name, "missing", str(error))
         except (_NotTried, api.MissingError) as error:
@@ -144,10 +164,29 @@ class _Subject:
 
 async def _start(subject: _Subject) -> str:
     await subject.system.setup(subject.cluster)
-    await together(subject.system.start(machine) for machine in subject.cluster.machines.values())
-    await subject.system.form()
-    await subject.eventually(subject.find_primary, subject.scenario.ready_s)
+    try:
+        async with asyncio.timeout(subject.scenario.ready_s):
+            await together(subject.system.start(machine) for machine in subject.cluster.machines.values())
+            await subject.system.form()
+        await subject.eventually(subject.find_primary, subject.scenario.ready_s)
+    except (TimeoutError, _Wrong) as error:
+        raise _Wrong(f"{str(error) or 'timed out'}{await silences(subject.system, subject.nodes)}") from error
     return f"{subject.primary} is the primary"
+
+
+async def _ports(subject: _Subject) -> str:
+    if subject.scenario.machines in (EXTERNAL, SIMULATED):
+        return "these machines have no ports to compare"
+    if (ports := assembly.ports(subject.system)) is None:
+        raise _Missing("without `ports`, the system can't run on hosts")
+    for node, machine in subject.cluster.machines.items():
+        listing = await machine.run(["ss", "--no-header", "--listening", "--tcp", "--numeric", "--processes"])
+        # A machine sees only its own processes, so ss names the users of their sockets only.
+        own = (line.split()[3] for line in listing.stdout.decode().splitlines() if "users:" in line)
+        for port in (int(address.rpartition(":")[2]) for address in own):
+            if port < _FIRST_EPHEMERAL_PORT and port not in ports.values():
+                raise _Wrong(f"{node} listens on port {port}, which is not among the system's `ports`")
+    return f"the servers listen on no other ports than {', '.join(map(str, ports.values())) or 'none'}"
 
 
 async def _write(subject: _Subject) -> str:
@@ -298,6 +337,7 @@ async def _version(subject: _Subject) -> str:
 
 _STEPS = (  # the name, the step, and whether the later steps depend on it
     ("start", _start, True),
+    ("ports", _ports, False),
     ("version", _version, False),
     ("logs", _logs, False),
     ("write", _write, True),

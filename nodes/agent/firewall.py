@@ -6,6 +6,8 @@ which are not evidence.
 
 To strangers (hosts that are neither nodes nor clients), the ports of the run's processes look closed. The kernel
 recognizes these processes by their control group, so other services of the host stay reachable.
+In turn, the cluster reaches only these processes on the system's ports. The kernel decides that for each packet,
+so a server that takes such a port between a kill and the restart receives nothing.
 
 The rules apply only while the agent renews a lease. If the agent is gone, the kernel lets all packets pass.
 """
@@ -82,15 +84,22 @@ class Firewall:
             self.management.add(path)
             await self._change([_spare(path)])
 
-    async def reject_strangers(self, group: str | None) -> str:
-        """Close the TCP ports of a control group to strangers. Return why that failed, or an empty string."""
+    async def reject_strangers(self, group: str | None, ports: Collection[int]) -> str:
+        """Keep strangers from a control group's sockets, and the cluster from all other sockets on `ports`.
+
+        Return why that failed, or an empty string.
+        """
         if self.why_down or group is None:
             return self.why_down or "its control groups (cgroup v2) can't be changed"
+        own = [f'socket cgroupv2 level {depth} "{group}"' for depth in range(1, _DEEPEST + 1)]
+        added = [f"strangers {match} reject with tcp reset" for match in own]
+        added += [f"only_own {match} return" for match in own]
+        # This matches every socket that has a control group. One that is half open or in TIME_WAIT has none.
+        added.append("only_own socket wildcard <= 1 reject with tcp reset")
+        senders = ('iif "lo"', "ip saddr @everyone4", "ip6 saddr @everyone6")
+        added += [f"input tcp dport {port} {sender} jump only_own" for port in ports for sender in senders]
         try:
-            await self._change(
-                f'add rule inet {TABLE} strangers socket cgroupv2 level {depth} "{group}" reject with tcp reset'
-                for depth in range(1, _DEEPEST + 1)
-            )
+            await self._change(f"add rule inet {TABLE} {rule}" for rule in added)
         except AckedError as error:
             return str(error).partition("\n")[0]
         return ""
@@ -169,7 +178,7 @@ def rules(probe_port: int, everyone: Collection[str]) -> str:
             f"set orphans{version} {{ type {kind} . inet_service . {kind} . inet_service; flags timeout; }}",
             f"set everyone{version} {{ type {kind}; {_listing(everyone, version)} }}",
         ]
-    lines += ["chain silent_in { }", "chain silent_out { }", "chain strangers { }"]
+    lines += ["chain silent_in { }", "chain silent_out { }", "chain strangers { }", "chain only_own { }"]
     lines += _chain("input", probe_port)
     return "\n".join([*lines, *_chain("output", probe_port), "}"]) + "\n"
 

@@ -15,6 +15,7 @@ from harness.errors import NodeError
 from nodes.agent import cgroup, discovery
 from nodes.agent.firewall import Firewall
 from nodes.agent.injectors import Injectors
+from nodes.agent.ports import PortWatch
 from nodes.agent.service import MachineService, missing_abilities
 from nodes.injectors import clock
 from nodes.injectors.mapped_disk import MappedDisk
@@ -38,12 +39,14 @@ class MachineSpec(TypedDict):
     """The machine that the harness asks for.
 
     `everyone` has all addresses of the cluster and its clients. `clients` is the clients' address as this host
-    sees it. `device` is the block device for the disk; if it is empty, the disk is a file.
+    sees it. `device` is the block device for the disk; if it is empty, the disk is a file. `ports` are the
+    system's.
     """
 
     name: str
     address: str
     probe_port: int
+    ports: dict[str, int]
     everyone: list[str]
     clients: str
     device: str
@@ -62,10 +65,11 @@ class MachineFacts(TypedDict):
 class HostService:
     """Everything that the harness can call on a remote host. All files go below the agent's `folder`.
 
-    `machine` and `injectors` exist after `create`.
+    `machine`, `ports` and `injectors` exist after `create`.
     """
 
     machine: MachineService
+    ports: PortWatch
     injectors: Injectors
 
     def __init__(self, folder: Path, emit: Emit) -> None:
@@ -74,6 +78,7 @@ class HostService:
         self._emit = emit
         self._cgroup = cgroup.join(folder) if os.geteuid() == 0 else None
         self._listener: asyncio.Server | None = None
+        self._watching: asyncio.Task[None] | None = None
         self._boot_id = clock.boot_id()
         self._identity = secrets.token_hex(8)
 
@@ -106,7 +111,6 @@ class HostService:
         if firewall.why_down:
             missing["Switch"] = firewall.why_down
             missing.setdefault("PowerControl", firewall.why_down)
-        exposed = await firewall.reject_strangers(self._cgroup)
         software = self._folder / "software"
         software.mkdir(parents=True, exist_ok=True)
         self.machine = MachineService(
@@ -118,6 +122,13 @@ class HostService:
             mounts=[user_folders.mount_script(software, user_folders.SOFTWARE_POINT)],
         )
         self.injectors = Injectors(self.machine, self._folder, firewall.management)
+        self.ports = PortWatch(
+            f"{spec['name']} ({spec['address']})", spec["ports"], self.machine.hardware.pids
+        )
+        await self.ports.check()
+        exposed = await firewall.reject_strangers(self._cgroup, spec["ports"].values())
+        watch = self.ports.watch(lambda text: self._emit({"event": "stranger", "text": text}))
+        self._watching = asyncio.create_task(watch)
         missing |= await self.injectors.prepare(spec["address"], spec["everyone"])
         await (self.machine.hardware.install() if blank else self.machine.hardware.switch_on())
         reachable = str(software) if user_folders.why_not() else user_folders.SOFTWARE_POINT
@@ -155,6 +166,8 @@ class HostService:
         """End all processes and heal all faults."""
         if self._listener is not None:
             self._listener.close()
+        if self._watching is not None:
+            self._watching.cancel()
         if hasattr(self, "machine"):
             await self.machine.processes.resume()
             await self.machine.cut_power()

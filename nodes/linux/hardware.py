@@ -3,12 +3,12 @@
 import asyncio
 import os
 import signal
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Protocol
 
 from harness.errors import FolderError, NodeError
 from harness.tasks import uninterrupted
-from nodes.linux import user_folders
+from nodes.linux import procfs, user_folders
 from nodes.linux.boot import Boot, start_init
 from nodes.linux.command import run_setup
 from nodes.linux.disk import DataDisk
@@ -75,6 +75,11 @@ class Hardware:
         if self.boot is None:
             raise self._boot.off_error() if self._boot else NodeError(f"{self.name} has no power")
         return self.boot
+
+    def pids(self) -> Collection[int]:
+        """Return the ids of the machine's processes, even while a power cut ends them."""
+        boot = self._boot
+        return () if boot is None else procfs.living(boot.pid_namespace, init=boot.pid).keys()
 
     async def install(self) -> None:
         """Switch the machine off, format its disk, and switch it on."""

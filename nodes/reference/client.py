@@ -169,7 +169,7 @@ class StoreClient:
                 try:
                     answer = await self._ask_node(name, body, deadline)
                 except (OSError, TimeoutError) as error:
-                    why = f"{name}: {error or 'no connection in time'}"
+                    why = f"{name}: {str(error) or 'no connection in time'}"
                     continue
                 except UnknownError as error:
                     if not retry:

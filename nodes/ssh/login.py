@@ -6,7 +6,9 @@ environment and are stored nowhere else.
 
 import logging
 import os
+import shlex
 import socket
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +16,7 @@ import fabric
 import paramiko
 from invoke.exceptions import Failure
 
+from harness import environment
 from harness.api.hosts import Host, Hosts
 from harness.errors import AckedError, NodeError, UsageError
 from nodes.ssh import host_keys
@@ -113,9 +116,18 @@ def _dial_first_hop(connection: fabric.Connection) -> None:
     first = connection
     while isinstance(first.gateway, fabric.Connection):
         first = first.gateway
-    if not first.gateway:  # otherwise a ProxyCommand connects
-        sock = dial(first.host, int(first.port), limit_s=_CONNECT_S)
-        first.connect_kwargs = {**first.connect_kwargs, "sock": sock}
+    sock = _Proxy(first.gateway) if first.gateway else dial(first.host, int(first.port), limit_s=_CONNECT_S)
+    first.gateway, first.connect_kwargs = None, {**first.connect_kwargs, "sock": sock}
+
+
+class _Proxy(paramiko.ProxyCommand):
+    """A ProxyCommand that has the caller's whole environment, even if it reconnects during a run."""
+
+    def __init__(self, command: str) -> None:
+        self.cmd, self.timeout, pipe = shlex.split(command), None, subprocess.PIPE
+        self.process = subprocess.Popen(
+            self.cmd, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0, env=environment.of_caller()
+        )
 
 
 def _explain(error: Exception, connection: fabric.Connection, files: list[Path]) -> str:

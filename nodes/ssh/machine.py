@@ -2,17 +2,18 @@
 
 import os
 import secrets
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from harness.api.controls import ClockReading
-from harness.api.machine import ClusterConfig
+from harness.api.machine import ClusterConfig, OnLine
 from harness.errors import HarnessError, NodeError
 from nodes.agent.host import MachineFacts, MachineSpec
 from nodes.injectors.clock import MAX_PPM
 from nodes.linux.files import CHUNK_BYTES
 from nodes.machine import AgentMachine
-from nodes.processes import ProcessTable
+from nodes.processes import ProcessHandle, ProcessTable
 from nodes.ssh.channel import AgentChannel
 
 
@@ -37,6 +38,17 @@ class SshMachine(AgentMachine):
         facts = await self.host.create(spec, blank=blank)
         self.address, self.directory, self.software = spec["address"], facts["directory"], facts["software"]
         return facts
+
+    async def start(
+        self,
+        name: str,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str] | None = None,
+        on_line: OnLine | None = None,
+    ) -> ProcessHandle:
+        await self.host.ports.check()
+        return await super().start(name, argv, env=env, on_line=on_line)
 
     async def put(self, local: Path, remote: str) -> None:
         upload = secrets.token_hex(8)

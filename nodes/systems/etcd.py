@@ -26,10 +26,15 @@ from harness.api import (
     contract_for,
 )
 from nodes.systems.releases import Build
-from nodes.systems.servers import RoamingClient, asking, endpoint, require_mode, server_parameters, until
-
-CLIENT_PORT = 2379
-PEER_PORT = 2380
+from nodes.systems.servers import (
+    RoamingClient,
+    asking,
+    cannot_connect,
+    endpoint,
+    require_mode,
+    server_parameters,
+    until,
+)
 
 _RESERVED = ("name", "data-dir", "listen-client-urls", "listen-peer-urls", "initial-cluster", "config-file")
 
@@ -37,10 +42,10 @@ _RESERVED = ("name", "data-dir", "listen-client-urls", "listen-peer-urls", "init
 class EtcdClient:
     """A client of one member. A follower forwards writes to the leader, so their replies name no node."""
 
-    def __init__(self, machine: Machine, *, guarded: bool = False) -> None:
+    def __init__(self, machine: Machine, *, port: int, guarded: bool = False) -> None:
         self._machine = machine
         self._guarded = guarded
-        self._http = aiohttp.ClientSession(_url(machine, CLIENT_PORT))
+        self._http = aiohttp.ClientSession(_url(machine, port))
 
     async def append(self, key: str, element: int) -> Reply:
         """Put a new key; if the client is `guarded`, in a transaction that first compares all keys of the list."""
@@ -77,7 +82,7 @@ class EtcdClient:
             async with self._http.post(f"/v3/{method}", json=request) as response:
                 answer: dict[str, Any] = await response.json()
         except aiohttp.ClientConnectorError as error:
-            raise OperationFailed(f"can't connect to {self._machine.name}") from error
+            raise cannot_connect(self._machine.name, error) from error
         if not response.ok:
             raise NodeError(f"{self._machine.name}: {answer.get('message')}")
         return answer
@@ -99,12 +104,13 @@ class EtcdSystem:
     name = "etcd"
 
     def __init__(self, config: SystemConfig) -> None:
-        options = Options(config.settings, (*Build.SETTINGS, "writes", "parameters"))
+        options = Options(config.settings, (*Build.SETTINGS, "writes", "parameters", "ports"))
         require_mode(config, Mode.QUORUM, self.name)
         self._build = Build(self.name, config.settings)
         self.origin = self._build.origin
         self._guarded = options.choice("writes", "put", ("put", "txn")) == "txn"
         self._parameters = server_parameters(options, _RESERVED)
+        self.ports = options.ports(client=2379, peer=2380)
         self._nodes = config.nodes
         self._programs: dict[str, str] = {}
         self._formed = False
@@ -124,14 +130,14 @@ class EtcdSystem:
         data = f"{machine.directory}/etcd"
         if self._formed and not await machine.exists(f"{data}/member/wal"):
             await until(f"the cluster to admit {machine.name}", lambda: self._replace_member(machine))
-        members = (f"{node}={_url(each, PEER_PORT)}" for node, each in self._machines.items())
+        members = (f"{node}={_url(each, self.ports['peer'])}" for node, each in self._machines.items())
         flags = {
             "name": machine.name,
             "data-dir": data,
-            "listen-client-urls": _url(machine, CLIENT_PORT),
-            "advertise-client-urls": _url(machine, CLIENT_PORT),
-            "listen-peer-urls": _url(machine, PEER_PORT),
-            "initial-advertise-peer-urls": _url(machine, PEER_PORT),
+            "listen-client-urls": _url(machine, self.ports["client"]),
+            "advertise-client-urls": _url(machine, self.ports["client"]),
+            "listen-peer-urls": _url(machine, self.ports["peer"]),
+            "initial-advertise-peer-urls": _url(machine, self.ports["peer"]),
             "initial-cluster": ",".join(members),
             "initial-cluster-state": "existing" if self._formed else "new",
             **self._parameters,
@@ -166,7 +172,7 @@ class EtcdSystem:
 
     def client(self, *, process: int, node: str | None = None) -> EtcdClient | RoamingClient:
         """Return a client of `node`, or of any node."""
-        connect = partial(EtcdClient, guarded=self._guarded)
+        connect = partial(EtcdClient, port=self.ports["client"], guarded=self._guarded)
         if node is None:
             return RoamingClient(connect, tuple(self._machines.values()), process)
         return connect(self._machines[node])
@@ -183,7 +189,7 @@ class EtcdSystem:
         raise NodeError("no member is the leader")
 
     async def _replace_member(self, machine: Machine) -> bool:
-        leader, urls = await self._leader(), [_url(machine, PEER_PORT)]
+        leader, urls = await self._leader(), [_url(machine, self.ports["peer"])]
         for member in (await self._ask(leader, "cluster/member/list"))["members"]:
             if member["peerURLs"] == urls:
                 await self._ask(leader, "cluster/member/remove", ID=member["ID"])
@@ -191,7 +197,7 @@ class EtcdSystem:
         return True
 
     async def _ask(self, node: str, method: str, **request: Any) -> dict[str, Any]:
-        client = EtcdClient(self._machines[node])
+        client = EtcdClient(self._machines[node], port=self.ports["client"])
         try:
             async with asking(node, aiohttp.ClientError, OperationFailed):
                 return await client.call(method, **request)

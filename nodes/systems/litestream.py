@@ -7,7 +7,7 @@ the database from that folder after a lost disk.
 import contextlib
 import json
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from urllib.parse import quote
 
 from harness.api import (
@@ -69,6 +69,7 @@ class LitestreamSystem:
     """One SQLite database, and the Litestream process that replicates it."""
 
     name = "litestream"
+    ports: Mapping[str, int] = {}
 
     def __init__(self, config: SystemConfig) -> None:
         options = Options(config.settings, (*Build.SETTINGS, "parameters"))
@@ -91,7 +92,7 @@ class LitestreamSystem:
         machine = self._machine = cluster.machines[self._nodes[0]]
         self._program = await self._build.program(machine, "litestream")
         sqlite = await Build("sqlite", {}).program(machine, "sqlite3")
-        await output_of(machine, sqlite, _database(machine), _SCHEMA)
+        await output_of(machine, sqlite, "-init", "/dev/null", _database(machine), _SCHEMA)
         if isinstance(machine, OwnFiles):
             self._replica = f"{machine.software}/litestream-replica"
             await output_of(machine, "rm", "-rf", self._replica)

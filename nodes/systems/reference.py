@@ -23,7 +23,7 @@ from harness.api.events import (
     Waiting,
 )
 from harness.api.machine import Cluster, Machine, OwnFiles
-from harness.api.options import OptionField, OptionSurvey
+from harness.api.options import OptionField, Options, OptionSurvey
 from harness.api.system import NodeStatus, Role, SystemConfig
 from harness.errors import NodeError, OperationFailed, SettingError
 from harness.history.operation import Reply
@@ -37,7 +37,6 @@ from nodes.reference.options import NUMBERS, default_of, settings_from
 from nodes.reference.settings import Member
 from nodes.systems.kept_connections import KeptConnections
 
-PORT = 7400
 FORM_S = 120.0
 """How long the first node may take to answer. Python starts slowly on a busy or emulated processor."""
 ANSWER_S = 1.0
@@ -74,6 +73,7 @@ _OTHERS = {
     "sync_set": (None, "the sync set of sync (otherwise all nodes), or the pair of hybrid (the first two)"),
     "retries": (True, "whether clients retry an operation of unknown outcome; the store applies it once"),
     "timeout_ms": (_TIMEOUT_MS, "the time-out of a client's operation"),
+    "ports": (None, "the TCP port of each node, as in {store: 7400}"),
     "code": (None, "a folder with a changed nodes/reference, which nodes and clients then run"),
     "bug": (None, "the name of a planted bug"),
 }
@@ -87,6 +87,7 @@ class ReferenceSystem:
         self._config = config
         self._settings = dict(config.settings)
         _check(self._settings, config)
+        self.ports = Options(self._settings, tuple(self._settings)).ports(store=7400)
         if isinstance(config.settings, OptionSurvey):
             _describe(config.settings)
         self._failover = Failover(self._settings.get("failover", "automatic"))
@@ -95,7 +96,8 @@ class ReferenceSystem:
         self._addresses: dict[str, Address] = {}
         self._connections = KeptConnections()
         members = [
-            Member(name=name, host="-", port=PORT, witness=name not in self._data) for name in config.nodes
+            Member(name=name, host="-", port=self.ports["store"], witness=name not in self._data)
+            for name in config.nodes
         ]
         try:
             settings_from(
@@ -124,7 +126,9 @@ class ReferenceSystem:
 
     async def setup(self, cluster: Cluster) -> None:
         """Note the nodes' addresses, and install the store where necessary."""
-        self._addresses = {name: (machine.address, PORT) for name, machine in cluster.machines.items()}
+        self._addresses = {
+            name: (machine.address, self.ports["store"]) for name, machine in cluster.machines.items()
+        }
         await together(_install(self._code(), machine) for machine in cluster.machines.values())
 
     async def start(self, machine: Machine) -> None:
@@ -228,7 +232,7 @@ class ReferenceSystem:
             if not answer.get("ok"):
                 raise UnknownError(answer.get("error"))
         except (OSError, TimeoutError, UnknownError) as error:
-            raise NodeError(f"{node}: status: {error or type(error).__name__}") from error
+            raise NodeError(f"{node}: status: {str(error) or type(error).__name__}") from error
         return answer
 
     async def _ask(self, node: str, body: dict[str, Any], *, timeout_s: float = ANSWER_S) -> dict[str, Any]:
@@ -236,7 +240,7 @@ class ReferenceSystem:
         try:
             return await client.ask(body)
         except Exception as error:
-            raise NodeError(f"{node}: {body['op']}: {error or type(error).__name__}") from error
+            raise NodeError(f"{node}: {body['op']}: {str(error) or type(error).__name__}") from error
         finally:
             await client.close()
 
@@ -387,7 +391,7 @@ def _check(settings: Mapping[str, Any], config: SystemConfig) -> None:
                 raise SettingError(field, f"{value!r} is no planted bug", tuple(planted.BUGS))
             if "code" in settings:
                 raise SettingError(field, "a bug is planted in the store as it is, not in other code")
-        else:
+        elif field != "ports":
             raise SettingError(field, "there is no such setting", (*NUMBERS, *_OTHERS))
     if settings.get("failover") == Failover.MIRROR and len(config.nodes) != 3:
         raise SettingError("failover", "mirror needs three nodes: a pair and a witness")

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import os
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from pathlib import PurePosixPath
@@ -97,6 +98,15 @@ def require_mode(config: SystemConfig, mode: Mode, subject: str) -> None:
 def endpoint(machine: Machine, port: int) -> str:
     """Return `address:port`, with an IPv6 address in brackets."""
     return f"[{machine.address}]:{port}" if ":" in machine.address else f"{machine.address}:{port}"
+
+
+def cannot_connect(server: str, error: BaseException) -> OperationFailed:
+    """Return the failure of a connect, with its reason. Drivers tend to hide the reason in a cause."""
+    while error.__cause__ is not None:
+        error = error.__cause__
+    # asyncio replaces the usual words for a refused connection by "Connect call failed".
+    reason = os.strerror(error.errno) if isinstance(error, ConnectionError) and error.errno else str(error)
+    return OperationFailed(f"can't connect to {server}: {reason or type(error).__name__}")
 
 
 async def output_of(machine: Machine, *argv: str, stdin: bytes = b"") -> bytes:

@@ -7,11 +7,13 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
 from msgspec.structs import replace
+from typing_extensions import override
 
 from harness.api import (
     Cluster,
@@ -40,10 +42,6 @@ from nodes.systems.servers import (
     write_file,
 )
 
-CLIENT_PORT = 2181
-QUORUM_PORT = 2888
-ELECTION_PORT = 3888
-
 _DEBIAN_JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
 _JVM = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData")
 """A small JVM that starts quickly, and writes nothing to /tmp, which local machines share."""
@@ -52,18 +50,26 @@ _RESERVED = ("datadir", "clientport", "clientportaddress", "admin.enableserver")
 _SESSION_S = 40.0
 _CONNECT_S = 0.5
 
-_SILENT = logging.Logger(__name__, logging.CRITICAL + 1)
-"""Keeps the driver from logging errors: the history records them."""
+
+class _LastWarning(logging.Logger):
+    """Keeps the driver's last warning instead of printing it. Only there does it say why it can't connect."""
+
+    text = "no answer"
+
+    @override
+    def handle(self, record: logging.LogRecord) -> None:
+        self.text = record.getMessage()
 
 
 class ZooKeeperClient:
     """A session with one server. The driver reconnects in its own threads, but never repeats a request."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: Machine, *, port: int) -> None:
         self._node = machine.name
+        self._warning = _LastWarning(__name__, logging.WARNING)
         retry = {"max_tries": -1, "delay": 0.5, "backoff": 1}
         self._driver = KazooClient(
-            endpoint(machine, CLIENT_PORT), timeout=_SESSION_S, connection_retry=retry, logger=_SILENT
+            endpoint(machine, port), timeout=_SESSION_S, connection_retry=retry, logger=self._warning
         )
         self._driver.start_async()
 
@@ -102,7 +108,7 @@ class ZooKeeperClient:
         end = loop.time() + _CONNECT_S
         while not self._driver.connected:
             if loop.time() > end:
-                raise OperationFailed(f"not connected to {self._node}")
+                raise OperationFailed(f"can't connect to {self._node}: {self._warning.text}")
             await asyncio.sleep(0.02)
 
         def wake(_: object) -> None:
@@ -121,7 +127,7 @@ class ZooKeeperSystem:
     name = "zookeeper"
 
     def __init__(self, config: SystemConfig) -> None:
-        options = Options(config.settings, (*Build.SETTINGS, "parameters"))
+        options = Options(config.settings, (*Build.SETTINGS, "parameters", "ports"))
         require_mode(config, Mode.QUORUM, self.name)
         self._build = Build(self.name, config.settings)
         self.origin = self._build.origin
@@ -130,6 +136,7 @@ class ZooKeeperSystem:
             raise SettingError(
                 "parameters", "forceSync is yes or no: ZooKeeper takes all other values as yes"
             )
+        self.ports = options.ports(client=2181, quorum=2888, election=3888)
         self._nodes = config.nodes
         self._commands: dict[str, list[str]] = {}
 
@@ -182,14 +189,15 @@ class ZooKeeperSystem:
 
     def client(self, *, process: int, node: str | None = None) -> ZooKeeperClient | RoamingClient:
         """Return a client of `node`, or of any node."""
+        connect = partial(ZooKeeperClient, port=self.ports["client"])
         if node is None:
-            return RoamingClient(ZooKeeperClient, tuple(self._machines.values()), process)
-        return ZooKeeperClient(self._machines[node])
+            return RoamingClient(connect, tuple(self._machines.values()), process)
+        return connect(self._machines[node])
 
     def _configuration(self, machine: Machine) -> str:
         settings = {
             "dataDir": machine.directory,
-            "clientPort": CLIENT_PORT,
+            "clientPort": self.ports["client"],
             "clientPortAddress": machine.address,
             "admin.enableServer": "false",
             "maxClientCnxns": 0,  # all clients have the same address
@@ -201,13 +209,13 @@ class ZooKeeperSystem:
             **self._parameters,
         }
         for number, each in enumerate(self._machines.values(), start=1):
-            settings[f"server.{number}"] = f"{endpoint(each, QUORUM_PORT)}:{ELECTION_PORT}"
+            settings[f"server.{number}"] = f"{endpoint(each, self.ports['quorum'])}:{self.ports['election']}"
         return "".join(f"{name}={value}\n" for name, value in settings.items())
 
     async def _report(self, node: str) -> dict[str, str]:
         """Return the fields of the answer to the command `srvr`."""
         async with asking(node):
-            reader, writer = await asyncio.open_connection(self._machines[node].address, CLIENT_PORT)
+            reader, writer = await asyncio.open_connection(self._machines[node].address, self.ports["client"])
             with contextlib.closing(writer):
                 writer.write(b"srvr")
                 lines = (await reader.read()).decode(errors="replace").splitlines()

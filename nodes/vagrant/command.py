@@ -7,6 +7,7 @@ import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
+from harness import environment
 from harness.errors import NodeError
 from nodes.linux.programs import find, search_path
 
@@ -32,7 +33,7 @@ async def run(
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
-        env={**os.environ, "PATH": search_path(), **(env or {})},
+        env={**environment.of_caller(), "PATH": search_path(), **(env or {})},
         start_new_session=True,
         limit=1 << 20,
     )

@@ -62,6 +62,12 @@ def test_nothing_is_overwritten_or_written_elsewhere(folder: Path, name: str) ->
     assert acked(folder, "new-system", name).returncode == 64
 
 
+def test_a_server_that_fails_to_start_ends_the_check_with_its_reason(folder: Path) -> None:
+    (folder / "my-db/server.py").write_text("raise SystemExit('no licence file')")
+    done = acked(folder, "check-system", "./my-db/system.py:MyDbSystem", "--json", "--set", "ready_s=1000")
+    assert "exited with status 1: no licence file" in json.loads(done.stdout)["steps"][0]["detail"]
+
+
 TIME_OUT_FAILS = """try:
             answer = json.loads(await asyncio.wait_for(reader.read(), 1))
         except TimeoutError:
@@ -71,7 +77,10 @@ TIME_OUT_FAILS = """try:
 @pytest.mark.parametrize(
     "edits,found",
     [
-        ({"reply.value[0]": "[]"}, {"read": "wrong"}),
+        (
+            {"reply.value[0]": "[]", 'self.port = self.ports["server"]': "self.port = 7001"},
+            {"ports": "wrong", "read": "wrong"},
+        ),
         (
             {
                 "answer = json.loads(await reader.read())": TIME_OUT_FAILS,

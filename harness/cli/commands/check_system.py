@@ -10,11 +10,12 @@ from pathlib import Path
 
 import click
 
+from harness import environment
 from harness.api import Cluster, ClusterConfig, KeepsConnections, OwnLoop, System
 from harness.cli import host_options, options, steps
 from harness.cli.display import Coloured, Display, print_result
 from harness.scenario import assembly, overrides, scenario_file
-from harness.scenario.scenario import Scenario
+from harness.scenario.scenario import EXTERNAL, Scenario
 from harness.verdict import Verdict, exit_code, merge
 from harness.verify import conformance
 
@@ -46,10 +47,18 @@ def command(
     folder = steps.new_folder(results, scenario.name, scenario.seed)
     sys.stdout.flush()
     kind.enter()
-    config = ClusterConfig(names=assembly.node_names(scenario.nodes), folder=folder, ip=scenario.ip)
+    alarms = asyncio.Queue[str]()
+    config = ClusterConfig(
+        names=assembly.node_names(scenario.nodes),
+        folder=folder,
+        ip=scenario.ip,
+        ports=assembly.ports(system),
+        on_stranger=alarms.put_nowait,
+        on_death=lambda death: alarms.put_nowait(death.description),
+    )
 
     async def main() -> list[conformance.Probed]:
-        return await _probe(scenario, system, kind(config), Display(stderr=as_json))
+        return await _probe(scenario, system, kind(config), alarms, Display(stderr=as_json))
 
     with asyncio.Runner(loop_factory=kind.new_event_loop if isinstance(kind, OwnLoop) else None) as runner:
         probed = runner.run(main())
@@ -61,7 +70,7 @@ def command(
 
 
 async def _probe(
-    scenario: Scenario, system: System, cluster: Cluster, display: Display
+    scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[str], display: Display
 ) -> list[conformance.Probed]:
     probed = []
     async with contextlib.AsyncExitStack() as teardown:
@@ -69,7 +78,9 @@ async def _probe(
         if isinstance(system, KeepsConnections):
             teardown.push_async_callback(system.disconnect)
         await cluster.up()
-        async for each in conformance.probe(scenario, system, cluster):
+        if scenario.machines != EXTERNAL:
+            teardown.enter_context(environment.withheld())
+        async for each in conformance.probe(scenario, system, cluster, alarms):
             probed.append(each)
             state = Coloured(f"{each.state:<10}", _VERDICTS.get(each.state, Verdict.HOLDS))
             display.say(state, f"{each.step:<9} {each.detail}")

@@ -11,6 +11,7 @@ from typing import Any
 import aiomysql
 
 from harness.api import DoesNotExist, OperationFailed, Reply
+from nodes.systems.servers import cannot_connect
 from nodes.systems.sql.connections import Rows
 
 TABLE = "acked_lists"
@@ -86,7 +87,7 @@ class MariaDBClient:
         try:
             self._connection = await aiomysql.connect(**self._parameters, autocommit=True)
         except (aiomysql.Error, OSError) as error:
-            raise OperationFailed(str(error)) from error
+            raise cannot_connect(self._node or "the server", error) from error
         return self._connection
 
 

@@ -41,7 +41,8 @@ class MariaDBServer(SqlServer):
     def __init__(self, machine: Machine, settings: MariaDBSettings, password: str) -> None:
         self.machine = machine
         self.account = ServiceAccount(machine, "mysql", {"MYSQL_PWD": password})
-        self._login = {"host": machine.address, "password": password}
+        self._port = settings.ports["server"]
+        self._login = {"host": machine.address, "port": self._port, "password": password}
         operator = self._login | {"user": "operator", "init_command": "SET sql_notes = 0"}
         self.admin = AdminPool(machine.name, lambda: MariaDBClient(operator), aiomysql.Error)
         self._settings = settings
@@ -74,7 +75,8 @@ class MariaDBServer(SqlServer):
         semi_sync = (
             f"--rpl-semi-sync-slave-enabled={int(self._settings.semi_sync and primary is not self.machine)}"
         )
-        return await self._launch("data", f"--bind-address={self.machine.address}", semi_sync)
+        address = (f"--bind-address={self.machine.address}", f"--port={self._port}")
+        return await self._launch("data", *address, semi_sync)
 
     @override
     async def kill(self) -> None:
@@ -83,7 +85,8 @@ class MariaDBServer(SqlServer):
     @override
     async def back_up(self, source: Machine, name: str) -> None:
         snapshot = ("--single-transaction", "--master-data", "--gtid", "--result-file=partial")
-        await self._run("mariadb-dump", f"--host={source.address}", "--user=operator", *snapshot, "acked")
+        login = (f"--host={source.address}", f"--port={self._port}", "--user=operator")
+        await self._run("mariadb-dump", *login, *snapshot, "acked")
         await self.account.run("mv", "partial", name)
 
     @override
@@ -150,8 +153,9 @@ class MariaDBServer(SqlServer):
         await self._execute(
             "STOP SLAVE",
             "RESET SLAVE ALL",
-            f"CHANGE MASTER TO master_host = '{primary.address}', master_user = 'operator',"
-            f" master_password = '{self._password}', master_use_gtid = slave_pos, master_connect_retry = 1",
+            f"CHANGE MASTER TO master_host = '{primary.address}', master_port = {self._port},"
+            f" master_user = 'operator', master_password = '{self._password}',"
+            " master_use_gtid = slave_pos, master_connect_retry = 1",
             "START SLAVE",
         )
 

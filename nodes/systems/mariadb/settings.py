@@ -4,7 +4,7 @@ from harness.api import Contract, Mode, Options, SettingError, SystemConfig, Vis
 from nodes.systems.releases import Build
 from nodes.systems.sql.settings import FAILOVER_SETTINGS, read_failover, read_parameters
 
-SETTINGS = ("parameters", "visibility", *FAILOVER_SETTINGS, *Build.SETTINGS)
+SETTINGS = ("parameters", "visibility", "ports", *FAILOVER_SETTINGS, *Build.SETTINGS)
 
 _MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)
 _WAIT_POINTS = {"AFTER_SYNC": Visibility.ON_ACK, "AFTER_COMMIT": Visibility.ON_APPLY}
@@ -54,6 +54,7 @@ class MariaDBSettings:
         if point not in _WAIT_POINTS:
             raise SettingError("parameters", f"there is no wait point {point!r}", tuple(_WAIT_POINTS))
         visibility = Visibility(options.choice("visibility", _WAIT_POINTS[point], tuple(Visibility)))
+        self.ports = options.ports(server=3306)
         self.build = Build("mariadb", config.settings)
         self.contract: Contract = contract_for(
             mode, config.nodes, visibility=visibility, failover=read_failover(options)

@@ -21,6 +21,7 @@ class MariaDBSystem(SqlSystem[MariaDBServer]):
         options = Options(config.settings, SETTINGS)
         self._settings = MariaDBSettings(config, options)
         self.origin = self._settings.build.origin
+        self.ports = self._settings.ports
         super().__init__(self._settings.contract, options)
 
     async def stop_applying(self, node: str) -> str:

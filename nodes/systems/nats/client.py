@@ -11,9 +11,8 @@ from nats.errors import Error as NatsError
 from nats.errors import NoRespondersError
 
 from harness.api import DoesNotExist, Machine, NodeError, OperationFailed, Reply
-from nodes.systems.servers import endpoint
+from nodes.systems.servers import cannot_connect, endpoint
 
-CLIENT_PORT = 4222
 STREAM = "acked"
 DIRECT_GET = f"$JS.API.DIRECT.GET.{STREAM}"
 
@@ -34,15 +33,18 @@ class NatsClient:
         self,
         machine: Machine,
         *,
+        port: int,
         batch_reads: bool = False,
         user: str | None = None,
         password: str | None = None,
     ) -> None:
         self._machine = machine
+        self._port = port
         self._batch_reads = batch_reads
         self._user = user
         self._password = password
         self._connection: Connection | None = None
+        self._error: Exception | None = None
 
     async def append(self, key: str, element: int) -> Reply:
         """Publish a message and wait for the acknowledgement, which does not name the server that sent it."""
@@ -83,20 +85,24 @@ class NatsClient:
     async def _connected(self) -> Connection:
         if self._connection is None or not self._connection.is_connected:
             await self.close()
-            self._connection = Connection()
+            self._connection, self._error = Connection(), None
             try:
                 await self._connection.connect(
-                    f"nats://{endpoint(self._machine, CLIENT_PORT)}",
+                    f"nats://{endpoint(self._machine, self._port)}",
                     user=self._user,
                     password=self._password,
                     allow_reconnect=False,
                     max_reconnect_attempts=1,
                     reconnect_time_wait=0,
-                    error_cb=_ignore,
+                    error_cb=self._note,
                 )
             except (NatsError, OSError) as error:
-                raise OperationFailed(f"can't connect to {self._machine.name}") from error
+                raise cannot_connect(self._machine.name, self._error or error) from error
         return self._connection
+
+    async def _note(self, error: Exception) -> None:
+        """Keep the driver's error instead of logging it. After a failed connect it raises only "no servers"."""
+        self._error = error
 
     async def _read(self, key: str, *, batched: bool) -> list[int]:
         """Read a subject by direct gets. A server before 2.11 ignores `batch`, and sends one message."""
@@ -144,7 +150,3 @@ class NatsClient:
 def _subject(key: str) -> str:
     """Return the subject of a list. Dots, spaces and wildcards have a meaning in subjects, so keys are in hex."""
     return f"{STREAM}.{key.encode().hex()}"
-
-
-async def _ignore(error: Exception) -> None:
-    """Keep the driver from logging errors: the history records them."""

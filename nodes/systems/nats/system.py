@@ -29,7 +29,7 @@ from harness.api import (
     contract_for,
     derive,
 )
-from nodes.systems.nats.client import CLIENT_PORT, DIRECT_GET, STREAM, NatsClient
+from nodes.systems.nats.client import DIRECT_GET, STREAM, NatsClient
 from nodes.systems.releases import Build
 from nodes.systems.servers import (
     RoamingClient,
@@ -42,11 +42,11 @@ from nodes.systems.servers import (
     write_file,
 )
 
-ROUTE_PORT = 6222
-MONITOR_PORT = 8222
-
 _OPERATOR = "operator"
-_RESERVED = ("server_name", "listen", "http", "jetstream", "jetstream.store_dir", "cluster", "cluster.listen")
+_RESERVED = (
+    *("server_name", "listen", "port", "http", "http_port", "jetstream", "jetstream.store_dir"),
+    *("cluster", "cluster.listen", "cluster.port"),
+)
 
 
 class NatsSystem:
@@ -62,7 +62,9 @@ class NatsSystem:
     }
 
     def __init__(self, config: SystemConfig) -> None:
-        options = Options(config.settings, (*Build.SETTINGS, "sync_interval", "batch_reads", "parameters"))
+        options = Options(
+            config.settings, (*Build.SETTINGS, "sync_interval", "batch_reads", "parameters", "ports")
+        )
         count = len(config.nodes)
         if count > 5:
             raise SettingError("nodes", f"a stream has at most 5 replicas, not {count}")
@@ -74,7 +76,10 @@ class NatsSystem:
             if not re.fullmatch(r"always|([0-9]+(ms|s|m|h))+", interval):
                 raise SettingError("sync_interval", f"{interval!r} is neither always nor a time such as 2m")
             self._parameters["jetstream.sync_interval"] = interval
-        self._connect = partial(NatsClient, batch_reads=options.flag("batch_reads", False))
+        self.ports = options.ports(client=4222, monitor=8222, cluster=6222)
+        self._connect = partial(
+            NatsClient, port=self.ports["client"], batch_reads=options.flag("batch_reads", False)
+        )
         self._config = config
         self._draws = Draws(derive(config.seed, "bits"))
         self._programs: dict[str, str] = {}
@@ -87,7 +92,7 @@ class NatsSystem:
     async def setup(self, cluster: Cluster) -> None:
         """Find the server on each machine."""
         self._machines = cluster.machines
-        self._admin = _Admin(cluster.machines)
+        self._admin = _Admin(cluster.machines, self.ports)
         for node, machine in cluster.machines.items():
             self._programs[node] = await self._build.program(machine, "nats-server")
 
@@ -218,16 +223,18 @@ class NatsSystem:
     def _configuration(self, machine: Machine) -> dict[str, Any]:
         tree: dict[str, Any] = {
             "server_name": machine.name,
-            "listen": endpoint(machine, CLIENT_PORT),
-            "http": endpoint(machine, MONITOR_PORT),
+            "listen": endpoint(machine, self.ports["client"]),
+            "http": endpoint(machine, self.ports["monitor"]),
             "jetstream": {"store_dir": machine.directory},
             "accounts": {"$SYS": {"users": [{"user": _OPERATOR, "password": self._admin.password}]}},
         }
         if len(self._machines) > 1:
             tree["cluster"] = {
                 "name": "acked",
-                "listen": endpoint(machine, ROUTE_PORT),
-                "routes": [f"nats://{endpoint(each, ROUTE_PORT)}" for each in self._machines.values()],
+                "listen": endpoint(machine, self.ports["cluster"]),
+                "routes": [
+                    f"nats://{endpoint(each, self.ports['cluster'])}" for each in self._machines.values()
+                ],
                 # Any replica may answer a direct get. Kept off the routes, it reads this server's own replica.
                 "permissions": {"import": {"deny": [DIRECT_GET]}, "export": {"deny": [DIRECT_GET]}},
             }
@@ -243,8 +250,9 @@ class NatsSystem:
 class _Admin:
     """The operator's access to the servers: their monitoring pages and the JetStream API. Raises NodeError."""
 
-    def __init__(self, machines: Mapping[str, Machine]) -> None:
+    def __init__(self, machines: Mapping[str, Machine], ports: Mapping[str, int]) -> None:
         self._machines = machines
+        self._ports = ports
         self.password = secrets.token_hex(16)
 
     async def stream_leader(self, node: str) -> Any:
@@ -254,7 +262,7 @@ class _Admin:
         return (await self.monitor(node, "jsz")).get("meta_cluster", {})
 
     async def monitor(self, node: str, page: str) -> Any:
-        url = f"http://{endpoint(self._machines[node], MONITOR_PORT)}/{page}"
+        url = f"http://{endpoint(self._machines[node], self._ports['monitor'])}/{page}"
         async with (
             asking(node, aiohttp.ClientError),
             aiohttp.ClientSession() as http,
@@ -266,7 +274,7 @@ class _Admin:
         """Call the JetStream API. Only the system account may manage servers."""
         manages = method.startswith(("META", "SERVER"))
         user, password = (_OPERATOR, self.password) if manages else (None, None)
-        client = NatsClient(self._machines[node], user=user, password=password)
+        client = NatsClient(self._machines[node], port=self._ports["client"], user=user, password=password)
         try:
             async with asking(node, NatsError, OperationFailed):
                 return await client.request(f"$JS.API.{method}", body)

@@ -104,13 +104,12 @@ class PostgresNode:
         raise OperationFailed("no commit waited for a standby")
 
     def _conninfo(self, user: str, machine: Machine | None = None) -> str:
-        return f"{address_of(machine or self.machine)} user={user} password={self._password}"
+        return f"{self._address_of(machine or self.machine)} user={user} password={self._password}"
 
-
-def address_of(machine: Machine) -> str:
-    """Return the connection string of the server on a machine, without an account."""
-    options = "sslmode=disable gssencmode=disable connect_timeout=3"
-    return f"hostaddr={machine.address} port=5432 dbname=postgres {options}"
+    def _address_of(self, machine: Machine) -> str:
+        """Return the connection string of the server on a machine, without an account."""
+        options = "sslmode=disable gssencmode=disable connect_timeout=3"
+        return f"hostaddr={machine.address} port={self._settings.ports['server']} dbname=postgres {options}"
 
 
 async def packaged_program(machine: Machine, name: str) -> str:

@@ -30,6 +30,7 @@ from harness.api import (
 from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, PostgresNode
 from nodes.systems.postgresql.settings import SETTINGS, PostgresSettings
 from nodes.systems.releases import Build
+from nodes.systems.servers import endpoint
 from nodes.systems.sql.connections import WAIT_S, RoutedClient
 from nodes.systems.sql.settings import require_users
 
@@ -51,8 +52,11 @@ class PatroniSystem:
         self._etcd_v2 = options.choice("etcd_api", "v3", ("v2", "v3")) == "v2"
         if "synchronous_standby_names" in options.mapping("parameters"):
             raise SettingError("parameters", "Patroni sets synchronous_standby_names itself")
-        self._settings = PostgresSettings(config, options, Failover.AUTOMATIC)
+        self._settings = PostgresSettings(
+            config, options, Failover.AUTOMATIC, api=8008, etcd_client=2379, etcd_peer=2380
+        )
         self.origin = self._settings.build.origin
+        self.ports = self._settings.ports
         self._dynamic = _dynamic_configuration(self._settings, options.mapping("patroni"))
         self._password = secrets.token_hex(16)
         self._nodes: dict[str, PostgresNode] = {}
@@ -150,9 +154,17 @@ class PatroniSystem:
         streaming = status.role is Role.PRIMARY and len(status.replicas) == len(self._nodes) - 1
         return streaming and not status.degraded and "*" not in names
 
+    def _endpoint(self, machine: Machine, port: str) -> str:
+        return endpoint(machine, self.ports[port])
+
     def _etcd_command(self, machine: Machine) -> list[str]:
-        members = (f"{name}=http://{_endpoint(node.machine, 2380)}" for name, node in self._nodes.items())
-        peers, clients = f"http://{_endpoint(machine, 2380)}", f"http://{_endpoint(machine, 2379)}"
+        members = (
+            f"{name}=http://{self._endpoint(node.machine, 'etcd_peer')}" for name, node in self._nodes.items()
+        )
+        peers, clients = (
+            f"http://{self._endpoint(machine, 'etcd_peer')}",
+            f"http://{self._endpoint(machine, 'etcd_client')}",
+        )
         return [
             *("etcd", f"--name={machine.name}", "--data-dir=etcd", f"--initial-cluster={','.join(members)}"),
             *(f"--listen-peer-urls={peers}", f"--initial-advertise-peer-urls={peers}"),
@@ -163,14 +175,14 @@ class PatroniSystem:
 
     def _configuration(self, node: PostgresNode) -> dict[str, Any]:
         login = {"username": "postgres", "password": self._password}
-        api, server = _endpoint(node.machine, 8008), _endpoint(node.machine, 5432)
+        api, server = self._endpoint(node.machine, "api"), self._endpoint(node.machine, "server")
         options = (option.partition("=") for option in (*INITDB_OPTIONS, "auth=scram-sha-256", "no-sync"))
         return {
             "scope": "acked",
             "name": node.machine.name,
             "restapi": {"listen": api, "connect_address": api, "authentication": login},
             "etcd" if self._etcd_v2 else "etcd3": {
-                "hosts": [_endpoint(other.machine, 2379) for other in self._nodes.values()]
+                "hosts": [self._endpoint(other.machine, "etcd_client") for other in self._nodes.values()]
             },
             "watchdog": {"mode": "off"},  # a real watchdog would reset the host
             "bootstrap": {
@@ -207,7 +219,3 @@ def _dynamic_configuration(settings: PostgresSettings, overrides: Mapping[str, A
     if clashes := sorted(derived.keys() & overrides.keys()):
         raise SettingError("patroni", f"{clashes[0]} follows from the mode, k and parameters")
     return {"ttl": 20, "loop_wait": 1, "retry_timeout": 6, **overrides, **derived}
-
-
-def _endpoint(machine: Machine, port: int) -> str:
-    return f"[{machine.address}]:{port}" if ":" in machine.address else f"{machine.address}:{port}"

@@ -6,7 +6,7 @@ from typing_extensions import override
 
 from harness.api import Machine, NodeError, Process
 from nodes.systems.postgresql.client import PostgresClient
-from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, PostgresNode, address_of, packaged_program
+from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, PostgresNode, packaged_program
 from nodes.systems.sql.connections import WAIT_S, AdminPool
 from nodes.systems.sql.system import SqlServer
 
@@ -24,8 +24,9 @@ class PostgresServer(PostgresNode, SqlServer):
             await self._initialize()
         parameters = self._settings.parameters | {
             "listen_addresses": self.machine.address,
+            "port": str(self._settings.ports["server"]),
             "cluster_name": self.machine.name,  # also the standby's name in synchronous_standby_names
-            "primary_conninfo": address_of(primary),
+            "primary_conninfo": self._address_of(primary),
         }
         lines = (f"{name} = '{_escaped(value)}'\n" for name, value in parameters.items())
         await self.account.write("data/postgresql.conf", "".join(lines))
@@ -49,7 +50,7 @@ class PostgresServer(PostgresNode, SqlServer):
         keepalives = "keepalives_idle=2 keepalives_interval=1 keepalives_count=3"
         options = ("--checkpoint=fast", "--no-sync", "--no-manifest", "--pgdata=partial")
         await self.account.run("rm", "-rf", name, "partial")
-        await self.account.run(program, *options, f"--dbname={address_of(source)} {keepalives}")
+        await self.account.run(program, *options, f"--dbname={self._address_of(source)} {keepalives}")
         await self.account.run("mv", "partial", name)
 
     @override
@@ -85,7 +86,7 @@ class PostgresServer(PostgresNode, SqlServer):
 
     @override
     async def follow(self, primary: Machine) -> None:
-        await self.set_parameter("primary_conninfo", address_of(primary))
+        await self.set_parameter("primary_conninfo", self._address_of(primary))
 
     async def set_parameter(self, name: str, value: str) -> None:
         """Change a parameter of the running server, and wait until the server shows the new value."""

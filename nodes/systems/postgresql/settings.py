@@ -7,7 +7,7 @@ from harness.api import Contract, Failover, Mode, Options, SettingError, SystemC
 from nodes.systems.releases import Build
 from nodes.systems.sql.settings import read_parameters
 
-SETTINGS = ("k", "parameters", "warnings", "cancel_after_ms", *Build.SETTINGS)
+SETTINGS = ("k", "parameters", "warnings", "cancel_after_ms", "ports", *Build.SETTINGS)
 
 _RESERVED = ("listen_addresses", "port", "data_directory", "hba_file", "primary_conninfo", "cluster_name")
 
@@ -30,9 +30,13 @@ _STANDBY_NAMES = re.compile(r"(?:(?:ANY|FIRST)\s+)?([0-9]{1,4})\s*\(.+\)", re.IG
 
 
 class PostgresSettings:
-    """The checked settings of a scenario; raises SettingError if the parameters contradict the mode."""
+    """The checked settings of a scenario; raises SettingError if the parameters contradict the mode.
 
-    def __init__(self, config: SystemConfig, options: Options, failover: Failover) -> None:
+    `ports` are the default ports of the programs that run beside the server.
+    """
+
+    def __init__(self, config: SystemConfig, options: Options, failover: Failover, **ports: int) -> None:
+        self.ports = options.ports(server=5432, **ports)
         mode, standbys = config.mode, len(config.nodes) - 1
         if mode is Mode.HYBRID:
             others = tuple(other for other in Mode if other is not mode)

@@ -21,6 +21,7 @@ class PostgresSystem(SqlSystem[PostgresServer]):
         options = Options(config.settings, (*SETTINGS, *FAILOVER_SETTINGS))
         self._settings = PostgresSettings(config, options, read_failover(options))
         self.origin = self._settings.build.origin
+        self.ports = self._settings.ports
         super().__init__(self._settings.contract, options)
 
     async def cancel_waits(self, node: str) -> str:

@@ -11,8 +11,6 @@ from redis.exceptions import BusyLoadingError, RedisError, ResponseError
 from harness.api import Machine, NodeError, OperationFailed, Reply
 from nodes.systems.servers import asking
 
-SERVER_PORT = 6379
-
 
 class ReplicaWait(Struct, frozen=True, kw_only=True):
     """The WAIT that follows each write. With `ignore_count` the client does not look at the answer."""
@@ -25,8 +23,9 @@ class ReplicaWait(Struct, frozen=True, kw_only=True):
 class RedisClient:
     """A client that stays with the server that `locate` returns, until a command fails there."""
 
-    def __init__(self, locate: Callable[[], Awaitable[Machine]], wait: ReplicaWait | None) -> None:
+    def __init__(self, locate: Callable[[], Awaitable[Machine]], port: int, wait: ReplicaWait | None) -> None:
         self._locate = locate
+        self._port = port
         self._wait = wait
         self._node = ""
         self._connection: Connection | None = None
@@ -61,7 +60,7 @@ class RedisClient:
         if self._connection is None or not self._connection.is_connected:
             try:
                 machine = await self._locate()
-                self._node, self._connection = machine.name, _connection(machine, SERVER_PORT)
+                self._node, self._connection = machine.name, _connection(machine, self._port)
                 await _exchange(self._connection, "PING")
             except (NodeError, RedisError) as error:
                 raise OperationFailed(f"can't connect: {error}") from error
@@ -72,7 +71,7 @@ class RedisClient:
             raise OperationFailed(f"{self._node}: {error}") from error
 
 
-async def ask(machine: Machine, *command: str | int, port: int = SERVER_PORT) -> Any:
+async def ask(machine: Machine, port: int, *command: str | int) -> Any:
     """Send a command of the operator over a connection of its own; raises NodeError."""
     connection = _connection(machine, port)
     try:

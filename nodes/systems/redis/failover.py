@@ -5,11 +5,9 @@ import ipaddress
 from collections.abc import Mapping
 
 from harness.api import NodeError, ReplicaGroup
-from nodes.systems.redis.client import SERVER_PORT, ask
+from nodes.systems.redis.client import ask
 from nodes.systems.redis.server import RedisServer
 from nodes.systems.servers import until, write_file
-
-SENTINEL_PORT = 26379
 
 _SERVICE = "acked"
 
@@ -25,8 +23,9 @@ class OperatedGroup(ReplicaGroup):
 class SentinelGroup:
     """A Sentinel beside each server. Sentinels and servers keep their roles in their configuration files."""
 
-    def __init__(self, servers: Mapping[str, RedisServer], *, silence_s: float) -> None:
+    def __init__(self, servers: Mapping[str, RedisServer], *, port: int, silence_s: float) -> None:
         self._servers = servers
+        self._port = port
         self._silence_ms = round(silence_s * 1000)
         self._newest = (next(iter(servers)), 0)
 
@@ -41,9 +40,10 @@ class SentinelGroup:
             await server.start(primary)
             lines = (
                 f"bind {machine.address}",
+                f"port {self._port}",
                 "protected-mode no",
                 f"sentinel announce-ip {machine.address}",
-                f"sentinel monitor {_SERVICE} {primary.address} {SERVER_PORT} {len(self._servers) // 2 + 1}",
+                f"sentinel monitor {_SERVICE} {primary.address} {server.port} {len(self._servers) // 2 + 1}",
                 f"sentinel down-after-milliseconds {_SERVICE} {self._silence_ms}",
                 f"sentinel failover-timeout {_SERVICE} {2 * self._silence_ms}",
             )
@@ -80,15 +80,15 @@ class SentinelGroup:
             await self._ask(node, "FAILOVER")
             return False
 
-        machine = self._servers[node].machine
-        _, priority = await ask(machine, "CONFIG", "GET", "replica-priority")
-        await ask(machine, "CONFIG", "SET", "replica-priority", 1)
+        server = self._servers[node]
+        _, priority = await server.ask("CONFIG", "GET", "replica-priority")
+        await server.ask("CONFIG", "SET", "replica-priority", 1)
         try:
             await until(f"Sentinel to promote {node}", chosen)
         finally:
             with contextlib.suppress(NodeError):
-                await ask(machine, "CONFIG", "SET", "replica-priority", priority)
-                await ask(machine, "CONFIG", "REWRITE")
+                await server.ask("CONFIG", "SET", "replica-priority", priority)
+                await server.ask("CONFIG", "REWRITE")
 
     async def compare(self, one: str, other: str) -> int | None:
         """Compare the offsets of two servers; None unless they belong to the same replication stream."""
@@ -102,7 +102,7 @@ class SentinelGroup:
         return dict(zip(fields[::2], fields[1::2], strict=True))
 
     async def _ask(self, node: str, command: str) -> list[str]:
-        return list(await ask(self._servers[node].machine, "SENTINEL", command, _SERVICE, port=SENTINEL_PORT))
+        return list(await ask(self._servers[node].machine, self._port, "SENTINEL", command, _SERVICE))
 
 
 def node_at(servers: Mapping[str, RedisServer], address: str) -> str:

@@ -2,9 +2,10 @@
 
 import json
 from collections.abc import Mapping
+from typing import Any
 
 from harness.api import Machine, MissingError, NamedProcesses, Process
-from nodes.systems.redis.client import SERVER_PORT, ask
+from nodes.systems.redis.client import ask
 from nodes.systems.servers import Parameter, output_of, write_file
 
 _PROCESS = "server"
@@ -18,9 +19,12 @@ return count
 class RedisServer:
     """One server, with its data and its configuration file in `folder`."""
 
-    def __init__(self, machine: Machine, program: str, parameters: Mapping[str, Parameter]) -> None:
+    def __init__(
+        self, machine: Machine, program: str, port: int, parameters: Mapping[str, Parameter]
+    ) -> None:
         self.machine = machine
         self.program = program
+        self.port = port
         self.folder = f"{machine.directory}/redis"
         self._file = f"{self.folder}/redis.conf"
         self._parameters = parameters
@@ -51,26 +55,31 @@ class RedisServer:
 
     async def position(self) -> int:
         """Return the number of elements in all lists. The replication offset does not survive a restart."""
-        return int(await ask(self.machine, "EVAL", _COUNT_ELEMENTS, 0))
+        return int(await self.ask("EVAL", _COUNT_ELEMENTS, 0))
 
     async def promote(self) -> None:
         """Stop replicating, which also makes the server accept writes."""
-        await ask(self.machine, "REPLICAOF", "NO", "ONE")
+        await self.ask("REPLICAOF", "NO", "ONE")
 
     detach = promote
 
     async def follow(self, primary: Machine) -> None:
         """Replicate from `primary`."""
-        await ask(self.machine, "REPLICAOF", primary.address, SERVER_PORT)
+        await self.ask("REPLICAOF", primary.address, self.port)
 
     async def info(self, section: str) -> dict[str, str]:
         """Return the fields of a section of INFO."""
-        lines = (await ask(self.machine, "INFO", section)).splitlines()
+        lines = (await self.ask("INFO", section)).splitlines()
         return dict(line.split(":", 1) for line in lines if ":" in line)
+
+    async def ask(self, *command: str | int) -> Any:
+        """Send a command of the operator; raises NodeError."""
+        return await ask(self.machine, self.port, *command)
 
     async def _configure(self, primary: Machine) -> None:
         settings = {
             "bind": self.machine.address,
+            "port": self.port,
             "replica-announce-ip": self.machine.address,
             "protected-mode": "no",
             "dir": json.dumps(self.folder, ensure_ascii=False),
@@ -81,7 +90,7 @@ class RedisServer:
             **self._parameters,
         }
         if primary.name != self.machine.name:
-            settings["replicaof"] = f"{primary.address} {SERVER_PORT}"
+            settings["replicaof"] = f"{primary.address} {self.port}"
         lines = (f"{name} {_text(value)}\n" for name, value in settings.items())
         await write_file(self.machine, self._file, "".join(lines))
 

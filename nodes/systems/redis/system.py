@@ -22,7 +22,7 @@ from nodes.systems.redis.server import RedisServer
 from nodes.systems.releases import Build
 from nodes.systems.servers import require_mode, server_parameters, until
 
-_SETTINGS = ("failover", "failover_after_s", "wait", "wait_ms", "ignore_count", "parameters")
+_SETTINGS = ("failover", "failover_after_s", "wait", "wait_ms", "ignore_count", "parameters", "ports")
 _RESERVED = ("bind", "port", "dir", "replicaof", "slaveof", "daemonize")
 
 
@@ -37,6 +37,9 @@ class RedisSystem:
         self.origin = self._build.origin
         self._parameters = server_parameters(options, _RESERVED)
         self._failover = options.choice("failover", "manual", ("manual", "automatic", "sentinel"))
+        self.ports = options.ports(
+            server=6379, **({"sentinel": 26379} if self._failover == "sentinel" else {})
+        )
         self._silence_s = options.number("failover_after_s", 2.0, above=0, below=3600)
         self._wait = ReplicaWait(
             replicas=options.whole("wait", 1 if config.mode is Mode.SEMI_SYNC_MEMORY else 0),
@@ -70,10 +73,10 @@ class RedisSystem:
         name, servers = f"{self.name}-server", {}
         for node, machine in cluster.machines.items():
             program = await self._build.program(machine, name)
-            servers[node] = RedisServer(machine, program, self._parameters)
+            servers[node] = RedisServer(machine, program, self.ports["server"], self._parameters)
         self._group: OperatedGroup | SentinelGroup
         if self._failover == "sentinel":
-            self._group = SentinelGroup(servers, silence_s=self._silence_s)
+            self._group = SentinelGroup(servers, port=self.ports["sentinel"], silence_s=self._silence_s)
         else:
             self._group = OperatedGroup(servers.values(), self.contract(), silence_s=self._silence_s)
         self._servers = servers
@@ -129,7 +132,7 @@ class RedisSystem:
             informant = self._config.nodes[process % len(self._servers)]
             return self._servers[node or (await self._group.view(informant))[0]].machine
 
-        return RedisClient(locate, self._wait if self._wait.replicas else None)
+        return RedisClient(locate, self.ports["server"], self._wait if self._wait.replicas else None)
 
     async def disconnect(self) -> None:
         """Stop watching the primary."""

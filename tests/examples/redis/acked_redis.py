@@ -27,6 +27,7 @@ from harness.api import (
     NodeError,
     NodeStatus,
     OperationFailed,
+    Options,
     Reply,
     Role,
     SettingError,
@@ -34,13 +35,12 @@ from harness.api import (
     contract_for,
 )
 
-PORT = 6379
 UP_S = 10.0
 """How long a server may take until it answers."""
 
 
 class RedisSystem:
-    """Redis with one primary. Setting: `appendfsync` (always, everysec or no)."""
+    """Redis with one primary. Settings: `appendfsync` (always, everysec or no) and `ports`."""
 
     name = "redis"
 
@@ -49,12 +49,10 @@ class RedisSystem:
             raise SettingError(
                 "mode", f"redis acknowledges before it replicates, so not {config.mode}", ("async",)
             )
-        for field in config.settings:
-            if field != "appendfsync":
-                raise SettingError(field, f"unknown setting {field!r}", ("appendfsync",))
-        self._fsync = config.settings.get("appendfsync", "always")
-        if self._fsync not in ("always", "everysec", "no"):
-            raise SettingError("appendfsync", f"{self._fsync!r} is not allowed", ("always", "everysec", "no"))
+        options = Options(config.settings, ("appendfsync", "ports"))
+        self._fsync = options.choice("appendfsync", "always", ("always", "everysec", "no"))
+        self.ports = options.ports(server=6379)
+        self.port = self.ports["server"]
         self._nodes = config.nodes
         self._primary = config.nodes[0]
         self._addresses: dict[str, str] = {}
@@ -72,12 +70,12 @@ class RedisSystem:
         made = await machine.run(["mkdir", "-p", f"{machine.directory}/redis"])
         if made.returncode != 0:
             raise NodeError(f"{machine.name}: {made.stderr.decode(errors='replace').strip()}")
-        argv = ["redis-server", "--port", str(PORT), "--bind", machine.address, "--protected-mode", "no"]
+        argv = ["redis-server", "--port", str(self.port), "--bind", machine.address, "--protected-mode", "no"]
         argv += ["--replica-announce-ip", machine.address]  # a host may have several
         argv += ["--dir", f"{machine.directory}/redis", "--save", "", "--appendonly", "yes"]
         argv += ["--appendfsync", self._fsync, "--repl-diskless-sync-delay", "0"]
         if machine.name != self._primary:
-            argv += ["--replicaof", self._addresses[self._primary], str(PORT)]
+            argv += ["--replicaof", self._addresses[self._primary], str(self.port)]
         await machine.start("redis", argv)
 
     async def form(self) -> None:
@@ -116,7 +114,7 @@ class RedisSystem:
             if other != node:
                 with contextlib.suppress(NodeError):
                     async with self._admin(other) as server:
-                        await server.execute_command("REPLICAOF", self._addresses[node], PORT)
+                        await server.execute_command("REPLICAOF", self._addresses[node], self.port)
 
     def client(self, *, process: int, node: str | None = None) -> "RedisClient":
         """Return a client of one node, or of whoever is the primary when it is used."""
@@ -143,7 +141,7 @@ class RedisSystem:
 
     @contextlib.asynccontextmanager
     async def _admin(self, node: str) -> Any:
-        server = connection_to(self._addresses[node])
+        server = connection_to(self._addresses[node], self.port)
         try:
             yield server
         except (RedisError, OSError) as error:
@@ -183,7 +181,7 @@ class RedisClient:
         name, address = self._system.address_of(self._node)
         if name != self._name:  # another one is the primary now
             await self.close()
-            self._name, self._server = name, connection_to(address)
+            self._name, self._server = name, connection_to(address, self._system.port)
         assert self._server is not None, "a client has a server once it has its name"
         try:
             await self._server.initialize()
@@ -198,11 +196,11 @@ class RedisClient:
         return Reply(value=value, node=name)
 
 
-def connection_to(address: str) -> Redis:
+def connection_to(address: str, port: int) -> Redis:
     """Return a connection that gives up soon, and that never sends a command twice."""
     return Redis(
         host=address,
-        port=PORT,
+        port=port,
         single_connection_client=True,
         socket_connect_timeout=0.5,
         socket_timeout=2.0,

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from acked_redis import PORT, RedisSystem
+from acked_redis import RedisSystem
 
 from harness.api import Client, ClientProgram, Cluster, SystemConfig
 
@@ -22,6 +22,6 @@ class GoRedis(RedisSystem):
     def client(self, *, process: int, node: str | None = None) -> Client:
         def server() -> dict[str, str]:
             name, address = self.address_of(node)
-            return {"node": name, "host": address, "port": str(PORT)}
+            return {"node": name, "host": address, "port": str(self.port)}
 
         return self._program.client(server)

@@ -20,6 +20,7 @@ pytestmark = [
 
 @contextlib.asynccontextmanager
 async def running(kind, cluster, **settings):
+    settings["ports"] = {"server": 15000}  # the cases of `acked calibrate` have the default port
     system = kind(SystemConfig(mode=Mode.SEMI_SYNC, nodes=tuple(cluster.machines), settings=settings, seed=0))
     await system.setup(cluster)
     try:

@@ -79,7 +79,7 @@ async def promotion_and_outcomes(system, cluster):
 
 
 async def etcd(cluster):
-    async with running("etcd", Mode.QUORUM, cluster) as system:
+    async with running("etcd", Mode.QUORUM, cluster, ports={"client": 15000, "peer": 15001}) as system:
         await promotion_and_outcomes(system, cluster)
         await cluster.machines["n2"].kill()
         roaming = system.client(process=0)
@@ -108,7 +108,8 @@ async def jetstream(cluster):
 
 
 async def sentinel(cluster):
-    async with running("redis", Mode.ASYNC, cluster, failover="sentinel") as system:
+    ports = {"server": 15000, "sentinel": 15001}
+    async with running("redis", Mode.ASYNC, cluster, failover="sentinel", ports=ports) as system:
         await promotion_and_outcomes(system, cluster)
 
 

@@ -46,6 +46,10 @@ def test_the_contract_follows_from_the_settings(scenario, copies, failover, read
         (("redis", "semi_sync_memory", 3, {"wait": 3}), "wait"),
         (("redis", "async", 3, {"parameters": {"save": "1 1\nbind *"}}), "parameters"),
         (("litestream", "async", 3, {}), "nodes"),
+        (("etcd", "quorum", 3, {"ports": {"client": 2380}}), "ports"),
+        (("etcd", "quorum", 3, {"ports": {"server": 1}}), "ports"),
+        (("redis", "async", 3, {"ports": {"server": 65536}}), "ports"),
+        (("reference", "async", 3, {"ports": 7000}), "ports"),
     ],
 )
 def test_a_setting_that_the_system_cannot_honour_is_refused(scenario, field):

@@ -1,0 +1,80 @@
+"""The caller's variables reach no client, and a system that can't be reached says why."""
+
+import asyncio
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from fakes import FakeSystem
+from test_lifecycle import Play
+
+from harness import environment
+from harness.api import ClientProgram, NodeError, NodeStatus, Verdict
+
+ECHO = """
+import json, os, sys
+for line in sys.stdin:
+    value = [dict(os.environ), os.listdir(os.environ["HOME"])]
+    print(json.dumps({"id": json.loads(line)["id"], "outcome": "ok", "value": value}), flush=True)
+"""
+
+
+@pytest.mark.parametrize(("machines", "seen"), [("local", None), ("external", "mine")])
+def test_only_clients_of_an_external_database_see_the_callers_variables(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, machines: str, seen: str | None
+) -> None:
+    monkeypatch.setenv("ANY_DRIVERS_OPTION", "mine")
+    play, found = Play(tmp_path, machines=machines), set()
+
+    async def look(client: Any, value: int) -> None:
+        found.add((os.environ.get("ANY_DRIVERS_OPTION"), environment.of_caller()["ANY_DRIVERS_OPTION"]))
+
+    play.system.before_append = look  # type: ignore[assignment]
+    play.act()
+    assert found == {(seen, "mine")}
+    assert os.environ["ANY_DRIVERS_OPTION"] == "mine"
+
+
+def test_a_client_program_gets_only_what_it_is_given(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("JAVA_TOOL_OPTIONS", "-Xmx1m")
+    program = ClientProgram([sys.executable, "-c", ECHO], env={"GIVEN": "1"})
+
+    async def main() -> Any:
+        try:
+            return (await program.request({"f": "hello"})).value
+        finally:
+            await program.stop()
+
+    variables, home = asyncio.run(main())
+    assert (sorted(variables), home) == (["GIVEN", "HOME", "LANG", "PATH"], [])
+    assert not Path(variables["HOME"]).exists()
+
+
+@pytest.mark.cluster
+@pytest.mark.root
+@pytest.mark.skipif(os.geteuid() != 0, reason="an ordinary user's machines have no other users")
+def test_the_variables_of_libpq_change_nothing(tmp_path: Path) -> None:
+    (tmp_path / "s.yaml").write_text("{name: s, system: postgresql, mode: async, nodes: 1, time_limit_s: 1}")
+    hostile = {"PGOPTIONS": "-c default_transaction_read_only=on", "PGSERVICE": "none"}
+    command = [sys.executable, "-m", "harness", "run", "s.yaml"]
+    done = subprocess.run(command, cwd=tmp_path, env=os.environ | hostile, capture_output=True, check=False)
+    assert done.returncode == 0, done
+
+
+class Unreachable(FakeSystem):
+    async def form(self) -> None:
+        await asyncio.Event().wait()
+
+    async def status(self, node: str) -> NodeStatus:
+        raise NodeError(f"{node}: wrong password")
+
+
+def test_a_start_that_times_out_says_why_the_nodes_give_no_status(tmp_path: Path) -> None:
+    play = Play(tmp_path, ready_s=0.1)
+    play.system = Unreachable()
+    result = play.act()
+    assert result.verdict is Verdict.ERROR
+    assert "took more than 0.1 s; no status from n1: wrong password; no status from n2" in str(result.error)

@@ -1,0 +1,83 @@
+"""A server that can't start says why, and so does a client that can't connect."""
+
+import asyncio
+import socket
+from types import SimpleNamespace
+
+import pytest
+from local_cluster import on_cluster, until
+
+from harness import plugins
+from harness.api import Mode, OperationFailed, SystemConfig
+from nodes.output import reason_among
+from nodes.systems.etcd import EtcdClient
+from nodes.systems.mariadb.client import MariaDBClient
+from nodes.systems.nats.client import NatsClient
+from nodes.systems.zookeeper import ZooKeeperClient
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        """*LOG:  unrecognized configuration parameter "x" in file "postgresql.conf" line 13
+FATAL:  configuration file "postgresql.conf" contains errors""",
+        """FATAL:  the database system is starting up
+*PANIC:  could not locate a valid checkpoint record
+LOG:  database system is shut down""",
+        """*0 [ERROR] Can't init tc log
+0 [ERROR] Aborting""",
+        """*flag provided but not defined: -x
+Usage:
+  --strict: reject an invalid value""",
+        """*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***
+>>> 'x 1'
+*Bad directive or wrong number of arguments""",
+        """*java.io.IOException: No snapshot found
+ at org.apache.zookeeper.server.ZKDatabase.loadDataBase""",
+    ],
+)
+def test_the_line_that_says_why_is_found(log):
+    lines = log.splitlines()
+    (marked,) = (line for line in lines if line.startswith("*") and not line.startswith("**"))
+    assert reason_among([line[1:] if line is marked else line for line in lines]) == marked[1:]
+
+
+async def redis_at_a_foreign_address(cluster, deaths):
+    config = SystemConfig(mode=Mode.ASYNC, nodes=("n1",), settings={}, seed=0)
+    system, machine = plugins.load("acked.systems", "redis")(config), cluster.machines["n1"]
+    machine.address = "192.0.2.1"
+    await system.setup(cluster)
+    await system.start(machine)
+    await until(lambda: bool(deaths), "the server's death")
+    await system.disconnect()
+    assert "Cannot assign requested address" in deaths[0].last_line
+
+
+@pytest.mark.cluster
+@pytest.mark.redis
+def test_the_reason_may_be_on_standard_output(tmp_path):
+    on_cluster(redis_at_a_foreign_address, tmp_path, machines=1)
+
+
+def mariadb_client(machine, *, port):
+    return MariaDBClient({"host": machine.address, "port": port}, node=machine.name)
+
+
+@pytest.mark.parametrize("connect", [EtcdClient, NatsClient, ZooKeeperClient, mariadb_client])
+def test_a_client_that_cannot_connect_says_why(connect):
+    async def main(port):
+        client = connect(SimpleNamespace(name="n1", address="127.0.0.1"), port=port)
+        try:
+            while True:  # ZooKeeper's driver connects in a thread, which may be late
+                with pytest.raises(OperationFailed) as failure:
+                    await client.get("key")
+                if not str(failure.value).endswith("no answer"):
+                    return str(failure.value)
+        finally:
+            await client.close()
+
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        message = asyncio.run(asyncio.wait_for(main(closed.getsockname()[1]), 60))
+    assert message.startswith("can't connect to n1: ")
+    assert "refused" in message

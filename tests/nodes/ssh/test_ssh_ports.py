@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from lab import USER, Lab
 from local_cluster import Lines, on_cluster
+from msgspec.structs import replace
 
 from harness.api import ClusterConfig, Hosts, NodeError, Observer, UsageError, Verdict
 from harness.record.recording import Recording
@@ -54,7 +55,7 @@ SHIPPED = {
     "system: mariadb, mode: async": ("10.77.0.1", 3306),
     "system: etcd, mode: quorum": ("10.77.0.1", 2379, 2380),
     "system: zookeeper, mode: quorum": ("10.77.0.1", 2181, 2888, 3888),
-    "system: nats, mode: async": ("10.77.0.1", 4222, 8222, 6222),
+    "system: nats, mode: quorum": ("10.77.0.1", 4222, 8222, 6222),
 }
 
 
@@ -63,8 +64,12 @@ async def run(lab: Lab, fields: str, hosts: Hosts) -> tuple[RunContext, RunResul
     folder = lab.folder / f"run-{len(list(lab.folder.iterdir()))}"
     folder.mkdir()
     faults = [assembly.fault(step, system) for step in scenario.faults]
-    recording, kind = Recording(folder, scenario, system, workload), assembly.machine_kind(scenario, hosts)
-    context = RunContext(recording, kind, faults, Interrupts(), Observer())
+
+    def machines(config: ClusterConfig) -> SshCluster:
+        """Make as many as the lab has: one is enough for a run that must not start."""
+        return SshCluster(replace(config, names=config.names[: len(hosts.hosts)]), hosts)
+
+    context = RunContext(Recording(folder, scenario, system, workload), machines, faults, Interrupts(), Observer())
     return context, await running.execute(context)
 
 
@@ -80,7 +85,7 @@ async def there_before(local: LocalCluster) -> None:
     lab = await Lab.build(local)
     for fields, (address, *ports) in SHIPPED.items():
         lines = await stranger(lab, address, *ports)
-        context, result = await run(lab, f"nodes: 1, {fields}", lab.hosts())
+        context, result = await run(lab, fields, lab.hosts())
         assert sorted((assembly.ports(context.system) or {}).values()) == sorted(ports)
         assert result.verdict is Verdict.ERROR
         port = next(port for port in ports if f"n1 (10.77.0.1): port {port} is in use" in str(result.error))

@@ -53,7 +53,8 @@ async def strangers(local: LocalCluster) -> None:
     addresses = ("10.77.0.1", "fd77::1")
     await host.start("another", ["python3", "-c", SERVE, "8001"], on_line=lines)
     await lines.wait_for(b"serves")
-    cluster = SshCluster(ClusterConfig(names=("n1", "n2"), folder=lab.folder / "run"), lab.hosts())
+    config = ClusterConfig(names=("n1", "n2"), folder=lab.folder / "run", ports={"used": 8000, "free": 8003})
+    cluster = SshCluster(config, lab.hosts())
     try:
         await cluster.up()
         assert not cluster.exposed
@@ -72,6 +73,13 @@ async def strangers(local: LocalCluster) -> None:
             assert await visit(stranger, address, 22) == "SSH-2"
         done = await cluster.machines["n1"].run(["python3", "-c", VISIT, stranger.address, "22"])
         assert done.stdout == b"SSH-2\n", "whom the system asks may answer"
+        taker = Lines()
+        await host.start("taker", ["python3", "-c", SERVE, "8003"], on_line=taker)
+        await taker.wait_for(b"serves")
+        for address in addresses:
+            assert await visit(peer, address, 8003) == "ConnectionRefusedError", "the server is not the run's"
+            assert await visit(stranger, address, 8003) == "hello", "its own users still reach it"
+        assert await visit(host, "127.0.0.1", 8003) == "ConnectionRefusedError"
         assert "/acked-" in await lab.left_behind("n1"), "its control group"
     finally:
         await cluster.down()

@@ -69,7 +69,9 @@ async def run(lab: Lab, fields: str, hosts: Hosts) -> tuple[RunContext, RunResul
         """Make as many as the lab has: one is enough for a run that must not start."""
         return SshCluster(replace(config, names=config.names[: len(hosts.hosts)]), hosts)
 
-    context = RunContext(Recording(folder, scenario, system, workload), machines, faults, Interrupts(), Observer())
+    context = RunContext(
+        Recording(folder, scenario, system, workload), machines, faults, Interrupts(), Observer()
+    )
     return context, await running.execute(context)
 
 

@@ -74,10 +74,8 @@ def with_traceback(error: PluginError, folder: Path) -> PluginError:
 def print_run(result: RunResult, run: Recording, *, as_json: bool) -> int:
     """Print the result of one run and return the exit code."""
     lines = list(summary_text.lines(result, short=sys.stdout.isatty()))
-    can_be_judged = (run.folder / run_folder.HISTORY_FILE).is_file() and not (
-        run.state and run.state.stranger
-    )
-    if result.skipped is None and not result.checks and can_be_judged:
+    unjudged = result.skipped is None and not result.checks and not (run.state and run.state.stranger)
+    if unjudged and (run.folder / run_folder.HISTORY_FILE).is_file():
         lines.append(f"  not judged; {check_hint(run)}")
     lines.append(last_line(run.folder))
     print_result(summary.summarise(result, folder=run.folder), lines, as_json=as_json)

@@ -121,6 +121,7 @@ async def _recorded_phases(run: RunContext, stack: contextlib.ExitStack) -> None
 
 
 async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> None:
+    """Withhold the caller's variables until `stack` closes, but not yet from `up`: a login may need them."""
     generator = phases.reserve_writes(run)
     await phases.up(run)
     if not run.simulated and run.scenario.machines != EXTERNAL:

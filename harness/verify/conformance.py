@@ -50,7 +50,7 @@ class _Wrong(Exception):
 
 
 class _Alarm(Exception):
-    """A server has died, or has lost its port."""
+    """A server has died, or has lost its port. The arguments are the step's state and detail."""
 
 
 class _Missing(Exception):
@@ -62,15 +62,16 @@ class _NotTried(Exception):
 
 
 async def probe(
-    scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[str]
+    scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[api.Death | str]
 ) -> AsyncIterator[Probed]:
     """Yield the result of each step. The cluster must be up; the caller tears it down.
 
-    `alarms` receives a message when a server dies, or when a stranger takes its port. That ends the check.
+    `alarms` receives each death of a server, and the message about a stranger on its port. Both end the check.
     """
 
     async def alarm() -> None:
-        raise _Alarm(await alarms.get())
+        cause = await alarms.get()
+        raise _Alarm("not tried", cause) if isinstance(cause, str) else _Alarm("wrong", cause.description)
 
     subject, blocked = _Subject(scenario, system, cluster), None
     for name, step, vital in _STEPS:
@@ -81,7 +82,7 @@ async def probe(
             async with asyncio.timeout(scenario.ready_s + 2 * scenario.recovery_s + 3 * ANSWER_S):
                 result = Probed(name, "ok", await unless(alarm(), step(subject)))
         except _Alarm as error:
-            result, blocked = Probed(name, "wrong", str(error)), name
+            result, blocked = Probed(name, *error.args), name
         except _Missing as error:
             result = Probed(name, "missing", str(error))
         except (_NotTried, api.MissingError) as error:

@@ -6,6 +6,7 @@ which are not evidence.
 
 To strangers (hosts that are neither nodes nor clients), the ports of the run's processes look closed. The kernel
 recognizes these processes by their control group, so other services of the host stay reachable.
+
 In turn, the cluster reaches only these processes on the system's ports. The kernel decides that for each packet,
 so a server that takes such a port between a kill and the restart receives nothing.
 

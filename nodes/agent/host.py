@@ -40,7 +40,7 @@ class MachineSpec(TypedDict):
 
     `everyone` has all addresses of the cluster and its clients. `clients` is the clients' address as this host
     sees it. `device` is the block device for the disk; if it is empty, the disk is a file. `ports` are the
-    system's.
+    TCP ports that the system declares.
     """
 
     name: str

@@ -119,7 +119,6 @@ def _holder(listener: _Listener, pids: Iterable[int]) -> str:
             for descriptor in Path(f"/proc/{pid}/fd").iterdir():
                 with suppress(FileNotFoundError):
                     if descriptor.readlink().name == f"socket:[{listener.inode}]":
-                        return (
-                            f"{Path(f'/proc/{pid}/comm').read_text(errors='replace').strip()} (process {pid})"
-                        )
+                        name = Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
+                        return f"{name} (process {pid})"
     return ""

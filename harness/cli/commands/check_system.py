@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from harness import environment
-from harness.api import Cluster, ClusterConfig, KeepsConnections, OwnLoop, System
+from harness.api import Cluster, ClusterConfig, Death, KeepsConnections, OwnLoop, System
 from harness.cli import host_options, options, steps
 from harness.cli.display import Coloured, Display, print_result
 from harness.scenario import assembly, overrides, scenario_file
@@ -47,14 +47,14 @@ def command(
     folder = steps.new_folder(results, scenario.name, scenario.seed)
     sys.stdout.flush()
     kind.enter()
-    alarms = asyncio.Queue[str]()
+    alarms = asyncio.Queue[Death | str]()
     config = ClusterConfig(
         names=assembly.node_names(scenario.nodes),
         folder=folder,
         ip=scenario.ip,
         ports=assembly.ports(system),
         on_stranger=alarms.put_nowait,
-        on_death=lambda death: alarms.put_nowait(death.description),
+        on_death=alarms.put_nowait,
     )
 
     async def main() -> list[conformance.Probed]:
@@ -70,7 +70,7 @@ def command(
 
 
 async def _probe(
-    scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[str], display: Display
+    scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[Death | str], display: Display
 ) -> list[conformance.Probed]:
     probed = []
     async with contextlib.AsyncExitStack() as teardown:

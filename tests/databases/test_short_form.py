@@ -7,17 +7,38 @@ import sys
 from pathlib import Path
 
 import pytest
+from effort import size
 
 pytestmark = [pytest.mark.cluster, pytest.mark.skipif(os.geteuid() != 0, reason="power cuts need root")]
 
+SAMPLE = ("02a-*", "07a-*", "10a-*", "20a-*")
+
 
 def test_the_short_form_comes_out_as_documented_and_is_not_run_twice(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "harness", "calibrate", "--short", "--jobs", "1", "--json"]
+    command = [
+        sys.executable,
+        "-m",
+        "harness",
+        "calibrate",
+        *size(SAMPLE, ["--short"]),
+        "--jobs",
+        "1",
+        "--json",
+    ]
     command += ["--resume", "journal.jsonl", "--table", "page.md"]
     first, resumed = (
         json.loads(subprocess.run(command, cwd=tmp_path, stdout=subprocess.PIPE, check=True).stdout)["cases"]
         for _ in range(2)
     )
-    assert {int(name[:2]) for name in first} >= {1, 2, 7, 10, 13, 14, 20}
+    assert {int(name[:2]) for name in first} >= size({2, 7, 10, 20}, {1, 2, 7, 10, 13, 14, 20})
     assert resumed == first
     assert all(f"## {name}" in (tmp_path / "page.md").read_text() for name in first)
+
+
+def test_a_release_from_conda_forge_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ACKED_RELEASES", str(tmp_path / "releases"))
+    acked = [sys.executable, "-m", "harness"]
+    subprocess.run([*acked, "install", "litestream", "0.5.10"], check=True)
+    case = ["run", "23b-litestream-release-before", "--set", "settings.version=0.5.10", "--json"]
+    done = subprocess.run([*acked, *case], cwd=tmp_path, stdout=subprocess.PIPE, check=True)
+    assert "conda-forge" in json.loads(done.stdout)["origin"]["source"]

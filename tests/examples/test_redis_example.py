@@ -75,6 +75,7 @@ def test_the_same_as_an_installed_package(tmp_path: Path) -> None:
     check_that_the_loss_is_shown(result)
 
 
+@pytest.mark.long
 def test_a_verification_without_a_failover_does_not_certify_it(tmp_path: Path) -> None:
     system = f"{EXAMPLE / 'acked_redis.py'}:RedisSystem"
     verify = [sys.executable, "-m", "harness", "verify", "--system", system, "--mode", "async", "--json"]

@@ -14,7 +14,7 @@ from checkers.linearizability.models import MODELS
 from checkers.linearizability.problem import events_of
 from checkers.linearizability.program import program
 
-HISTORIES = size(60, 600)
+HISTORIES = size(150, 600)
 
 
 def nobody(calls: CallTable) -> NDArray[np.bool_]:

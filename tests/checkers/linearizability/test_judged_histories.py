@@ -15,7 +15,7 @@ from harness.history.operation import Operation, Outcome
 from harness.judge import checking
 from harness.verdict import Verdict
 
-HISTORIES = size(20, 400)
+HISTORIES = size(100, 400)
 
 MERELY_DONE = ("add", "remove", "increment", "decrement", "put", "append", "enqueue", "write")
 """What clients repeat in the answer to these is no result."""

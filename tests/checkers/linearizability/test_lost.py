@@ -28,7 +28,7 @@ def test_objects_that_grow_are_judged_as_all_orders_say(name: str) -> None:
     assert isinstance(model, GrowOnly)
     seen = dict.fromkeys((Verdict.HOLDS, Verdict.VIOLATED), 0)
     lost = 0
-    for seed in range(size(600, 5000)):
+    for seed in range(size(1500, 5000)):
         ops = history(name, seed)
         if model.grows(each.call for each in ops):
             calls = calls_of(ops)

@@ -13,7 +13,7 @@ from checkers.linearizability.models import MODELS
 from checkers.linearizability.problem import Question, events_of, showing
 from checkers.linearizability.search import dive, full_order, sweep
 
-HISTORIES = size(80, 1500)
+HISTORIES = size(80, 1600)
 
 
 def ask(model: Model, ops: tuple[Op, ...]) -> Question:
@@ -47,7 +47,7 @@ def test_verdicts_are_those_of_all_orders(name: str) -> None:
             if expected:
                 placed = full_order(question, found.uses)
                 assert explains(model, ops, placed), (way.__name__, seed, ops)
-    assert 10 < violated < HISTORIES - 10
+    assert HISTORIES / 40 < violated < HISTORIES - HISTORIES / 40
 
 
 def test_every_model_is_drawn() -> None:

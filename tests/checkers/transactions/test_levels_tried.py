@@ -18,7 +18,7 @@ from checkers.transactions.models import model
 from harness.history.operation import Outcome
 
 OK, FAIL, INFO = Outcome.OK, Outcome.FAIL, Outcome.INFO
-SEEDS = size(60, 3000)
+SEEDS = size(300, 3000)
 LEVELS = (
     "read-committed", "read-atomic", "cursor-stability", "consistent-view", "repeatable-read",
     "snapshot-isolation", "serializable",

@@ -6,6 +6,7 @@ from itertools import product
 
 import networkx as nx
 import pytest
+from effort import size
 from small_transactions import columns, r, t, w
 
 from checkers.transactions import Inferences, check
@@ -67,7 +68,7 @@ def order(txns, key, infer):
 def test_versions_that_come_before_each_other(sequential, linearizable):
     infer = Inferences(wfr_keys=True, sequential_keys=sequential, linearizable_keys=linearizable)
     seen = Counter()
-    for seed in range(300):
+    for seed in range(histories := size(60, 1000)):
         txns = drawn(seed)
         graphs = [nx.DiGraph((a, b) for a, b in order(txns, key, infer) if a != b) for key in KEYS]
         knots = [
@@ -77,4 +78,4 @@ def test_versions_that_come_before_each_other(sequential, linearizable):
         (told,) = [each.count for each in result.found if each.anomaly == "cyclic-versions"] or [0]
         assert told == len(knots), seed
         seen[bool(told)] += 1
-    assert min(seen.values()) > 20, seen
+    assert min(seen.values()) > histories / 15, seen

@@ -5,6 +5,7 @@ import random
 from itertools import permutations
 
 import pytest
+from effort import size
 from history_files import history, op
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -163,7 +164,8 @@ def test_a_counter_begins_with_a_number(tmp_path, start):
         verify(claim, history(tmp_path / "h", *MODELS["counter"]))
 
 
-def test_too_many_possibilities_are_not_tried(tmp_path):
+def test_too_many_possibilities_are_not_tried(tmp_path, monkeypatch):
+    monkeypatch.setattr("checkers.verifier.orders.STEPS", size(3000, STEPS))
     busy = [op(id, "append", "x", id, at=0, until=1000) for id in range(20)]
     read = op(20, "get", "x", at=2000, until=2001, value=[5])
     told = verify(window(*range(20), 20, model="list-append"), history(tmp_path / "h", *busy, read))

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import re
 import signal
 import tempfile
 from collections.abc import Mapping
@@ -12,11 +11,11 @@ from typing import Any
 from faults.base import BaseFault, able
 from harness import environment
 from harness.api import Effect, Identifies, NodeError, Options, Proof, SettingError, World
+from harness.masking import Mask
 from harness.tasks import cancel_and_wait
 
 _ASK_EVERY_S = 0.1
 _TAIL_BYTES = 4096
-_PASSWORD = re.compile(r"(://[^\s:/]*:)\S+(?=@)|(password=)\S+", re.IGNORECASE)
 
 
 class FailoverCommand(BaseFault):
@@ -93,7 +92,7 @@ class FailoverCommand(BaseFault):
                 raise
             if process.returncode:
                 output.seek(max(0, output.seek(0, os.SEEK_END) - _TAIL_BYTES))
-                tail = _PASSWORD.sub(r"\1\2***", output.read(_TAIL_BYTES).decode(errors="replace"))
+                tail = Mask(self._argv).text(output.read(_TAIL_BYTES).decode(errors="replace"))
                 self._outcome += f": {tail.strip()[-300:]}"
 
     async def _watch(self, system: Identifies, node: str, before: str) -> None:

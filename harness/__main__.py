@@ -5,11 +5,11 @@ It installs the signal handler before any slow import, so that an early Ctrl-C e
 
 import sys
 
-from harness.run import signals
-
 
 def main() -> None:
     """Run the command line and exit with its exit code."""
+    from harness.run import signals
+
     signals.take()
     args = sys.argv[1:]
     try:
@@ -27,4 +27,6 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    if not sys.flags.safe_path and f"{sys.path[0]}/harness/__main__.py" != __file__:
+        del sys.path[0]  # the working folder, which `python -m` adds
     main()

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 
+from harness import ownership
 from harness.errors import FolderError, UsageError
 
 _FULL = {errno.ENOSPC, errno.EDQUOT}
@@ -26,10 +27,11 @@ def storing(path: Path, remedy: str = "") -> Iterator[None]:
 
 
 def write(path: Path, data: bytes) -> None:
-    """Replace a file atomically. Raises the same errors as `storing`."""
+    """Replace a file atomically, and claim it if it is new. Raises the same errors as `storing`."""
     with storing(path):
         part = path.with_name(f".{path.name}.part")
         try:
+            ownership.claim(path)
             part.unlink(missing_ok=True)  # in an untrusted folder it may be a symbolic link
             part.write_bytes(data)
             part.replace(path)

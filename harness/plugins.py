@@ -10,10 +10,10 @@ import functools
 import hashlib
 import importlib
 import importlib.util
-import os
 import sys
 from collections.abc import Iterator
 from importlib import metadata
+from importlib.machinery import PathFinder
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -37,8 +37,7 @@ GROUPS = {
 }
 """The entry-point groups, and what messages call a member of each."""
 
-PYTHON = (sys.executable, "-PE" if os.geteuid() == 0 else "-P")
-"""The command that runs Acked's modules. It ignores the working folder, and as root also PYTHONPATH."""
+_PACKAGES = ("harness", "nodes", "checkers", "faults")
 
 
 @functools.cache
@@ -180,12 +179,19 @@ def _from_file(path: Path, attribute: str) -> Any:
             raise UsageError(f"{path}: not a Python file")
         module = importlib.util.module_from_spec(spec)
         sys.modules[module_name] = module
+        for package in _PACKAGES:  # an editable install is found only after all folders of `sys.path`
+            importlib.import_module(package)
         if str(resolved.parent) not in sys.path:
             sys.path.append(str(resolved.parent))  # last, so that its modules shadow nothing
         try:
             spec.loader.exec_module(module)
         except Exception as error:
             del sys.modules[module_name]
+            package = (getattr(error, "name", None) or "").partition(".")[0]
+            if package in _PACKAGES and (theirs := PathFinder.find_spec(package, [str(resolved.parent)])):
+                raise UsageError(
+                    f"{path}: Acked's package {package} shadows {theirs.origin or package}: rename yours"
+                ) from error
             raise PluginError(f"{path} can't be imported: {type(error).__name__}: {error}") from error
     return _attribute(module, str(path), attribute)
 

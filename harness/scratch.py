@@ -2,20 +2,18 @@
 
 A process holds a lock on each folder that it uses, and the kernel releases the lock when the process ends. An
 unlocked folder is therefore abandoned, and the next `Scratch` in the same place removes it. On a file system
-without locks, no folder ever counts as abandoned.
+without locks, no folder ever counts as abandoned. A file inside has the folder's name, so a copy is never removed.
 """
 
 import contextlib
 import fcntl
 import os
-import re
 import shutil
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 _PREFIX = "acked-scratch-"
-_NAME = re.compile(_PREFIX + r"[a-z0-9_]{8}")
 
 
 class Scratch:
@@ -24,14 +22,9 @@ class Scratch:
     def __init__(self, within: Path | str | None = None) -> None:
         home = Path(within or tempfile.gettempdir())
         remove_abandoned(home)
-        while True:
-            self.path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=home))
-            # Another process may remove the folder as abandoned before it is locked.
-            with contextlib.suppress(FileNotFoundError):
-                self._lock = hold(self.path)
-                if self.path.exists():
-                    return
-                os.close(self._lock)
+        self.path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=home))
+        self._lock = hold(self.path)
+        _marker(self.path).touch()  # after the lock, so that no other process sees the folder as abandoned
 
     def __enter__(self) -> Path:
         return self.path
@@ -55,12 +48,12 @@ def in_memory() -> str | None:
 def remove_abandoned(home: Path) -> None:
     """Remove this user's abandoned temporary folders from `home`."""
     try:
-        found = [path for path in home.iterdir() if _NAME.fullmatch(path.name)]
+        found = [path for path in home.iterdir() if path.name.startswith(_PREFIX)]
     except OSError:
         return
     for path in found:
         with contextlib.suppress(OSError):  # another process is removing it, or it is a file
-            if path.lstat().st_uid != os.geteuid():
+            if path.lstat().st_uid != os.geteuid() or not _marker(path).exists():
                 continue
             with unheld(path) as free:
                 if free:
@@ -88,3 +81,7 @@ def unheld(folder: Path) -> Iterator[bool]:
             yield True
     finally:
         os.close(descriptor)
+
+
+def _marker(folder: Path) -> Path:
+    return folder / f".{folder.name}"

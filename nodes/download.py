@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from harness import ownership
 from harness.errors import FolderError, NodeError
 from harness.tasks import together
 from nodes.linux.files import CHUNK_BYTES, MachineFiles
@@ -59,7 +60,7 @@ async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: i
             target = local.joinpath(*entry["path"])
             try:
                 if stat.S_ISDIR(entry["mode"]):
-                    target.mkdir(parents=True, exist_ok=True)
+                    ownership.claim(target).mkdir(parents=True, exist_ok=True)
                 elif stat.S_ISREG(entry["mode"]):
                     await copy(entry, target)
             except OSError as error:
@@ -69,6 +70,6 @@ async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: i
 
 
 def _create(path: Path) -> BinaryIO:
-    path.parent.mkdir(parents=True, exist_ok=True)
+    ownership.claim(path).parent.mkdir(parents=True, exist_ok=True)
     path.unlink(missing_ok=True)
     return open(path, "xb", opener=partial(os.open, mode=0o600))

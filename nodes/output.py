@@ -8,6 +8,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
+from harness import ownership
 from harness.api.machine import LOG_CUT, OnLine
 from harness.errors import FolderError
 
@@ -153,7 +154,7 @@ def open_log(
 ) -> tuple[LogStream, LogStream]:
     """Open a log for appending, and return the streams for standard output and error; raises FolderError."""
     try:
-        path.parent.mkdir(parents=True, exist_ok=True)
+        ownership.claim(path).parent.mkdir(parents=True, exist_ok=True)
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
     except OSError as error:
         raise FolderError(f"can't open a log: {error}") from error

@@ -151,5 +151,6 @@ from harness.errors import (
 )
 from harness.history.history import History
 from harness.history.operation import Invocation, Operation, Outcome, Reply
+from harness.ownership import claim
 from harness.tasks import cancel_and_wait, together
 from harness.verdict import Verdict, merge

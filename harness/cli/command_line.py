@@ -76,14 +76,16 @@ def main(args: Sequence[str]) -> int:
     except click.ClickException as error:
         context = error.ctx if isinstance(error, click.UsageError) else None
         command = context.command_path if context else "acked"
-        click.echo(escaped(f"{command}: {' '.join(plain(error.format_message()).split())}"), err=True)
-        return _fail(args, ExitCode.USAGE, plain(error.format_message()))
+        message = _masked(args, plain(error.format_message()))
+        click.echo(escaped(f"{command}: {' '.join(message.split())}"), err=True)
+        return _fail(args, ExitCode.USAGE, message)
     except (click.Abort, KeyboardInterrupt):
         return interrupted(args)
     except AckedError as error:
-        for line in plain(error).splitlines():
+        message = _masked(args, plain(error))
+        for line in message.splitlines():
             click.echo(escaped(f"acked: {line}"), err=True)
-        return _fail(args, ExitCode.USAGE if isinstance(error, UsageError) else ExitCode.ERROR, plain(error))
+        return _fail(args, ExitCode.USAGE if isinstance(error, UsageError) else ExitCode.ERROR, message)
     except Exception as error:
         if isinstance(error, OSError) and error.filename and error.errno in _BAD_PATH:
             message = plain(f"{error.filename}: {error.strerror}")
@@ -91,7 +93,7 @@ def main(args: Sequence[str]) -> int:
             return _fail(args, ExitCode.USAGE, message)
         traceback.print_exc()
         click.echo("acked: this is a defect of the harness, please report it with the lines above", err=True)
-        return _fail(args, ExitCode.ERROR, f"{type(error).__name__}: {error}")
+        return _fail(args, ExitCode.ERROR, _masked(args, f"{type(error).__name__}: {error}"))
 
 
 def exit_status(args: Sequence[str], code: int) -> int:
@@ -105,6 +107,12 @@ def interrupted(args: Sequence[str]) -> int:
     """Report that the user interrupted the command before it reached a verdict."""
     click.echo("acked: interrupted", err=True)
     return _fail(args, ExitCode.INTERRUPTED, "interrupted")
+
+
+def _masked(args: Sequence[str], message: str) -> str:
+    from harness.masking import Mask
+
+    return Mask(list(args)).text(message)
 
 
 def _fail(args: Sequence[str], code: ExitCode, error: str) -> int:

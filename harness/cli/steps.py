@@ -11,6 +11,7 @@ import click
 from harness import files
 from harness.cli.display import print_result, say
 from harness.errors import AckedError, PluginError
+from harness.masking import Mask
 from harness.record import run_folder, summary
 from harness.record.recording import Recording, check_command
 from harness.record.result import RunResult
@@ -67,7 +68,7 @@ def try_saving(what: str, save: Callable[[], object]) -> str | None:
 def with_traceback(error: PluginError, folder: Path) -> PluginError:
     """Save the plug-in's traceback in the folder, and return an error that names the file."""
     file = folder / run_folder.ERROR_FILE
-    files.write(file, "".join(traceback.format_exception(error.__cause__)).encode())
+    files.write(file, Mask().text("".join(traceback.format_exception(error.__cause__))).encode())
     return PluginError(f"{error}; the traceback is in {file}")
 
 

@@ -10,6 +10,7 @@ from collections import deque
 from pathlib import Path
 from typing import BinaryIO, Self
 
+from harness import ownership
 from harness.errors import FolderError
 
 FLUSH_S = 0.05
@@ -88,7 +89,7 @@ class Spool:
     def open(self, path: Path) -> LineFile:
         """Create a file. Raises FolderError on failure."""
         try:
-            path.parent.mkdir(parents=True, exist_ok=True)
+            ownership.claim(path).parent.mkdir(parents=True, exist_ok=True)
             return self.adopt(path, path.open("wb", buffering=0))
         except OSError as error:
             raise FolderError(f"{path}: {error.strerror or error}") from error

@@ -11,6 +11,7 @@ from harness.api.checker import CheckResult, doubt, violation
 from harness.api.machine import LOG_CUT
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
+from harness.masking import Mask
 from harness.record import node_reports
 from harness.record.run_folder import LOGS
 from harness.text import plural
@@ -24,22 +25,23 @@ EXAMPLES = 5
 _LONGEST = 300
 
 
-def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]]) -> CheckResult:
-    """Search the named logs. Without a match, empty or incomplete logs are inconclusive."""
+def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]], mask: Mask) -> CheckResult:
+    """Search the named logs. Without a match, empty or incomplete logs are inconclusive. Quotes are masked."""
     counts = {pattern.pattern: 0 for pattern in patterns}
     examples: dict[str, list[str]] = {pattern.pattern: [] for pattern in patterns}
     lines, cut = 0, []
     for name, log in logs.items():
         for number, line in enumerate(log, start=1):
             if line.startswith(LOG_CUT):
-                cut.append(f"{name}:{number}: {line.rstrip()[:_LONGEST]}")
+                cut.append(f"{name}:{number}: {mask.text(line.rstrip())[:_LONGEST]}")
                 continue
             lines += 1
             for pattern in patterns:
                 if pattern.search(line):
                     counts[pattern.pattern] += 1
                     if len(examples[pattern.pattern]) < EXAMPLES:
-                        examples[pattern.pattern].append(f"{name}:{number}: {line.rstrip()[:_LONGEST]}")
+                        quote = mask.text(line.rstrip())[:_LONGEST]
+                        examples[pattern.pattern].append(f"{name}:{number}: {quote}")
     findings = [
         violation(f"{plural(count, 'line')} of logs with {pattern}", *examples[pattern])
         for pattern, count in counts.items()

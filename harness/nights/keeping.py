@@ -4,22 +4,23 @@ When room is short, runs that passed go first. Repetitions of a failure go next,
 findings, and last the newest example of each other failure.
 """
 
-import contextlib
+import functools
 from collections.abc import Hashable, Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
 
-from harness import files
-from harness.nights import night_folder, opening, reports
+from harness import files, ownership
+from harness.nights import night_folder, opening
 from harness.nights.known import KnownFinding
 from harness.nights.night_folder import CELLS
 from harness.nights.plan import KeepPolicy, NightPlan
 from harness.nights.records import Night, NightRun
 from harness.nights.states import CellState, state_of, violations
+from harness.ownership import Manifest
 from harness.record import pruning, run_folder
 from harness.record.pruning import KeptRun
 from harness.record.summary import AGAIN
-from harness.scratch import unheld
+from harness.scratch import remove_abandoned, unheld
 from harness.verdict import Verdict
 
 
@@ -34,16 +35,16 @@ def tries_of(night: Path, cell: str, seed: int) -> Iterator[Path]:
         yield night / CELLS / (run_name(cell, seed) + suffix)
 
 
-def discard(folder: Path) -> None:
+def discard(night: Manifest, folder: Path) -> None:
     """Remove the folder of a try and the files beside it, unless the folder is in use or holds foreign files."""
-    if folder.is_symlink() or folder.parent.is_symlink():
+    if folder.parent not in night or folder not in night:
         return
-    if folder.is_dir():
-        pruning.remove(folder)
-    if not folder.exists():
-        with files.storing(folder):
-            for suffix in (".yaml", ".stdout", ".stderr"):
-                folder.with_name(folder.name + suffix).unlink(missing_ok=True)
+    with files.storing(folder):
+        if folder.is_dir() and any(folder.iterdir()):
+            pruning.remove(folder)
+        if not any(folder.glob("*")):
+            for suffix in ("", ".yaml", ".stdout", ".stderr"):
+                night.remove(folder.with_name(folder.name + suffix))
 
 
 def prune_all(root: Path, plan: NightPlan, now: datetime) -> None:
@@ -59,7 +60,8 @@ def prune_all(root: Path, plan: NightPlan, now: datetime) -> None:
 class Keeper:
     """Knows the folders of the runs of all nights, and removes those that the policy does not keep.
 
-    Shards may prune the same folders, so the caller of each method holds the lock "shared".
+    A copy of a night is the user's, and is left out. Shards may prune the same folders, so the caller of
+    each method holds the lock "shared".
     """
 
     def __init__(self, policy: KeepPolicy, known: Sequence[KnownFinding] = ()) -> None:
@@ -67,22 +69,27 @@ class Keeper:
         self._excused: set[Path] = set()
         self._kept: dict[Path, tuple[KeptRun, Hashable]] = {}
         """Each folder, with what identifies its failure."""
+        self._nights: set[Path] = set()
 
     def add_night(self, folder: Path, night: Night) -> None:
         """Take in the folders of a night. If the night is over, that includes what a crash left behind."""
+        if not (manifest := Manifest(folder)).original:
+            return
+        self._nights.add(folder)
         for run in night.runs:
             self.add_run(folder, run)
+        remove_abandoned(folder)
         with unheld(folder) as over:
-            if over and (folder / CELLS).is_dir() and not (folder / CELLS).is_symlink():
+            if over and (folder / CELLS).is_dir() and folder / CELLS in manifest:
                 run_folder.remove_leftovers(folder / CELLS)
-                for path in (folder / CELLS).glob("*-s[0-9]*"):
-                    if path not in self._kept and not path.is_symlink() and run_folder.info_of(path):
+                for path in (folder / CELLS).iterdir():
+                    if path not in self._kept and path in manifest and path.is_dir():
                         self._kept[path] = pruning.describe(path, night.started), None
 
     def add_run(self, night: Path, run: NightRun) -> None:
         """Take in the folders of a run."""
         for path in tries_of(night, run.cell, run.summary.seed):
-            if path.is_dir() and not path.is_symlink():
+            if night in self._nights and path.is_dir() and not path.is_symlink():
                 failure = run.cell, frozenset(cause.key for cause in violations(run))
                 self._kept[path] = pruning.describe(path, run.started), failure
                 if state_of([run], self._known) is CellState.KNOWN:
@@ -102,11 +109,12 @@ class Keeper:
             example = examples.get(failure) == path
             return wanted, failed, example, path not in self._excused, run.verdict is Verdict.VIOLATED
 
+        manifest_of = functools.cache(Manifest)
         excess = sum(run.size_bytes for run, _ in self._kept.values()) - self._policy.size_bytes
         for path in sorted((path for path, _ in kept), key=worth):
             if excess <= 0 and worth(path)[0]:
                 break
-            discard(path)
+            discard(manifest_of(path.parents[1]), path)
             excess -= self._kept.pop(path)[0].size_bytes
 
     def forget(self, folder: Path, now: datetime) -> None:
@@ -115,19 +123,17 @@ class Keeper:
         if not shards or any((now - each.updated).total_seconds() < self._policy.nights_s for each in shards):
             return
         with files.storing(folder), unheld(folder) as over:
-            if not over or (folder / night_folder.SHORTEST).is_symlink():
+            if not over or not (manifest := Manifest(folder)).original:
                 return
-            night = night_folder.read(folder)
-            tries = [path for run in night.runs for path in tries_of(folder, run.cell, run.summary.seed)]
-            for path in (*tries, *(path for path in self._kept if folder in path.parents)):
-                discard(path)
+            for path in list(folder.glob(f"{CELLS}/*")):
+                discard(manifest, path if path.is_dir() else path.with_suffix(""))
                 self._kept.pop(path, None)
-            made = [folder / night_folder.shortest_file(each.cell, each.key) for each in night.shortest]
-            made += [path.with_suffix(".json") for path in made]
-            for pattern in (*reports.FILES, night_folder.JOURNALS, night_folder.SHARDS):
-                made += folder.glob(pattern)
-            for path in made:
-                path.unlink(missing_ok=True)
-            for path in (folder / CELLS, folder / night_folder.SHORTEST, folder):
-                with contextlib.suppress(OSError):
-                    path.rmdir()
+            # The shards go late, because without them no later start would continue the removal.
+            for path in sorted(
+                folder.iterdir(),
+                key=lambda path: (path.name.endswith(ownership.FILE), path.match(night_folder.SHARDS)),
+            ):
+                if path.name != CELLS or not any(path.glob("*")):
+                    manifest.remove(path)
+            if not any(folder.iterdir()):
+                folder.rmdir()

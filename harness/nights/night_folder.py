@@ -3,6 +3,7 @@
 nights/20260131T021700Z/        one night
     shard-1-of-2.json           a Shard
     shard-1-of-2.jsonl          a NightRun on each line
+    shard-1-of-2.acked-files.txt    the files that the shard made
     shortest/*.json, *.yaml     a Shortest, and its scenario as a file
     cells/CELL-sSEED/           the folder of a run, until it is pruned
     night.json, junit.xml, summary.md       the reports, which are made from the files above
@@ -19,7 +20,7 @@ from typing import TypeVar
 import msgspec
 from msgspec import Struct
 
-from harness import files
+from harness import files, ownership
 from harness.errors import DamagedError
 from harness.history import json_lines
 from harness.nights.records import Night, NightRun, Shard, Shortest
@@ -82,7 +83,7 @@ def add_run(folder: Path, shard: Shard, run: NightRun) -> None:
     """Append a run to the shard's journal. An incomplete last line, which a crash can leave, is dropped."""
     path = _journal(folder, shard)
     flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
-    with files.storing(path), os.fdopen(os.open(path, flags, 0o666), "a+b") as journal:
+    with files.storing(path), os.fdopen(os.open(ownership.claim(path), flags, 0o666), "a+b") as journal:
         if journal.tell() and os.pread(journal.fileno(), 1, journal.tell() - 1) != b"\n":
             journal.truncate(path.read_bytes().rfind(b"\n") + 1)
         journal.write(msgspec.json.encode(run) + b"\n")
@@ -95,15 +96,18 @@ def shortest_file(cell: str, key: str) -> Path:
     return Path(SHORTEST, f"{cell}-{hashlib.sha256(key.encode()).hexdigest()[:8]}.yaml")
 
 
-def save_shortest(folder: Path, shortest: Shortest) -> None:
+def save_shortest(folder: Path, shortest: Shortest, scenario: str) -> None:
     """Save a shortest scenario and its record, unless the night has a shorter one from before a crash."""
     path = folder / shortest_file(shortest.cell, shortest.key)
     for old in _records(path.parent, f"{path.stem}.json", Shortest, []):
         if old.size < shortest.size:
-            shortest = msgspec.structs.replace(old, complete=shortest.complete)
+            files.write_json(
+                path.with_suffix(".json"), msgspec.structs.replace(old, complete=shortest.complete)
+            )
+            return
     with files.storing(path):
-        path.parent.mkdir(exist_ok=True)
-    files.write(path, shortest.scenario.encode())
+        ownership.claim(path.parent).mkdir(exist_ok=True)
+    files.write(path, scenario.encode())
     files.write_json(path.with_suffix(".json"), shortest)
 
 

@@ -14,11 +14,12 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from harness import files
+from harness import files, ownership
 from harness.errors import FolderError, UsageError
 from harness.nights import night_folder
 from harness.nights.plan import NightPlan
 from harness.nights.records import Shard
+from harness.ownership import Manifest
 from harness.record import commits, run_folder
 
 RESUME_WITHIN = timedelta(hours=12)
@@ -73,10 +74,12 @@ def open_shard(
                 if not old.finished:
                     shard = replace(shard, starts=old.starts + 1, budget_s=plan.budget_s)
         try:
+            with files.storing(folder):
+                ownership.begin(folder, f"shard-{shard.number}-of-{shard.of}.")
             night_folder.save_shard(folder, shard)
         except FolderError:
-            if not any(folder.iterdir()):
-                folder.rmdir()
+            if not night_folder.shards_in(folder):
+                Manifest(folder).remove(folder)
             raise
         run_folder.point_latest(root, night_folder.nights_in(root)[-1])
     return folder, shard
@@ -92,12 +95,13 @@ def merge(source: Path, folder: Path) -> None:
     run_folder.find(source)  # refuses links and devices
     with locked(folder.parent, "shared", wait=True), files.storing(folder):
         present = {each.number: (each.updated, each.finished) for each in _make_room(folder, shards[0])}
+        ownership.begin(folder)
         new = [each for each in shards if (each.updated, each.finished) > present.get(each.number, ())]
         for each in new:
             night_folder.save_shard(folder, replace(each, updated=each.started, finished=False))
         if new:
-            journals = (f"shard-{each.number}-of-*.jsonl" for each in shards if each not in new)
-            _copy(source, folder, without=(night_folder.SHARDS, *journals))
+            older = (f"shard-{each.number}-of-*" for each in shards if each not in new)
+            _copy(source, folder, without=(night_folder.SHARDS, *older))
         for each in new:
             night_folder.save_shard(folder, each)
         run_folder.point_latest(folder.parent, night_folder.nights_in(folder.parent)[-1])
@@ -115,7 +119,8 @@ def _copy(source: Path, folder: Path, *, without: Sequence[str]) -> None:
 def _make_room(folder: Path, shard: Shard) -> tuple[Shard, ...]:
     """Create a night's folder if needed, and return its shards. Raises UsageError if `shard` does not fit in."""
     shards = night_folder.shards_in(folder)
-    if folder.name == run_folder.LATEST or folder.is_symlink() or (not shards and any(folder.glob("[!.]*"))):
+    filled = any(not path.name.endswith(ownership.FILE) for path in folder.glob("[!.]*"))
+    if folder.name == run_folder.LATEST or folder.is_symlink() or (filled and not shards):
         raise UsageError(f"{folder}: not the folder of a night, or damaged; name another --night")
     if others := {each.of for each in shards} - {shard.of}:
         raise UsageError(f"{folder}: the number of shards of this night is {min(others)}, not {shard.of}")
@@ -124,7 +129,7 @@ def _make_room(folder: Path, shard: Shard) -> tuple[Shard, ...]:
 
 
 def _unfinished(root: Path, new: Shard) -> str | None:
-    for folder in night_folder.nights_in(root)[-1:]:
+    for folder in [each for each in night_folder.nights_in(root) if Manifest(each).original][-1:]:
         for old in night_folder.shards_in(folder):
             same = (old.of, old.digest) == (new.of, new.digest)
             if same and not old.finished and new.started - old.updated < RESUME_WITHIN:

@@ -80,8 +80,9 @@ class Shard(Struct, frozen=True, kw_only=True):
 
 
 class Shortest(Struct, frozen=True, kw_only=True):
-    """The shortest scenario that showed the finding `key` on one system. `scenario` is the text of its file.
+    """The shortest scenario that showed the finding `key` on one system.
 
+    `scenario` is the text of its file, with secrets masked.
     `operations` is None unless the scenario lists its operations. `complete` is false if shrinking stopped early.
     """
 

@@ -15,7 +15,6 @@ from harness.text import plural
 from harness.verdict import Verdict
 
 JSON_FILE = "night.json"
-FILES = (JSON_FILE, junit.FILE, markdown.FILE)
 
 _NOT_REACHED = "no run of this cell finished during the night"
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from harness import files, plugins
+from harness import files, interpreter
 from harness.nights import keeping, night_folder, opening, timed_run
 from harness.nights.keeping import Keeper
 from harness.nights.known import entry_for
@@ -21,6 +21,7 @@ from harness.nights.records import NightRun, Shard
 from harness.nights.schedule import NextRun, NightSchedule
 from harness.nights.shortening import ShrinkOrder
 from harness.nights.states import CellState, state_of, violations
+from harness.ownership import Manifest
 from harness.run.interrupts import Interrupted, Interrupts, unless
 from harness.scratch import Scratch, remove_abandoned
 from harness.verify import processes, verification
@@ -146,7 +147,10 @@ class Shift:
 
     def _discard(self, turn: NextRun) -> None:
         for path in keeping.tries_of(self._folder, turn.cell.name, turn.seed):
-            keeping.discard(path)
+            if (
+                path.exists() or path.with_name(f"{path.name}.yaml").exists()
+            ):  # a long night's manifest is large
+                keeping.discard(Manifest(self._folder), path)
 
     def _count(self, run: NightRun) -> None:
         """Charge a run to its cell. Save its scenario for each new finding, and queue that for shrinking."""
@@ -176,7 +180,7 @@ class Shift:
         began_s = time.monotonic()
         with Scratch() as scratch, contextlib.suppress(Interrupted):
             files.write_json(scratch / "order.json", order)
-            argv = (*plugins.PYTHON, "-m", ShrinkOrder.__module__, str(scratch / "order.json"))
+            argv = tuple(interpreter.command("-m", ShrinkOrder.__module__, str(scratch / "order.json")))
             job = processes.Job(
                 name="shrink", argv=argv, stdout=scratch / "out", stderr=scratch / "err", deadline_s=slice_s
             )

@@ -13,6 +13,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness import ownership
+from harness.masking import Mask
 from harness.nights import night_folder
 from harness.nights.records import NightCell, Shortest
 from harness.run.interrupts import Interrupts
@@ -45,7 +47,7 @@ class ShrinkOrder(Struct, frozen=True, kw_only=True):
         shortest = measured(
             scenario, self.key, system=self.cell.system, cell=self.cell.name, complete=complete
         )
-        night_folder.save_shortest(Path(self.night), shortest)
+        night_folder.save_shortest(Path(self.night), shortest, scenario_file.dump(scenario))
 
 
 def measured(scenario: Scenario, key: str, *, system: str, cell: str, complete: bool = False) -> Shortest:
@@ -60,12 +62,13 @@ def measured(scenario: Scenario, key: str, *, system: str, cell: str, complete: 
         operations=None if calls is None else len(calls),
         time_limit_s=scenario.time_limit_s,
         complete=complete,
-        scenario=scenario_file.dump(scenario),
+        scenario=scenario_file.dump(Mask(scenario).record(scenario)),
     )
 
 
 def shorten(order: ShrinkOrder) -> None:
     """Shrink a finding, and save each improvement."""
+    ownership.resume(Path(order.night))
     order.save(_in_simulation(order) or _with_real_runs(order), complete=True)
 
 

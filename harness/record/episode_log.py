@@ -3,12 +3,14 @@
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from harness.api.episode import Episode
 from harness.api.observer import Observer
 from harness.errors import FolderError
 from harness.history import json_lines
 from harness.history.spool import LineFile
+from harness.masking import Mask
 
 
 class EpisodeLog:
@@ -17,9 +19,10 @@ class EpisodeLog:
     `record` never raises, because a full disk must not prevent a heal. `error` holds the first failure.
     """
 
-    def __init__(self, file: LineFile, observer: Observer) -> None:
+    def __init__(self, file: LineFile, observer: Observer, mask: Mask) -> None:
         self._file = file
         self._observer = observer
+        self._mask = mask
         self._newest: dict[int, Episode] = {}
         self.error: FolderError | None = None
 
@@ -29,7 +32,15 @@ class EpisodeLog:
         return tuple(self._newest[id_] for id_ in sorted(self._newest))
 
     def record(self, episode: Episode) -> None:
-        """Store the new state of an episode."""
+        """Store the new state of an episode, with its secrets masked."""
+        text = self._mask.text
+        episode = replace(
+            episode,
+            detail=text(episode.detail),
+            error=episode.error and text(episode.error),
+            injected=tuple(replace(proof, what=text(proof.what)) for proof in episode.injected),
+            healed=tuple(replace(proof, what=text(proof.what)) for proof in episode.healed),
+        )
         self._newest[episode.id] = episode
         try:
             self._file.append(msgspec.json.encode(episode))

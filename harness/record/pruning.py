@@ -1,20 +1,19 @@
 """Chooses and removes old runs in a folder of results.
 
-A folder is removed only if it has its original name, holds a valid `run.json`, holds no foreign files, and is not
-in use.
+A folder is removed only if its manifest (`harness.ownership`) covers the folder and all its files, and no command
+works in it.
 """
 
-import shutil
 from collections.abc import Collection, Iterator, Sequence
 from datetime import UTC, datetime
-from fnmatch import fnmatch
 from pathlib import Path
 
 from msgspec import Struct
 
-from harness import files
+from harness import files, ownership
 from harness.errors import DamagedError
 from harness.history import json_lines
+from harness.ownership import Manifest
 from harness.record import run_folder
 from harness.record.run_folder import RESULTS_FILE
 from harness.scratch import unheld
@@ -22,15 +21,6 @@ from harness.verdict import Verdict, merge
 
 _OUTCOMES = (RESULTS_FILE, "verify.json", "fuzz.json")
 """One of these files holds the verdict of the whole folder."""
-
-_MADE = (
-    *_OUTCOMES, "run.json", "scenario.yaml", "scenario.json", "history.jsonl", "episodes.jsonl", "course.json",
-    "starvation.jsonl", "certificate-*.json", "report.html", "junit.xml", "error.txt", "evidence", "logs",
-    "machines", "shrunk.yaml", "shrunk.txt", "cells", "campaign.json", "outcomes.jsonl", "findings", "errors",
-    "selftest.json", "calibration.jsonl", "track-record.json",
-    "status.jsonl", "progress.jsonl", "seed-*", "summary.md", ".*.part",
-)  # fmt: skip
-"""Everything that Acked creates in the folder of a run, verification, search, self-test or replay."""
 
 
 class KeptRun(Struct, frozen=True, kw_only=True):
@@ -55,7 +45,7 @@ def kept_in(root: Path) -> Sequence[KeptRun]:
 def _kept_in(root: Path) -> Iterator[KeptRun]:
     for folder in root.iterdir():
         started = _started(folder.name)
-        if started is not None and not folder.is_symlink() and run_folder.info_of(folder) is not None:
+        if started and not folder.is_symlink() and (Manifest(folder).original or run_folder.info_of(folder)):
             yield describe(folder, started)
 
 
@@ -90,15 +80,17 @@ def _verdict_in(file: Path) -> Verdict:
         return Verdict.INCONCLUSIVE
 
 
-def _foreign(folder: Path) -> list[str]:
-    return [path.name for path in folder.iterdir() if not any(fnmatch(path.name, made) for made in _MADE)]
-
-
 def _spared(folder: Path) -> str | None:
-    if others := _foreign(folder):
-        return f"holds {', '.join(sorted(others))}, which Acked did not make"
     with unheld(folder) as free:
-        return None if free else "in use"
+        return _not_ours(Manifest(folder)) if free else "in use"
+
+
+def _not_ours(manifest: Manifest) -> str | None:
+    if not manifest.original:
+        return f"copied or renamed, or without its {ownership.FILE}"
+    if others := sorted(str(path.relative_to(manifest.folder)) for path in manifest.foreign(manifest.folder)):
+        return f"holds {', '.join(others)}, which Acked did not make"
+    return None
 
 
 def chosen(
@@ -128,18 +120,10 @@ def chosen(
 
 
 def remove(folder: Path) -> None:
-    """Remove a run's folder unless it is in use or holds foreign files. Raises UsageError on failure."""
+    """Remove a run's folder unless it is in use, a copy, or holds foreign files. Raises UsageError on failure."""
     with files.storing(folder), unheld(folder) as free:
-        if not free or _foreign(folder):
-            return
-        info = folder / "run.json"  # removed last, so that an interrupted removal can be repeated
-        for path in [path for path in folder.iterdir() if path != info]:
-            if path.is_dir() and not path.is_symlink():
-                shutil.rmtree(path)
-            else:
-                path.unlink()
-        info.unlink(missing_ok=True)
-        folder.rmdir()
+        if free and not _not_ours(manifest := Manifest(folder)):
+            manifest.remove(folder)
 
 
 def point_latest(root: Path) -> None:

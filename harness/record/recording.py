@@ -10,10 +10,11 @@ from harness.api.episode import Episode
 from harness.api.observer import StatusSample
 from harness.api.system import System
 from harness.api.workload import Workload
-from harness.errors import SettingError, UsageError
+from harness.errors import DamagedError, SettingError, UsageError
 from harness.history import json_lines
 from harness.history.history import History
 from harness.history.reading.read import read_recorded
+from harness.masking import Mask
 from harness.record import episode_log, node_reports, run_state, status_samples
 from harness.record.run_folder import EPISODES_FILE, HISTORY_FILE, SCENARIO_FILE
 from harness.record.run_state import RunState
@@ -52,6 +53,14 @@ class Recording:
         return json_lines.read_record(path, Scenario)
 
     @cached_property
+    def mask(self) -> Mask:
+        """Masks secrets, including those of the scenario if the folder has a readable one."""
+        try:
+            return Mask(self.scenario)
+        except (UsageError, DamagedError):
+            return Mask()
+
+    @cached_property
     def system(self) -> System:
         """The system under test."""
         with self.blaming_scenario():
@@ -85,10 +94,14 @@ class Recording:
 
     @cached_property
     def reports(self) -> node_reports.Reported:
-        """The events that the nodes reported."""
+        """The events that the nodes reported. The secrets in their reasons are masked."""
         origin = self.history.origin
         assert origin is not None, "a history file has its origin in its header"
-        return node_reports.read(self.folder, assembly.node_names(self.scenario.nodes), self.system, origin)
+        reported = node_reports.read(
+            self.folder, assembly.node_names(self.scenario.nodes), self.system, origin
+        )
+        events = (self.mask.record(each) if hasattr(each, "reason") else each for each in reported.events)
+        return reported._replace(events=tuple(events))
 
     @cached_property
     def statuses(self) -> tuple[StatusSample, ...]:

@@ -11,7 +11,6 @@ import contextlib
 import os
 import platform
 import secrets
-import shutil
 import stat
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -22,9 +21,12 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from harness import ownership
 from harness.errors import DamagedError, UsageError
 from harness.files import storing
 from harness.history import json_lines
+from harness.masking import Mask
+from harness.ownership import Manifest
 from harness.record import commits
 from harness.scratch import hold, in_memory, remove_abandoned, unheld
 
@@ -48,7 +50,7 @@ _ELSEWHERE = "; name another place with --results"
 
 
 class RunInfo(Struct, frozen=True, kw_only=True):
-    """Where and how a run was made: the content of `run.json`. Times are UTC, ISO 8601."""
+    """Where and how a run was made: the content of `run.json`. Times are UTC, ISO 8601. Secrets are masked."""
 
     acked: str
     commit: str = ""
@@ -61,6 +63,9 @@ class RunInfo(Struct, frozen=True, kw_only=True):
     command: tuple[str, ...]
     started: str
     ended: str | None = None
+
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "command", Mask().record(self.command))
 
 
 def create(root: Path, name: str, seed: int, now: datetime) -> Path:
@@ -75,6 +80,7 @@ def create(root: Path, name: str, seed: int, now: datetime) -> Path:
         stem = f"{now.astimezone(UTC):%Y%m%dT%H%M%SZ}-{name}-s{seed}"
         folder = _unique(root, stem)
         hold(folder)
+        ownership.begin(folder)
         point_latest(root, folder)
     return folder
 
@@ -87,6 +93,7 @@ def create_exactly(folder: Path) -> Path:
             raise UsageError(f"{folder}: not empty; a run needs a folder of its own")
         remove_leftovers(folder.parent)
         hold(folder)
+        ownership.begin(folder)
     return folder
 
 
@@ -94,12 +101,12 @@ def remove_leftovers(root: Path) -> None:
     """Remove the temporary folders and the machines' disks that killed runs left behind."""
     for home in filter(None, (tempfile.gettempdir(), in_memory())):
         remove_abandoned(Path(home))
-    for run in [run for run in root.iterdir() if not run.is_symlink() and info_of(run) is not None]:
+    for run in [run for run in root.iterdir() if Manifest(run).original]:
         remove_abandoned(run)
         for disks in [path for path in (run / MACHINES, *run.glob(f"cells/*/{MACHINES}")) if path.is_dir()]:
             with contextlib.suppress(OSError), unheld(disks.parent) as free:  # it may be gone by now
-                if free:
-                    shutil.rmtree(disks, ignore_errors=True)
+                if free and (manifest := Manifest(disks.parent)).original:
+                    manifest.remove(disks)
 
 
 def point_latest(root: Path, folder: Path) -> None:

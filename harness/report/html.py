@@ -103,7 +103,7 @@ def load(recording: Recording) -> RunPage:
                 sequence_error = str(error)
     return RunPage(
         result=result,
-        scenario=scenario,
+        scenario=recording.mask.record(scenario),
         info=_read_if_there(folder / "run.json", RunInfo),
         contract=system.contract() if system else None,
         timeline=timeline,

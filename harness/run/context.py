@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from harness import ownership
 from harness.api import Cluster, ClusterConfig, Death, Fault, Invocation, OwnTime, Reports, SlowMachines
 from harness.api.observer import Observer
 from harness.clock import HOST_TIME, Clock, Origin
@@ -51,6 +52,8 @@ class RunContext:
         self.scenario, self.folder = recording.scenario, recording.folder
         self.system, self.workload = recording.system, recording.workload
         self.interrupts, self.observer = interrupts, observer
+        self.mask = recording.mask
+        """Text from the system passes through this before the run records it."""
         self.plan = tuple(zip(self.scenario.faults, faults, strict=True))
         self.nodes = self.system.contract().nodes
         """The nodes that hold data: all machines except a witness."""
@@ -101,7 +104,7 @@ class RunContext:
         origin = self.clock.origin
         self.evidence.start(spool, self.folder, tuple(self.cluster.machines), origin, exact=self.simulated)
         self.history_file = spool.open(self.folder / HISTORY_FILE)
-        self.episodes = EpisodeLog(spool.open(self.folder / EPISODES_FILE), self.observer)
+        self.episodes = EpisodeLog(spool.open(self.folder / EPISODES_FILE), self.observer, self.mask)
         self.recorder = Recorder(self.history_file, origin)
 
     @contextlib.contextmanager
@@ -122,14 +125,14 @@ class RunContext:
     def fail(self, error: Exception) -> None:
         """Record an error. The first one becomes the error of the run."""
         if self.state.error is None:
-            self.state.error = (
+            self.state.error = self.mask.text(
                 str(error) if isinstance(error, AckedError) else f"{type(error).__name__}: {error}"
             )
         self.save_traceback(error)
 
     def warn(self, message: str, error: BaseException | None = None) -> None:
         """Record a problem that does not affect the verdict. Repeated warnings are dropped."""
-        text = f"{message}: {error}" if error else message
+        text = self.mask.text(f"{message}: {error}" if error else message)
         if text not in self.state.warnings:
             self.state.warnings += (text,)
             self.observer.on_warning(text)
@@ -138,13 +141,14 @@ class RunContext:
 
     def doubt(self, *reasons: str) -> None:
         """Record why the final reads may not show the final state of the system."""
-        self.state.unsettled = "; ".join(filter(None, (self.state.unsettled, *reasons))) or None
+        doubts = (self.state.unsettled, *map(self.mask.text, reasons))
+        self.state.unsettled = "; ".join(filter(None, doubts)) or None
 
     def save_traceback(self, error: BaseException) -> None:
         """Append a traceback to the error file of the run."""
         try:
-            with (self.folder / ERROR_FILE).open("a") as file:
-                traceback.print_exception(error, file=file)
+            with ownership.claim(self.folder / ERROR_FILE).open("a") as file:
+                file.write(self.mask.text("".join(traceback.format_exception(error))))
         except OSError as failure:
             self.warn(f"{ERROR_FILE}: {failure.strerror or failure}")
 
@@ -153,7 +157,8 @@ class RunContext:
         self.observer.on_report(node, line)
 
     def _on_death(self, death: Death) -> None:
-        self.state.deaths += (replace(death, at_ns=death.at_ns - self.clock.origin.monotonic_ns),)
+        at_ns = death.at_ns - self.clock.origin.monotonic_ns
+        self.state.deaths += (replace(death, at_ns=at_ns, last_line=self.mask.text(death.last_line)),)
         self.died.set()
         if self.started.is_set() and not self.simulated:  # an earlier death ends the run
             self.observer.on_warning(death.description)

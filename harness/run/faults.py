@@ -17,6 +17,7 @@ from harness.api.fault import Fault, Selective, World, effects_of
 from harness.clock import Clock
 from harness.draws import Draws, derive
 from harness.errors import AckedError, NodeError
+from harness.masking import Mask
 from harness.record.episode_log import EpisodeLog
 from harness.run.interrupts import Interrupted, unless
 from harness.run.targets import ResolvedTargets, Targets
@@ -104,7 +105,7 @@ class FaultSchedule:
             name=step.bind,
             fault=step.fault,
             targets=(),
-            detail=", ".join(f"{name}: {value}" for name, value in step.options.items()),
+            detail=", ".join(f"{name}: {value}" for name, value in Mask().record(step.options).items()),
             effects=effects_of(fault),
             from_ns=self.clock.now_ns(),
         )

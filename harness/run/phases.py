@@ -5,7 +5,7 @@ import contextlib
 from collections.abc import Callable
 from pathlib import Path
 
-from harness import files
+from harness import files, ownership
 from harness.api import (
     Exposed,
     Generator,
@@ -207,12 +207,12 @@ async def _fetch_logs(run: RunContext, machine: Machine) -> None:
         copy = run.folder / LOGS / machine.name / Path(path).name
         try:
             if await machine.exists(path):
-                await machine.get(path, copy)
+                await machine.get(path, ownership.claim(copy))
         except NodeError as error:
             run.warn(f"{path} of {machine.name} was not fetched: {error}")
             missing = copy.with_name(f"{copy.name}.missing")
             with files.storing(missing):
-                missing.parent.mkdir(parents=True, exist_ok=True)
+                ownership.claim(missing).parent.mkdir(parents=True, exist_ok=True)
                 missing.write_text(f"{LOG_CUT}: {error}\n", encoding="utf-8")
 
 

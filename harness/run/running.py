@@ -196,7 +196,7 @@ async def _tear_down(run: RunContext) -> tuple[str, ...]:
                     afterwards.push_async_callback(phases.disconnect, run.system)
                 await phases.heal(run)
     except Exception as error:
-        return (f"the teardown failed: {type(error).__name__}: {error}",)
+        return (run.mask.text(f"the teardown failed: {type(error).__name__}: {error}"),)
     return ()
 
 

@@ -68,7 +68,11 @@ class Session:
                 reply = await self._method(invocation)(*invocation.args)
             outcome = Outcome.OK
         except OperationFailed as failure:
-            outcome, error, absent = Outcome.FAIL, str(failure), isinstance(failure, DoesNotExist)
+            outcome, error, absent = (
+                Outcome.FAIL,
+                run.mask.text(str(failure)),
+                isinstance(failure, DoesNotExist),
+            )
             if absent and nothing is not None:
                 outcome, reply = Outcome.OK, nothing
         except (UsageError, HarnessError):
@@ -79,7 +83,7 @@ class Session:
             outcome, error = Outcome.INFO, "CancelledError: the client gave up by itself"
         except Exception as failure:
             outcome = Outcome.INFO
-            error = "timeout" if limit.expired() else f"{type(failure).__name__}: {failure}"
+            error = "timeout" if limit.expired() else run.mask.text(f"{type(failure).__name__}: {failure}")
         if self._abandoned:
             raise asyncio.CancelledError
         return_ns = run.clock.now_ns()

@@ -26,6 +26,7 @@ class Validator:
     """Collects the mistakes of one document. Relative paths in the document start at `base`."""
 
     def __init__(self, root: YamlNode, what: str, base: Path) -> None:
+        self._root = root
         self.base = base
         self.problems: list[Problem] = []
         if not isinstance(root.value, dict):
@@ -35,7 +36,7 @@ class Validator:
     def finish(self) -> None:
         """Raise ScenarioError if there were mistakes."""
         if self.problems:
-            raise ScenarioError(self.problems)
+            raise ScenarioError(self.problems, self._root.plain())
 
     def valid(self, *fields: str) -> bool:
         """Return whether these top-level fields are free of mistakes so far."""

@@ -53,7 +53,7 @@ def applied(root: YamlNode, overrides: Sequence[Override]) -> YamlNode:
             field = ".".join(override.path)
             problems.append(Problem(override.label, field, str(wrong)))
     if problems:
-        raise ScenarioError(problems)
+        raise ScenarioError(problems, root.plain())
     return root
 
 

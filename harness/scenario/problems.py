@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from harness.errors import UsageError
+from harness.masking import Mask
 
 
 class Problem(Struct, frozen=True):
@@ -24,9 +25,11 @@ class Problem(Struct, frozen=True):
 
 
 class ScenarioError(UsageError):
-    """A document has mistakes. `problems` lists all of them."""
+    """A document has mistakes. `problems` lists all of them, without the secrets of the `document`."""
 
-    def __init__(self, problems: Sequence[Problem]) -> None:
+    def __init__(self, problems: Sequence[Problem], document: object = None) -> None:
+        mask = Mask(document)
+        problems = [Problem(mask.text(each.where), each.field, mask.text(each.message)) for each in problems]
         super().__init__("\n".join(str(problem) for problem in problems))
         self.problems = tuple(problems)
 

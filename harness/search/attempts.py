@@ -11,6 +11,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness import files, ownership
 from harness.errors import HarnessError
 from harness.record.recording import Recording
 from harness.record.result import RunResult
@@ -78,9 +79,8 @@ def attempt(request: Try, *, keep: Path | None = None, always: bool = False) -> 
         wanted = always or result.verdict in (Verdict.VIOLATED, Verdict.ERROR)
         if keep is not None and wanted and folder.exists():
             target = keep / folder.name
-            shutil.rmtree(target, ignore_errors=True)
-            shutil.copytree(folder, target)
-            (target / "scenario.yaml").write_text(scenario_file.dump(request.scenario), encoding="utf-8")
+            ownership.copy(folder, target)
+            files.write(target / "scenario.yaml", scenario_file.dump(request.scenario).encode())
     return replace(result, seconds=time.perf_counter() - began)
 
 

@@ -17,6 +17,7 @@ from multiprocessing import connection, forkserver, resource_tracker
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
+from harness import interpreter
 from harness.errors import HarnessError, MissingError, UsageError
 from harness.extras import pip_command
 from harness.run.signals import SIGNALS
@@ -56,7 +57,7 @@ class LocalProcesses:
     def __init__(self, jobs: int, *, scratch: Path | None = None) -> None:
         self.jobs = jobs
         # A plain fork would copy the locks that our threads hold, and starting a new Python is slow.
-        self._context = multiprocessing.get_context("forkserver")
+        self._context = interpreter.forkserver()
         self._context.set_forkserver_preload(["harness.search.worker"])
         _start_server()
         self._scratch = Scratch(scratch or in_memory())

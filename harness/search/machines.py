@@ -1,14 +1,15 @@
 """Runs the tries of a self-test, either in simulation or with real processes."""
 
 import asyncio
-import shutil
 from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness import ownership
 from harness.api.planted_bug import Bug
+from harness.record import run_folder
 from harness.record.recording import Recording
 from harness.run.interrupts import Interrupts
 from harness.scenario import assembly
@@ -33,9 +34,6 @@ RATE: Final = 300.0
 
 TRY_S: Final = 300.0
 """The deadline of a real run, with room for a busy host."""
-
-_DISKS = shutil.ignore_patterns("machines")
-"""A killed run leaves the disks of its machines behind. They are not worth keeping."""
 
 
 class SearchMachines(Struct, frozen=True):
@@ -73,5 +71,7 @@ class SearchMachines(Struct, frozen=True):
             result = attempts.result_of(request, done.result, Recording(done.folder, scenario))
             if self.keep and result.verdict in (Verdict.VIOLATED, Verdict.ERROR):
                 target = self.keep / str(scenario.settings.get("bug", "store"))
-                shutil.copytree(scratch / "cells", target, ignore=_DISKS, dirs_exist_ok=True)
+                run_folder.remove_leftovers(scratch / "cells")  # the disks of a killed run
+                ownership.resume(self.keep.parent)
+                ownership.copy(scratch / "cells", target)
         return replace(result, seconds=done.seconds)

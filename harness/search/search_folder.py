@@ -129,4 +129,4 @@ def _unpack(contents: Mapping[str, bytes], folder: Path) -> None:
     with files.storing(folder):
         for name, data in contents.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (folder / name).write_bytes(data)
+            files.write(folder / name, data)

@@ -10,6 +10,7 @@ from datetime import UTC
 
 import msgspec
 
+from harness.masking import Mask
 from harness.nights.records import NightRun
 from harness.report import summary_text
 from harness.scenario.scenario import SIMULATED, Scenario
@@ -53,6 +54,7 @@ def facts(run: NightRun, harness: str, scenario: Scenario | None) -> Facts:
         reason = "" if check.verdict in (None, Verdict.HOLDS) else f": {brief(check.summary)}"
         rows[f"Check: {escaped(check.checker)}"] = check.outcome + reason
     if scenario:
+        scenario = Mask(scenario).record(scenario)
         rows |= {f"Scenario: {name}": _plain(getattr(scenario, name)) for name in _SCENARIO_FIELDS}
         rows["Scenario: faults"] = "; ".join(
             f"{step.fault}{f' of {step.target}' if step.target else ''} at {step.at_s:g} s"

@@ -6,7 +6,6 @@ files it may replace or remove. The list also has a stamp for each finished run,
 
 import contextlib
 import os
-import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
@@ -96,11 +95,11 @@ class _SiteFolder:
             return True
         for name, source in sources.items():
             try:
-                content = source.open("rb")
+                content = run.content(source)
             except OSError as error:  # a night may prune the run at any time
                 raise _Undrawable(f"{source}: {error.strerror}") from error
-            with content, self.claim(name).open("wb") as copy:
-                shutil.copyfileobj(content, copy)
+            with self.claim(name).open("wb") as copy:
+                copy.writelines(content)
         files.write(self.claim(address), page)
         self._enter(stamp)
         return True

@@ -2,9 +2,12 @@
 
 The `report.html` in a run's folder may come from anybody, so the site draws the page again from the run's data.
 The files that the page links to get names that end in `.txt`, so that no web server offers them as pages.
+Their secrets are masked.
 """
 
-from collections.abc import Iterable, Mapping
+import contextlib
+import itertools
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 from pathlib import Path
 from typing import NamedTuple, NoReturn
@@ -12,11 +15,12 @@ from urllib.parse import unquote
 
 from msgspec.structs import astuple, replace
 
-from harness.errors import DamagedError, UsageError
+from harness.errors import AckedError, DamagedError, UsageError
 from harness.record import run_folder
 from harness.record.recording import Recording
 from harness.report import html, links
 from harness.report.links import PageLink, RunFiles
+from harness.scenario import scenario_file
 from harness.site import reading
 from harness.site.batches import RunBatch, slug
 
@@ -52,6 +56,17 @@ class SiteRun(NamedTuple):
                 raise DamagedError(f"{path}: not a regular file")
         return paths
 
+    def content(self, attachment: Path) -> Iterator[bytes]:
+        """Open one of the `attachments`, and return its content with secrets masked. Raises OSError."""
+        recording = Recording(self.folder)
+        if attachment == self.folder / "scenario.yaml":
+            with contextlib.suppress(AckedError):
+                if (masked := recording.mask.record(recording.scenario)) != recording.scenario:
+                    return iter([scenario_file.dump(masked).encode()])
+        is_json = attachment.parent == self.folder and attachment.suffix in (".json", ".jsonl")
+        blocks = _blocks(attachment, recording.mask.exact if is_json else recording.mask.text)
+        return itertools.chain([next(blocks, b"")], blocks)  # the first block opens the file
+
     def page(self, *, trust: bool) -> str:
         """Return the page. Raises AckedError if the run is damaged or has been pruned."""
         self._refuse_links()
@@ -72,6 +87,12 @@ class SiteRun(NamedTuple):
         if not reading.is_inside(self.root, self.folder / run_folder.RESULTS_FILE):
             raise DamagedError(f"{self.folder}: gone, or behind a symbolic link")
         run_folder.find(self.folder)
+
+
+def _blocks(path: Path, mask: Callable[[str], str]) -> Iterator[bytes]:
+    with path.open("rb") as file:
+        while block := b"".join(file.readlines(1 << 16)).decode(errors="surrogateescape"):
+            yield mask(block).encode(errors="surrogateescape")
 
 
 def _name(link: PageLink) -> str:

@@ -5,16 +5,12 @@ address, so that a page from elsewhere can't reach the server through a DNS name
 """
 
 import contextlib
-import io
 import re
-import shutil
 import socketserver
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
-from pathlib import Path
-from typing import BinaryIO
 
 from harness.errors import AckedError, UsageError
 from harness.report.html import REPORT_FILE
@@ -55,8 +51,8 @@ class SiteServer(socketserver.ThreadingTCPServer):
         self._trust = trust
         self._lock = threading.Lock()
 
-    def find(self, address: str) -> str | Path | None:
-        """Return a page, the file of a run, or None. Raises AckedError for a damaged run."""
+    def find(self, address: str) -> str | Iterator[bytes] | None:
+        """Return a page, the content of a run's file, or None. Raises AckedError for a damaged run."""
         with self._lock:
             if [index for index in self._indexes if index.refresh()]:
                 self.site = Site(self._indexes)
@@ -65,7 +61,10 @@ class SiteServer(socketserver.ThreadingTCPServer):
             return render()
         match = re.fullmatch(r"runs/([^/]+/[^/]+)/([^/]+)", address)
         if match and (run := site.runs.get(match[1])):
-            return run.page(trust=self._trust) if match[2] == REPORT_FILE else run.attachments().get(match[2])
+            if match[2] == REPORT_FILE:
+                return run.page(trust=self._trust)
+            if path := run.attachments().get(match[2]):
+                return run.content(path)
         return None
 
 
@@ -79,13 +78,12 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         status, headers, body = self._answer()
-        with body:
-            self.send_response(status)
-            for name, value in (_ALWAYS | headers).items():
-                self.send_header(name, value)
-            self.end_headers()
-            if self.command == "GET":
-                shutil.copyfileobj(body, self.wfile)
+        self.send_response(status)
+        for name, value in (_ALWAYS | headers).items():
+            self.send_header(name, value)
+        self.end_headers()
+        if self.command == "GET":
+            self.wfile.writelines(body)
 
     def do_HEAD(self) -> None:
         self.do_GET()
@@ -93,24 +91,24 @@ class _Handler(BaseHTTPRequestHandler):
     def log_message(self, *_: object) -> None:
         """Only the command line prints."""
 
-    def _answer(self) -> tuple[HTTPStatus, dict[str, str], BinaryIO]:
+    def _answer(self) -> tuple[HTTPStatus, dict[str, str], Iterable[bytes]]:
         if not _LOOPBACK.fullmatch(",".join(self.headers.get_all("Host", ()))):
             return _message(HTTPStatus.FORBIDDEN, f"This site is only at {self.server.url}")
         address = self.path.partition("?")[0].removeprefix("/") or HOME
         if address == "favicon.ico":  # browsers ask for it beside a text file
-            return HTTPStatus.NO_CONTENT, {}, io.BytesIO()
+            return HTTPStatus.NO_CONTENT, {}, ()
         try:
             found = self.server.find(address)
-            if isinstance(found, Path):
-                return HTTPStatus.OK, _TEXT, found.open("rb")
+            if isinstance(found, Iterator):
+                return HTTPStatus.OK, _TEXT, found
         except Exception as error:  # the reader should learn why, and the other pages still work
             reason = error if isinstance(error, AckedError) else repr(error)
             return _message(HTTPStatus.INTERNAL_SERVER_ERROR, f"This page can't be shown: {reason}")
         if found is None:
             return _message(HTTPStatus.NOT_FOUND, "The site has no such page. Its run may have been pruned.")
         reload = {"Refresh": str(RELOAD_S)} if address == HOME else {}
-        return HTTPStatus.OK, _PAGE | reload, io.BytesIO(found.encode())
+        return HTTPStatus.OK, _PAGE | reload, [found.encode()]
 
 
-def _message(status: HTTPStatus, text: str) -> tuple[HTTPStatus, dict[str, str], BinaryIO]:
-    return status, _TEXT, io.BytesIO(f"{escaped(text)}\n".encode())
+def _message(status: HTTPStatus, text: str) -> tuple[HTTPStatus, dict[str, str], Iterable[bytes]]:
+    return status, _TEXT, [f"{escaped(text)}\n".encode()]

@@ -10,7 +10,6 @@ import math
 import re
 import socket
 import subprocess
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -19,6 +18,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from harness import interpreter
 from harness.api import Episode, NodeStatus
 from harness.errors import AckedError
 from harness.history import json_lines
@@ -72,7 +72,7 @@ class _Child:
             self._scratch.path / name for name in ("scenario.yaml", "out", "err")
         )
         path.write_text(scenario_file.dump(scenario), encoding="utf-8")
-        argv = [sys.executable, "-P", "-m", "harness", "run", str(path), "--json", *options]
+        argv = interpreter.command("-m", "harness", "run", str(path), "--json", *options)
         with theirs, self._stdout.open("wb") as stdout, self._stderr.open("wb") as stderr:
             self._process = subprocess.Popen(
                 [*argv, "--steered", str(theirs.fileno())] if steered else argv,

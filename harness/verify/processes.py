@@ -15,7 +15,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from harness import files
+from harness import files, ownership
 from harness.errors import AckedError, MissingError
 
 _SETPRIV = "setpriv"
@@ -135,7 +135,9 @@ class Pool:
     async def _start(self, job: Job) -> asyncio.subprocess.Process:
         with contextlib.ExitStack() as stack:
             with files.storing(job.stdout):
-                stdout, stderr = (stack.enter_context(path.open("wb")) for path in (job.stdout, job.stderr))
+                stdout, stderr = (
+                    stack.enter_context(ownership.claim(path).open("wb")) for path in (job.stdout, job.stderr)
+                )
             return await asyncio.create_subprocess_exec(
                 self._setpriv,
                 *_DIE_WITH_PARENT,

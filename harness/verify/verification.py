@@ -13,13 +13,14 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from harness import files, plugins
+from harness import files, interpreter, ownership, plugins
 from harness.api.contract import Failover, Mode
 from harness.api.hosts import OnHosts
 from harness.api.machine import SlowMachines
 from harness.api.system import Promotes
 from harness.errors import AckedError, SettingError, UsageError
 from harness.jargon import plain
+from harness.masking import Mask
 from harness.record import run_folder, summary
 from harness.record.result import RunResult
 from harness.record.summary import FirstTry, RunSummary, VerifyResult
@@ -74,7 +75,7 @@ Command = Callable[[Path, Path], Sequence[str]]
 
 def worker(scenario: Path, folder: Path, *, options: Sequence[str] = ()) -> Sequence[str]:
     """Return the `acked run` command of a cell, with additional `options`."""
-    run = (*plugins.PYTHON, "-m", "harness", "run", str(scenario))
+    run = interpreter.command("-m", "harness", "run", str(scenario))
     return (*run, *options, "--json", "--folder", str(folder))
 
 
@@ -263,22 +264,23 @@ def _refused(cell: Cell, folder: Path) -> CellResult | None:
 
 def _unjudged(cell: Cell, *, skipped: str | None = None, error: str | None = None) -> RunResult:
     verdict = Verdict.INCONCLUSIVE if skipped else Verdict.ERROR
-    mode, seed = cell.scenario.mode, cell.scenario.seed
+    mode, seed, mask = cell.scenario.mode, cell.scenario.seed, Mask(cell.scenario)
     return RunResult(
         name=cell.name,
         verdict=verdict,
         mode=mode,
         seed=seed,
-        skipped=skipped,
-        error=error,
+        skipped=skipped and mask.text(skipped),
+        error=error and mask.text(error),
     )
 
 
 def _job(cell: Cell, folder: Path, command: Command) -> processes.Job:
     """Write the scenario of a cell and return the job that runs it."""
     home = folder / "cells"
+    ownership.claim(_cell_folder(folder, cell))
     home.mkdir(parents=True, exist_ok=True)
-    scenario = home / f"{cell.name}.yaml"
+    scenario = ownership.claim(home / f"{cell.name}.yaml")
     scenario.write_text(scenario_file.dump(cell.scenario), encoding="utf-8")
     # The recovery time counts twice: before and after an operator's promotion.
     bounds_s = cell.scenario.ready_s + cell.scenario.time_limit_s + 2 * cell.scenario.recovery_s

@@ -10,9 +10,11 @@ import os
 import select
 import socket
 import subprocess
-import sys
 import time
 from pathlib import Path
+
+from harness import interpreter
+from harness.interpreter import Imports
 
 SOCKET, LOCK, LOG = "agent.sock", "agent.lock", "agent.log"
 
@@ -63,7 +65,7 @@ def _start(folder: Path, code: str) -> subprocess.Popen[bytes]:
     """Start the agent in a new session, so that it outlives the connection."""
     with Path(LOG).open("ab") as log:
         return subprocess.Popen(
-            [sys.executable, "-I", "-S", code, "serve", str(folder)],
+            interpreter.command(code, "serve", str(folder), imports=Imports.NOTHING),
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,

@@ -87,7 +87,8 @@ def main(directory: str, code: str, ssh_connection: str) -> None:
     except BrokenPipeError:  # no agent will start that could remove the code
         undo(folder, home if data else fresh)
         return
-    arguments = ["-I", "-S", str(home), "attach", str(folder), ssh_connection]
+    options = sys.orig_argv[1 : sys.orig_argv.index("-c")]  # the agent starts as this script did
+    arguments = [*options, str(home), "attach", str(folder), ssh_connection]
     os.execv(sys.executable, [sys.executable, *arguments])  # noqa: S606 - no shell is wanted
 
 

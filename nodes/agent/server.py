@@ -15,12 +15,13 @@ import os
 import secrets
 import signal
 import subprocess
-import sys
 from contextlib import suppress
 from operator import attrgetter
 from pathlib import Path
 
+from harness import interpreter
 from harness.errors import AckedError, HarnessError, NodeError
+from harness.interpreter import Imports
 from nodes.agent.attach import LOCK, READ_BYTES, SOCKET
 from nodes.agent.cleanup import clean, heal, log
 from nodes.agent.firewall import LEASE_S, ManagementPath
@@ -189,5 +190,6 @@ def _start_second_watchdog(code: str, folder: Path) -> subprocess.Popen[bytes]:
     """
     systemd = os.geteuid() == 0 and Path("/run/systemd/system").is_dir()
     scope = ["systemd-run", "--scope", "--quiet", "--collect"] if systemd else []
-    argv = [*scope, "flock", "--no-fork", LOCK, sys.executable, "-I", "-S", code, "heal", str(folder)]
+    heal = interpreter.command(code, "heal", str(folder), imports=Imports.NOTHING)
+    argv = [*scope, "flock", "--no-fork", LOCK, *heal]
     return subprocess.Popen(argv, stdin=subprocess.DEVNULL, start_new_session=True)

@@ -6,13 +6,14 @@ import json
 import os
 import signal
 import socket
-import sys
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from harness import interpreter
 from harness.errors import HarnessError, NodeError
+from harness.interpreter import Imports
 from nodes.linux import init
 from nodes.linux.programs import find, last_line, search_path
 
@@ -187,7 +188,7 @@ async def start_init(name: str, *, namespaces: Sequence[str], home: Path, log: P
         with theirs, log.open("ab") as output:
             unshare = await asyncio.create_subprocess_exec(
                 *(find("unshare"), *namespaces, "--fork", "--kill-child"),
-                *(sys.executable, "-I", "-S", init.__file__, str(theirs.fileno())),
+                *interpreter.command(init.__file__, str(theirs.fileno()), imports=Imports.NOTHING),
                 *([name] if "--uts" in namespaces else []),
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=output,

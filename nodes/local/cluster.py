@@ -1,14 +1,13 @@
 """A cluster of local machines, and the bridge that connects them."""
 
 import json
-import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
+from harness import files, interpreter, ownership
 from harness.api.controls import Clocks, OwnKernel
 from harness.api.disks import DetachableDisk, FaultyDisk, WriteCache
 from harness.api.machine import CLIENTS, Check, ClusterConfig
@@ -66,6 +65,9 @@ class LocalCluster(BridgeSwitch):
         self._ip = config.ip
         self._data = config.folder.resolve() / "machines"
         self._undo = AsyncExitStack()
+        with files.storing(self._data):
+            for name in (*config.names, "trial"):
+                ownership.claim(self._data / name, contents=True)
         no_ext4 = why_no_ext4(self._data)
         self.missing = {**ELSEWHERE, **missing_abilities(no_ext4)}
         self.machines: dict[str, LocalMachine] = {}
@@ -95,7 +97,7 @@ class LocalCluster(BridgeSwitch):
         versions, machines = network.ip_versions(), self.machines.values()
         if self._ip not in versions:
             raise MissingError("this kernel has IPv6 switched off (ipv6.disable): use ip: 4, or enable IPv6")
-        self._undo.callback(shutil.rmtree, self._data, ignore_errors=True)
+        self._undo.callback(self._remove_disks)
         self._undo.push_async_callback(network.delete_interface, network.BRIDGE)
         await feed(network.bridge_batch(self._ports.values(), versions=versions), "ip", "-batch", "-")
         self._undo.push_async_callback(self._delete_table)
@@ -105,6 +107,12 @@ class LocalCluster(BridgeSwitch):
 
     async def down(self) -> None:
         await self._undo.aclose()
+
+    def _remove_disks(self) -> None:
+        for name in self.machines:
+            shutil.rmtree(self._data / name, ignore_errors=True)
+        with suppress(OSError):  # the user may have put a file beside the disks
+            self._data.rmdir()
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
         boot = None
@@ -122,7 +130,7 @@ def _check_program(program: str) -> Check:
 
 
 def _self_check(folder: Path) -> list[Check]:
-    argv = [sys.executable, "-PE" if os.geteuid() == 0 else "-P", "-m", "nodes.local.self_check", str(folder)]
+    argv = interpreter.command("-m", "nodes.local.self_check", str(folder))
     try:
         done = subprocess.run(argv, capture_output=True, check=False, text=True, timeout=_SELF_CHECK_S)
     except subprocess.TimeoutExpired:

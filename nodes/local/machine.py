@@ -1,13 +1,14 @@
 """A local machine: the agent's service in the harness's own process, plus crashes at a chosen step."""
 
 import asyncio
-import sys
 from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 
+from harness import interpreter
 from harness.api.controls import Point
 from harness.api.machine import CLIENTS, ClusterConfig
 from harness.errors import HarnessError
+from harness.interpreter import Imports
 from nodes.agent.service import MachineService
 from nodes.linux.disk import DataDisk
 from nodes.linux.programs import last_line
@@ -59,7 +60,7 @@ class LocalMachine(AgentMachine):
 async def _trapped(arguments: list[str], within_s: float) -> AsyncIterator[bool]:
     """Run `nodes.local.trap`, and yield whether it holds the processes. It holds them until the block ends."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-I", "-S", trap.__file__, *arguments),
+        *interpreter.command(trap.__file__, *arguments, imports=Imports.NOTHING),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,

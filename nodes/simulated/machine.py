@@ -4,15 +4,17 @@ import asyncio
 import itertools
 import random
 from collections.abc import Collection, Mapping, Sequence
+from itertools import dropwhile
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from harness import plugins
+from harness import ownership, plugins
 from harness.api.controls import ClockReading, Point
 from harness.api.disks import DiskFault, DiskProbe
 from harness.api.machine import Completed, OnLine
 from harness.errors import NodeError
+from harness.interpreter import Imports
 from nodes.simulated.injector import DiskFaultInjector
 from nodes.simulated.process import CrashTrap, Program, SimulatedKernel, SimulatedProcess
 from nodes.simulated.tape import Tape
@@ -68,7 +70,7 @@ class SimulatedMachine:
         for path, content in self.disk.contents().items():
             if content is not None and Path(path).is_relative_to(remote):
                 target = local / Path(path).relative_to(remote)
-                target.parent.mkdir(parents=True, exist_ok=True)
+                ownership.claim(target).parent.mkdir(parents=True, exist_ok=True)
                 target.write_bytes(content)
 
     async def exists(self, remote: str) -> bool:
@@ -181,6 +183,7 @@ class SimulatedMachine:
 
 
 def _program(argv: Sequence[str]) -> tuple[Program, tuple[str, ...]]:
+    argv = [argv[0], *dropwhile(Imports.GIVEN.value.__contains__, argv[1:])]
     if len(argv) < 3 or argv[1] != "-m":
         raise NodeError(
             f"simulated machines can't run {argv[0]}: only `python -m MODULE` of group {PROGRAMS}"

@@ -15,8 +15,10 @@ from typing import Any
 
 import paramiko
 
+from harness import interpreter
 from harness.api.hosts import Host
 from harness.errors import NodeError
+from harness.interpreter import Imports
 from nodes import packing
 from nodes.agent import bootstrap
 from nodes.agent.protocol import Frame, FrameDecoder, FrameError
@@ -28,6 +30,7 @@ MAX_LOGINS = 16
 
 _SENT = (
     *("harness/__init__.py", "harness/draws.py", "harness/errors.py", "harness/tasks.py"),
+    "harness/interpreter.py",
     *("nodes/__init__.py", "nodes/linux", "nodes/agent", "nodes/injectors"),
 )
 _SUDO_PROMPT = b"acked asks for the password of sudo:"
@@ -109,7 +112,9 @@ def agent_command(host: Host, *, password: bool) -> str:
     shell expands SSH_CONNECTION, because sudo removes it from the environment.
     """
     source = Path(bootstrap.__file__).read_text()
-    argv = [host.python, "-I", "-S", "-c", source, host.directory, agent_code().name]
+    argv = interpreter.command(
+        "-c", source, host.directory, agent_code().name, imports=Imports.NOTHING, python=host.python
+    )
     if host.sudo:
         argv = ["sudo", *(["-S", "-p", _SUDO_PROMPT.decode()] if password else ["-n"]), "--", *argv]
     return f'exec {shlex.join(argv)} "$SSH_CONNECTION"'

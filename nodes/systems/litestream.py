@@ -4,9 +4,7 @@ One node has the database. Litestream copies it to a folder that is not on the n
 the database from that folder after a lost disk.
 """
 
-import contextlib
 import json
-import tempfile
 from collections.abc import Mapping, Sequence
 from urllib.parse import quote
 
@@ -80,7 +78,6 @@ class LitestreamSystem:
         self.origin = self._build.origin
         self._parameters = server_parameters(options, ("path", "replica"))
         self._nodes = config.nodes
-        self._cleanup = contextlib.ExitStack()
         self._process: Process | None = None
 
     def contract(self) -> Contract:
@@ -96,9 +93,8 @@ class LitestreamSystem:
         if isinstance(machine, OwnFiles):
             self._replica = f"{machine.software}/litestream-replica"
             await output_of(machine, "rm", "-rf", self._replica)
-        else:
-            folder = tempfile.TemporaryDirectory(prefix="litestream-", ignore_cleanup_errors=True)
-            self._replica = self._cleanup.enter_context(folder)
+        else:  # beside the disk: a lost disk spares the folder, and it is removed with the machine
+            self._replica = f"{machine.directory}-replica"
 
     async def start(self, machine: Machine) -> None:
         """Restore the database if it is missing, then replicate it."""
@@ -129,10 +125,9 @@ class LitestreamSystem:
         return SqliteClient(self._machine)
 
     async def disconnect(self) -> None:
-        """Stop Litestream and remove the replica."""
-        with self._cleanup:
-            if self._process is not None:
-                await self._process.stop()
+        """Stop Litestream."""
+        if self._process is not None:
+            await self._process.stop()
 
 
 def _database(machine: Machine) -> str:

@@ -1,13 +1,13 @@
 """The reference store as a system under test: how to start it, talk to it, promote it and read its reports."""
 
 import asyncio
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from harness import interpreter
 from harness.api.contract import Contract, Failover, Mode, Visibility, contract_for
 from harness.api.events import (
     Applied,
@@ -27,6 +27,7 @@ from harness.api.options import OptionField, Options, OptionSurvey
 from harness.api.system import NodeStatus, Role, SystemConfig
 from harness.errors import NodeError, OperationFailed, SettingError
 from harness.history.operation import Reply
+from harness.interpreter import Imports
 from harness.scratch import Scratch
 from harness.tasks import together
 from nodes import packing, planted
@@ -132,11 +133,11 @@ class ReferenceSystem:
         await together(_install(self._code(), machine) for machine in cluster.machines.values())
 
     async def start(self, machine: Machine) -> None:
-        python, code = sys.executable, self._code()
+        python, code = interpreter.command(imports=Imports.GIVEN), self._code()
         if isinstance(machine, OwnFiles):
-            python, code = machine.python, machine.software
+            python, code = interpreter.command(imports=Imports.GIVEN, python=machine.python), machine.software
         await machine.start(
-            "store", [python, "-m", "nodes.reference", *self._options(machine)], env={"PYTHONPATH": code}
+            "store", [*python, "-m", "nodes.reference", *self._options(machine)], env={"PYTHONPATH": code}
         )
 
     async def form(self) -> None:
@@ -329,7 +330,8 @@ async def _install(code: str, machine: Machine) -> None:
     with Scratch() as folder:
         (folder / "store.zip").write_bytes(package.data)
         await machine.put(folder / "store.zip", archive)
-    done = await machine.run([machine.python, "-m", "zipfile", "-e", archive, machine.software])
+    unpack = ("-m", "zipfile", "-e", archive, machine.software)
+    done = await machine.run(interpreter.command(*unpack, imports=Imports.NOTHING, python=machine.python))
     if done.returncode != 0:
         reason = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
         raise NodeError(f"{machine.name}: the store's code can't be unpacked: {reason}")

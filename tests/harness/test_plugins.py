@@ -1,4 +1,4 @@
-import subprocess
+import sys
 from importlib import metadata
 from pathlib import Path
 from typing import Protocol
@@ -88,14 +88,9 @@ def test_a_file_finds_its_helpers_and_hides_nothing_with_them(tmp_path: Path) ->
     assert plugins.load("acked.systems", f"{folder}/mine.py:Mine").value == 7
 
 
-def test_processes_of_ours_take_no_module_from_the_working_folder(tmp_path: Path) -> None:
-    for name in ("yaml.py", "harness.py"):
-        (tmp_path / name).write_text("print('hijacked')\n")
-    done = subprocess.run(
-        [*plugins.PYTHON, "-m", "harness", "--version"],
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-        check=True,
-    )
-    assert "hijacked" not in done.stdout
+def test_a_helper_with_the_name_of_a_package_of_ours_is_named(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("sys.path", [*sys.path])
+    (tmp_path / "nodes.py").write_text("ADDRESSES = []")
+    (tmp_path / "mine.py").write_text("from nodes import ADDRESSES")
+    with pytest.raises(UsageError, match=r"package nodes shadows .*/nodes\.py: rename yours$"):
+        plugins.load("acked.systems", f"{tmp_path}/mine.py:Mine")

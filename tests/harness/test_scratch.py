@@ -7,8 +7,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from harness.scratch import Scratch, hold, remove_abandoned, unheld
 
 KILLED = """
@@ -68,20 +66,14 @@ def test_a_folder_that_is_held_is_not_free(tmp_path: Path) -> None:
         assert free
 
 
-@pytest.mark.parametrize("opened", [False, True])
-def test_a_folder_that_was_taken_for_abandoned_at_once_is_made_again(
-    tmp_path: Path, monkeypatch, opened: bool
-) -> None:
-    taken: list[Path] = []
+def test_a_copy_with_a_similar_name_stays(tmp_path: Path) -> None:
+    with Scratch(tmp_path) as folder:
+        copy = shutil.copytree(folder, tmp_path / "acked-scratch-mybackup")
+    remove_abandoned(tmp_path)
+    assert copy.exists()
 
-    def slow(folder: Path) -> int:
-        descriptor = hold(folder) if opened or taken else None
-        if not taken:
-            taken.append(folder)
-            shutil.rmtree(folder)
-        return hold(folder) if descriptor is None else descriptor
 
-    monkeypatch.setattr("harness.scratch.hold", slow)
+def test_a_new_folder_is_not_taken_for_abandoned_before_it_is_locked(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("harness.scratch.hold", lambda folder: remove_abandoned(tmp_path) or hold(folder))
     with Scratch(tmp_path) as folder:
         assert folder.is_dir()
-        assert folder not in taken

@@ -149,7 +149,7 @@ def test_what_others_may_take_along_knows_only_itself_and_the_standard_library(
 def test_what_is_sent_to_machines_knows_only_the_standard_library() -> None:
     """It runs with Python alone; of ours, all that it imports is sent along."""
     folders = {"nodes.linux", "nodes.agent", "nodes.injectors"}
-    sent = {"harness.draws", "harness.errors", "harness.tasks"} | folders
+    sent = {"harness.draws", "harness.errors", "harness.interpreter", "harness.tasks"} | folders
     found = [
         f"{module} imports {name}"
         for module in modules()

@@ -27,6 +27,7 @@ from harness.history.reading.read import HistoryFile, read
 from harness.judge import checking, log_patterns
 from harness.judge.checking import Judgement
 from harness.judge.guard import out_of_memory, ran_out
+from harness.masking import Mask
 from harness.record import certificates
 from harness.record.run_folder import LOGS
 from harness.record.summary import VERIFY_FILE, CheckDetails, FindingLines, HistorySummary
@@ -107,7 +108,7 @@ def _check_run(path: Path, args: _Arguments) -> int:
     )
     result = runs.analyse(run, limits=limits)
     if patterns:
-        check = log_patterns.search(log_patterns.logs_of_run(run.folder), patterns)
+        check = log_patterns.search(log_patterns.logs_of_run(run.folder), patterns, run.mask)
         result = runs.with_checks(result, [check])
     return steps.print_run(result, run, as_json=args.as_json)
 
@@ -135,7 +136,10 @@ def _check_history(file: Path, args: _Arguments) -> int:
                 watch=lambda name: display.status(f"checking {name}"),
             )
     if patterns:
-        judgement = judgement.with_check(log_patterns.search(_logs(file, args.logs), patterns))
+        from harness.record.recording import Recording
+
+        mask = Recording(file.parent).mask
+        judgement = judgement.with_check(log_patterns.search(_logs(file, args.logs), patterns, mask))
     checked = time.monotonic()
     history = None if isinstance(reading, CheckResult) else reading.history
     saved = (
@@ -272,7 +276,7 @@ def _save(
     with files.storing(out):
         out.mkdir(parents=True, exist_ok=True)
     saved = certificates.write(out, judgement.checks, str(file))
-    commands = [("Judge the history again", shlex.join(("acked", *sys.argv[1:])))]
+    commands = [("Judge the history again", shlex.join(Mask().record(("acked", *sys.argv[1:]))))]
     for checker, certificate in saved.items():
         verify = shlex.join(("acked", "verify-certificate", str(certificate), str(file)))
         commands.append((f"Check the certificate of {checker} with the independent verifier", verify))

@@ -14,6 +14,7 @@ from typing import Any
 
 import click
 
+from harness import ownership
 from harness.cli import options, steps
 from harness.cli.display import Coloured, Display, print_json
 from harness.errors import AckedError, UsageError
@@ -118,6 +119,7 @@ def _begin(
 def _resume(path: Path) -> SearchFolder:
     folder = run_folder.find(path)
     hold(folder)
+    ownership.resume(folder)
     return SearchFolder(folder)
 
 

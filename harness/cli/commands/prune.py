@@ -12,7 +12,7 @@ from harness import units
 from harness.cli import options
 from harness.cli.display import print_result
 from harness.errors import UsageError
-from harness.record import pruning
+from harness.record import pruning, run_folder
 from harness.text import plural
 from harness.verdict import ExitCode, Verdict
 
@@ -43,6 +43,8 @@ def command(
         raise UsageError("choose the runs with --older-than, --verdict or --max-size")
     if not results.is_dir():
         raise UsageError(f"{results}: there is no such folder")
+    if yes:
+        run_folder.remove_leftovers(results)
     runs = pruning.kept_in(results)
     before = datetime.now(UTC) - timedelta(seconds=age_s or 0)
     chosen = pruning.chosen(runs, before=before, verdicts=verdict, most_bytes=max_size)

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import click
 
+from harness import ownership
 from harness.cli import options, steps
 from harness.cli.display import print_result
 from harness.record.summary import VERIFY_FILE
@@ -17,6 +18,7 @@ from harness.verdict import ExitCode
 @options.as_json
 def command(*, run: Path, trust: bool, as_json: bool) -> int:
     folder = steps.open_run(run, trust=trust).folder
+    ownership.resume(folder)
     page = str(verification.write(folder) if (folder / VERIFY_FILE).is_file() else html.write(folder))
     print_result({"report": page}, [page], as_json=as_json)
     return ExitCode.HOLDS

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 from msgspec.structs import asdict, replace
 
-from harness import files
+from harness import files, ownership
 from harness.cli import options, steps
 from harness.cli.display import Display, print_result
 from harness.errors import HarnessError
@@ -31,6 +31,7 @@ from harness.verdict import ExitCode, Verdict
 @options.as_json
 def command(*, run: Path, trust: bool, as_json: bool) -> int:
     recording = steps.open_run(run, trust=trust)
+    ownership.resume(recording.folder)
     scenario = replace(recording.scenario, machines=SIMULATED)
     original = attempt(Try(seed=scenario.seed, scenario=scenario))
     if original.verdict is Verdict.ERROR:

@@ -4,9 +4,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from harness.errors import DamagedError, UsageError
 from harness.history.history import History
+from harness.masking import Mask
 
 
 class HistoryFile(Struct, frozen=True):
@@ -28,15 +30,17 @@ def read(
 
     `progress` receives the number of bytes read so far and the size of the file. If the file ends in the middle
     of an event, that event is left out with a note. Raises UsageError if the file is not a history, and
-    DamagedError, with file and line, if the history is damaged.
+    DamagedError, with file and line, if the history is damaged. Secrets in errors and in the nemesis's entries
+    are masked.
     """
     if format_name == "parquet" or (format_name is None and _is_parquet(path)):
         from harness.history.reading import parquet
 
-        return HistoryFile(parquet.read(path), "parquet")
+        return HistoryFile(_masked(parquet.read(path)), "parquet")
     from harness.history.reading import text
 
-    return HistoryFile(*text.read(path, format_name, jobs, progress))
+    history, format_, notes = text.read(path, format_name, jobs, progress)
+    return HistoryFile(_masked(history), format_, notes)
 
 
 def read_recorded(path: Path) -> History:
@@ -48,6 +52,19 @@ def read_recorded(path: Path) -> History:
     if not history.timed:  # the checkers compare these times with the times of faults
         raise DamagedError(f"{path}: damaged: a time is negative, or an operation returns before its call")
     return history
+
+
+def _masked(history: History) -> History:
+    import numpy as np
+
+    mask, texts = Mask(), history.values.texts
+    errors = {at: mask.text(texts[at]) for at in np.unique(history.error[history.error >= 0]).tolist()}
+    if changed := {at: text for at, text in errors.items() if text != texts[at]}:
+        moved = np.array([*range(len(texts)), -1], np.int32)  # a value may share its text with an error
+        moved[list(changed)] = range(len(texts), len(texts) + len(changed))
+        values = replace(history.values, texts=[*texts, *changed.values()])
+        history = replace(history, values=values, error=moved[history.error])
+    return replace(history, nemesis=mask.record(history.nemesis))
 
 
 def _is_parquet(path: Path) -> bool:

@@ -7,7 +7,6 @@ the size of the history, while calls and returns are joined.
 
 import contextlib
 import gc
-import multiprocessing
 import re
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -16,6 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from harness import interpreter
 from harness.clock import Origin
 from harness.errors import DamagedError, UsageError
 from harness.history import recorder
@@ -170,7 +170,7 @@ def _parse_all(format_: Format, pieces: Iterator[Piece], jobs: int) -> Iterator[
     if jobs == 1:
         yield from ((piece, _parse(format_, piece.data)) for piece in pieces)
         return
-    context = multiprocessing.get_context("forkserver")
+    context = interpreter.forkserver()
     with ThreadPoolExecutor(jobs) as threads, ProcessPoolExecutor(jobs, mp_context=context) as processes:
 
         def parse(piece: Piece) -> tuple[Piece, _Parsed]:

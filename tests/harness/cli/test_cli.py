@@ -273,6 +273,7 @@ def test_a_run_leaves_a_complete_folder(
     assert Kind.entered == entered + 1
     folder = tmp_path / "kept" / "latest"
     assert sorted(path.name for path in folder.iterdir()) == [
+        "acked-files.txt",
         "junit.xml", "progress.jsonl", "report.html", "results.json", "run.json", "scenario.yaml", "summary.md"
     ]  # fmt: skip
     assert ran[0][1] == folder.resolve()
@@ -468,6 +469,7 @@ def test_a_verification_tells_every_cell(
     assert told["failovers"] == 0 and list(told["without_failover"]) == ["async"]
     folder = tmp_path / "runs" / "latest"
     assert sorted(path.name for path in folder.iterdir()) == [
+        "acked-files.txt",
         "cells", "junit.xml", "report.html", "run.json", "summary.md", "verify.json"
     ]  # fmt: skip
     assert json.loads((folder / "verify.json").read_text()) == told

@@ -3,6 +3,7 @@ import pytest
 from harness.api.machine import LOG_CUT
 from harness.errors import UsageError
 from harness.judge.log_patterns import compiled, logs_in, logs_of_run, search
+from harness.masking import Mask
 from harness.verdict import Verdict
 
 
@@ -10,7 +11,7 @@ def test_what_must_not_be_said_is_found(tmp_path):
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / "node.log").write_bytes(b"started\npanic: \xff oh\nchecksum 1\npanic: again\n")
     (tmp_path / "n2.log").write_text("checksum 2\n")
-    result = search(logs_in(tmp_path), compiled(["^panic", "checksum [23]", "assert"]))
+    result = search(logs_in(tmp_path), compiled(["^panic", "checksum [23]", "assert"]), Mask())
     assert (result.verdict, result.summary) == (Verdict.VIOLATED, "5 lines of 2 logs: 3 found")
     assert [(each.title, each.lines) for each in result.findings] == [
         ("2 lines of logs with ^panic", ("n1/node.log:2: panic: \\xff oh", "n1/node.log:4: panic: again")),
@@ -21,12 +22,12 @@ def test_what_must_not_be_said_is_found(tmp_path):
 
 def test_a_log_that_was_cut_proves_nothing_but_what_it_shows():
     cut = {"n1": ["all is well\n", f"{LOG_CUT}: its limit is reached\n"]}
-    quiet = search(cut, compiled(["panic"]))
+    quiet = search(cut, compiled(["panic"]), Mask())
     assert (quiet.verdict, quiet.findings[0].lines) == (
         Verdict.INCONCLUSIVE,
         (f"n1:2: {LOG_CUT}: its limit is reached",),
     )
-    assert search(cut | {"n2": ["panic\n"]}, compiled(["panic"])).verdict is Verdict.VIOLATED
+    assert search(cut | {"n2": ["panic\n"]}, compiled(["panic"]), Mask()).verdict is Verdict.VIOLATED
 
 
 def test_what_nodes_said_is_searched_wherever_it_is_kept(tmp_path):
@@ -35,21 +36,21 @@ def test_what_nodes_said_is_searched_wherever_it_is_kept(tmp_path):
     (tmp_path / "logs/n1/node.log").write_text("well\n")
     (tmp_path / "evidence/n1.jsonl").write_text('{"recv":1,"line":"panic: \\u0007"}\n')
     (tmp_path / "evidence/n1.clock.jsonl").write_text('{"at_ns":1,"ahead_ns":0,"error_ns":0}\n')
-    found = search(logs_of_run(tmp_path), compiled(["panic"]))
+    found = search(logs_of_run(tmp_path), compiled(["panic"]), Mask())
     assert (found.verdict, found.findings[0].lines) == (
         Verdict.VIOLATED,
         ("evidence/n1.jsonl:1: panic: \x07",),
     )
     (tmp_path / "evidence/n1.jsonl").write_text('{"recv":1,"line":"","cut":true}\n')
-    assert search(logs_of_run(tmp_path), compiled(["panic"])).verdict is Verdict.INCONCLUSIVE
+    assert search(logs_of_run(tmp_path), compiled(["panic"]), Mask()).verdict is Verdict.INCONCLUSIVE
 
 
 def test_quiet_logs_hold():
-    assert search({"n1": ["all is well"]}, compiled(["panic"])).verdict is Verdict.HOLDS
+    assert search({"n1": ["all is well"]}, compiled(["panic"]), Mask()).verdict is Verdict.HOLDS
 
 
 def test_nothing_to_search_proves_nothing(tmp_path):
-    assert search(logs_in(tmp_path), compiled(["panic"])).verdict is Verdict.INCONCLUSIVE
+    assert search(logs_in(tmp_path), compiled(["panic"]), Mask()).verdict is Verdict.INCONCLUSIVE
 
 
 def test_links_are_not_followed(tmp_path):
@@ -61,7 +62,7 @@ def test_links_are_not_followed(tmp_path):
 
 
 def test_only_the_first_lines_are_shown():
-    (found,) = search({"n1": ["panic\n"] * 100}, compiled(["panic"])).findings
+    (found,) = search({"n1": ["panic\n"] * 100}, compiled(["panic"]), Mask()).findings
     assert (found.title, len(found.lines)) == ("100 lines of logs with panic", 5)
 
 

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 from night_records import day, night, run
 
-from harness import files
+from harness import files, ownership
 from harness.errors import FolderError, UsageError
 from harness.nights import keeping, night_folder, opening
 from harness.nights.known import KnownFinding
@@ -26,10 +26,13 @@ RUNS = (
 def folder(tmp_path):
     """A night with four runs of a little over 100 kB."""
     (shard,), folder = night("1", *RUNS).shards, tmp_path / "1"
+    folder.mkdir()
+    ownership.begin(folder)
     for each in RUNS:
         home = next(keeping.tries_of(folder, each.cell, each.summary.seed))
-        home.mkdir(parents=True)
-        home.with_suffix(".stdout").touch()
+        ownership.claim(home).mkdir(parents=True)
+        ownership.begin(home)
+        files.write(home.with_suffix(".stdout"), b"")
         files.write_json(home / "results.json", each.summary)
         files.write(home / "history.jsonl", os.urandom(100_000))
         night_folder.add_run(folder, shard, each)
@@ -73,6 +76,33 @@ def test_foreign_files_and_linked_folders_stay(folder, tmp_path):
     keeper.forget(folder, day(999))
     assert (folder / "notes.txt").exists()
     assert {path.parent.name for path in tmp_path.rglob("history.jsonl")} == {"a-s1", "moved"}
+
+
+def test_copies_and_files_with_our_kind_of_names_outlive_their_night(folder, tmp_path):
+    mine = [folder / name for name in ("summary.md", "shard-9-of-9.jsonl", "cells/a-s9.yaml")]
+    for path in mine:
+        path.touch()
+    copies = [shutil.copytree(folder / "cells/a-s1", folder / "cells/a-s7")]
+    copies.append(shutil.copytree(folder, tmp_path / "1.saved") / "cells/a-s2")
+    keeping.prune_all(tmp_path, PLAN, day(999))
+    for each in night_folder.nights_in(tmp_path):
+        keeping.Keeper(KeepPolicy()).forget(each, day(999))
+    assert all(path.exists() for path in mine)
+    assert all((copy / "history.jsonl").exists() for copy in copies)
+    assert not (folder / "cells/a-s1").exists()
+    assert night_folder.nights_in(tmp_path) == [tmp_path / "1.saved"]
+
+
+def test_a_merged_night_goes_entirely(folder, tmp_path):
+    opening.merge(folder, merged := tmp_path / "all/1")
+    keeping.Keeper(KeepPolicy()).forget(merged, day(999))
+    assert not merged.exists()
+
+
+def test_a_copy_of_an_unfinished_night_is_not_resumed(tmp_path):
+    first, _ = opening.open_shard(tmp_path, PLAN, None, (1, 1), day(0))
+    shutil.copytree(first, f"{first}.saved")
+    assert opening.open_shard(tmp_path, PLAN, None, (1, 1), day(0))[0] == first
 
 
 def test_a_damaged_line_costs_only_itself_and_a_torn_end_costs_nothing(folder):
@@ -159,7 +189,8 @@ def test_a_known_finding_does_not_push_out_another_failure(folder):
 
 def test_shards_can_prune_at_the_same_time(folder, tmp_path):
     for number in range(2, 12):
-        shutil.copytree(folder, tmp_path / str(number))
+        manifest = shutil.copytree(folder, tmp_path / str(number)) / ownership.FILE
+        manifest.write_text(manifest.read_text().replace("1", str(number), 1))
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(lambda _: keeping.prune_all(tmp_path, PLAN, day(99)), range(4)))
     assert not any(tmp_path.glob("*/cells/*"))

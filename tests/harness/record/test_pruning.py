@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -10,7 +11,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from harness import files
+from harness import files, ownership
 from harness.cli import command_line
 from harness.record import run_folder
 from harness.scratch import hold
@@ -23,7 +24,8 @@ def kept(root: Path, name: str, *, days: int, outcome: Mapping[str, Any] | None,
     began = NOW - timedelta(days=days)
     folder = root / f"{began:%Y%m%dT%H%M%SZ}-{name}-s1"
     (folder / "evidence").mkdir(parents=True)
-    (folder / "evidence" / "n1.jsonl").write_bytes(b"x" * size)
+    ownership.begin(folder)
+    files.write(folder / "evidence" / "n1.jsonl", b"x" * size)
     files.write_json(folder / "run.json", run_folder.describe(1, ["acked"], began))
     if outcome is not None:
         files.write_json(folder / "results.json", outcome)
@@ -97,6 +99,48 @@ def test_nothing_is_touched_that_is_not_ackeds(root: Path, tmp_path_factory: pyt
     assert {path.name for path in root.iterdir()} == before - gone
     assert (elsewhere / "run.json").exists()
     assert len(gone) == 2, "the newest, too, and the one that was killed"
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "evidence/n2.jsonl",
+        "logs/n1/my-analysis.txt",
+        "seed-2-notes.txt",
+        "report.html",
+        "machines/n1/x",
+        "a\nb",
+    ],
+)
+def test_a_file_of_the_user_keeps_its_run_whatever_its_name(root: Path, name: str) -> None:
+    mine = next(root.glob("*-old-*")) / name
+    mine.parent.mkdir(parents=True, exist_ok=True)
+    mine.touch()
+    prune(root, "--older-than", "0d", "--yes")
+    assert mine.exists()
+    assert left(root) == ["old"]
+
+
+def test_copies_stay_but_a_restored_folder_is_pruned(
+    root: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    old, bad = next(root.glob("*-old-*")), next(root.glob("*-bad-*"))
+    copies = [
+        shutil.copytree(old, place) for place in (Path(f"{old}.saved"), Path(f"{old}-2"), bad / old.name)
+    ]
+    restored = tmp_path_factory.mktemp("cache") / "runs"
+    shutil.copytree(root, restored, symlinks=True, copy_function=shutil.copyfile)
+    prune(restored, "--older-than", "0d", "--yes")
+    assert left(restored) == ["bad", "old", "old"]
+    assert all((restored / copy.relative_to(root) / "results.json").exists() for copy in copies)
+
+
+def test_a_run_that_was_killed_while_it_wrote_is_pruned(root: Path) -> None:
+    killed = next(root.glob("*-killed-*"))
+    ownership.claim(killed / "results.json").with_name(".results.json.part").touch()
+    ownership.claim(killed / "cells/begun").mkdir(parents=True)
+    prune(root, "--older-than", "0d", "--yes")
+    assert left(root) == []
 
 
 def test_a_run_that_goes_on_stays(root: Path) -> None:

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import shutil
 import subprocess
 import sys
 from datetime import UTC, datetime, timedelta, timezone
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import files
+from harness import files, ownership
 from harness.errors import DamagedError, FolderError, UsageError
 from harness.record import run_folder
 
@@ -74,21 +75,23 @@ def test_a_link_that_points_nowhere_is_replaced(tmp_path: Path) -> None:
 
 def test_disks_of_killed_runs_are_removed_by_the_next_one(tmp_path: Path) -> None:
     def begun(folder: Path) -> Path:
-        (folder / "machines" / "n1").mkdir(parents=True)
-        (folder / "machines" / "n1" / "disk.img").write_text("big")
-        files.write_json(folder / "run.json", run_folder.describe(7, ["acked"], NOW))
+        ownership.claim(folder).mkdir(parents=True, exist_ok=True)
+        ownership.begin(folder)
+        ownership.claim(folder / "machines/n1", contents=True).mkdir(parents=True)
+        (folder / "machines/n1/disk.img").write_text("big")
+        (folder / "machines/n1/link").symlink_to(tmp_path / "mine")
         return folder / "machines"
 
-    verification = tmp_path / "verify"
-    killed = [begun(tmp_path / "killed"), begun(verification / "cells" / "one")]
-    files.write_json(verification / "run.json", run_folder.describe(7, ["acked"], NOW))
+    killed = [begun(tmp_path / "killed"), begun(tmp_path / "verify"), begun(tmp_path / "verify/cells/one")]
     (tmp_path / "mine" / "machines").mkdir(parents=True)
+    (tmp_path / "verify/machines/notes.txt").touch()
+    copy = shutil.copytree(tmp_path / "verify", tmp_path / "saved")
     going_on = begun(run_folder.create(tmp_path, "kill", 7, NOW))
     run_folder.create(tmp_path, "kill", 7, NOW)
-    assert [disks.exists() for disks in killed] == [False, False]
-    assert (killed[0].parent / "run.json").exists()
+    assert [[path.name for path in disks.glob("*")] for disks in killed] == [[], ["notes.txt"], []]
     assert (tmp_path / "mine" / "machines").exists()
     assert (going_on / "n1" / "disk.img").exists()
+    assert (copy / "cells/one/machines/n1/disk.img").exists()
 
 
 def test_a_folder_of_somebody_elses_leads_nowhere(tmp_path: Path) -> None:

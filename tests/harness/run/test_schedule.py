@@ -14,6 +14,7 @@ from harness.clock import Clock, Origin
 from harness.draws import Draws
 from harness.errors import DamagedError, NodeError
 from harness.history.spool import Spool
+from harness.masking import Mask
 from harness.record import episode_log
 from harness.record.episode_log import EpisodeLog
 from harness.run import targets
@@ -37,7 +38,7 @@ class Stage:
         for machine in self.cluster.machines.values():
             machine.running = True
         self.clock = Clock(Origin.now())
-        self.log = EpisodeLog(spool.open(folder / "episodes.jsonl"), Observer())
+        self.log = EpisodeLog(spool.open(folder / "episodes.jsonl"), Observer(), Mask())
         self.targets = Targets(self.system, self.system.nodes, primary="n1")
         self.schedule = FaultSchedule(
             plan,

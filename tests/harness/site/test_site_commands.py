@@ -99,10 +99,11 @@ def test_an_update_draws_only_new_runs_and_removes_only_its_own_files(root, bad,
 
 def test_after_a_full_disk_the_next_call_finishes_and_bad_runs_get_room_first(root, out, monkeypatch):
     def full(*_):
+        yield b"the beginning"
         raise OSError(errno.ENOSPC, "No space left on device")
 
     with monkeypatch.context() as patched, pytest.raises(FolderError, match="No space left"):
-        patched.setattr(shutil, "copyfileobj", full)
+        patched.setattr("harness.site.run_pages.SiteRun.content", full)
         publish(out, root)
     assert len(publish(out, root).runs) == 2
     size = sum(path.stat().st_size for path in (out / "runs" / BAD).iterdir())

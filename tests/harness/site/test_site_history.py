@@ -125,7 +125,7 @@ def test_a_finding_shows_the_shortest_scenario_of_all_nights(tmp_path):
     }
     for number, faults in enumerate((3, 1, 2)):
         shortest = Shortest(faults=faults, operations=None, scenario=f"name: a\nseed: {faults}\n", **usual)
-        night_folder.save_shortest(save(tmp_path, number, run("a", "lost")), shortest)
+        night_folder.save_shortest(save(tmp_path, number, run("a", "lost")), shortest, "")
     assert ">name: a\nseed: 1\n</pre>" in site_of(tmp_path).pages["findings/lost.html"]()
 
 

@@ -4,6 +4,7 @@ import re
 import signal
 import subprocess
 import sys
+import textwrap
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
@@ -15,7 +16,8 @@ from harness.record.result import RunResult
 from harness.scenario import scenario_file
 
 DOCS = Path(__file__).parents[3] / "docs/pytest.md"
-PYTEST = (sys.executable, "-m", "pytest", "-W", "error", "--strict-markers", "-p", "no:hypothesispytest")
+PLAIN = (sys.executable, "-m", "pytest", "-W", "error", "--strict-markers", "-p", "no:hypothesispytest")
+PYTEST = (*PLAIN, "-p", "acked.plugin")
 
 SUITE = """
 import copy
@@ -230,7 +232,15 @@ def test_ctrl_c_heals_and_keeps_the_run(tmp_path: Path) -> None:
     assert kill.mended
 
 
-def test_loading_the_plugin_imports_nothing_of_the_harness() -> None:
-    code = "import sys, harness.testing.plugin; print(*sys.modules)"
-    loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
-    assert {"harness.api", "msgspec", "yaml"}.isdisjoint(loaded)
+def test_a_project_with_a_harness_of_its_own_opts_in_and_is_told_of_the_clash(tmp_path: Path) -> None:
+    (tmp_path / "harness.py").write_text("MINE = True")
+    (tmp_path / "test_mine.py").write_text(
+        "import harness\ndef test_mine(): assert harness.MINE\ndef test_with_acked(acked): pass\n"
+    )
+
+    def output() -> str:
+        return subprocess.run(PLAIN, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
+
+    assert re.search("fixture 'acked' not found.*1 passed, 1 error", output(), re.DOTALL)
+    (tmp_path / "pytest.ini").write_text(textwrap.dedent(re.findall(r" +\[pytest]\n.*", DOCS.read_text())[0]))
+    assert re.search("harness.py' shadows Acked's package harness.*1 passed, 1 error", output(), re.DOTALL)

@@ -78,7 +78,7 @@ async def main():
     except AckedError as error:
         print(type(error).__name__, str(error).split(":")[0])
     await cluster.down()
-    assert left(folder) == ([], False), left(folder)
+    assert (left(folder)[0], os.listdir(folder / "machines")) == ([], ["n2"]), "only the stranger's file stays"
 asyncio.run(main())
 """
 

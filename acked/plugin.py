@@ -1,6 +1,7 @@
 """The options, the marker, the fixtures and the hooks of the pytest plug-in.
 
-pytest loads this module in every project that has Acked installed, so only the fixtures import the harness.
+A project opts in with `addopts = -p acked.plugin`. Only the fixtures import the harness, so the project's other
+tests work even if it has a `harness` of its own.
 """
 
 import os
@@ -10,6 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+
+from acked import shadowing
 
 if TYPE_CHECKING:
     from harness.testing.runs import Acked, LiveCluster
@@ -40,6 +43,8 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.fixture
 def acked(request: pytest.FixtureRequest) -> Iterator["Acked"]:
     """Run scenarios with `acked.run()`, or start a cluster with `acked.start()`."""
+    if error := shadowing():
+        pytest.fail(error, pytrace=False)
     from harness.testing.runs import Acked
 
     option, home = request.config.option, request.config.invocation_params.dir

@@ -1,0 +1,172 @@
+"""Replaces secrets with `***` in whatever is made to be handed on.
+
+A secret is recognized by its place: it is the value of a name such as `masterauth`, or the password in a URL. A
+`Mask` also remembers the secrets of a scenario and of the environment, and finds them where a server quotes them.
+"""
+
+import functools
+import json
+import os
+import re
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, TypeVar, cast
+from urllib.parse import quote, unquote
+
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+T = TypeVar("T")
+
+MASKED = "***"
+
+_NAME = r"""(?<!ask-)(?<!ask-sudo-)(?<!\bno-)(?<!cluster-)(?P<name>
+    (?: password | passwd | passphrase | secret | token | credential | authorization
+      | requirepass | (?:master|primary)auth | (?:access|account|api|auth|encryption|private)[-_.]?key
+      | (?<![a-z])(?:pass|pwd|auth) | (?-i:Pass|Pwd) )
+    s? (?: [-_.]?(?:cmd|command|hash|id|key|new|old|value|\d+) )? )"""
+"""The end of the name of a secret. So `ssl_passphrase_command` is one, and `password_encryption` is not."""
+
+_QUOTED = r""" "(?:\\[^\0]|[^"\\\0])*" | '(?:\\[^\0]|''|[^'\\\0])*' """
+_WORD = rf"(?:{_QUOTED}|[^\s\0]+)"
+_LATER = r"\b.{0,500}?[\s\0]"
+
+_PLACES = {
+    "@": (
+        r"://[^\s\0:/]{0,200}:(?!\d+[/?,])(?P<value>(?:(?!://)[^\s\0]){1,500})@",
+        r"\b(?:nats|tls|https?)://(?P<value>[^\s\0:/@]+)@",
+    ),
+    "pass|pwd|auth|secret|token|credential|(?:access|account|api|encryption|private).?key": (
+        rf"\0(?:--|[\w-]+\.)[\w.-]*?{_NAME}=(?P<value>[^\0]+)",
+        rf"\0--[\w.-]*?{_NAME}\0(?P<value>[^\0-][^\0]*)",
+        rf"(?<![\w-])--[\w.-]{{0,100}}?{_NAME}[ ](?!-)(?P<value>{_WORD})",
+        rf"""{_NAME}["']?[ ]*=[ ]*(?![=>])(?P<value>{_QUOTED}|(?:\\[^\0]|(?![&;][\w ]+=)[^\s\0])+)""",
+        rf"""{_NAME}(?:["']?[ ]*:[ ]*|[ ]+)(?P<value>{_QUOTED})""",
+        rf"""{_NAME}["']:[ ]*(?P<value>\d+)""",
+        rf"(?:^[ -]*|[{{,][ ]*)[\w-]{{0,100}}?{_NAME}:[ ]+(?P<value>[^\s\0{{\[][^\0,}}]*)",
+        rf"{_NAME}:[ ]+(?P<value>[^\s\0]+(?=$|\0)|(?=[a-z]*\d)[^\s\0]+)",
+        rf"(?:requirepass|(?:master|primary)auth|-file-pass|sentinel-pass|auth-pass[ ]\S+)[ ]+(?P<value>{_WORD})",
+    ),
+    "identified": (rf"identified(?:[ ]with[ ]\S+)?[ ]by[ ]+(?P<value>{_QUOTED})",),
+    "bearer|basic": (r"(?:bearer|authorization:[ ]basic)[ ](?P<value>[\w.~+/=-]{8,})",),
+    " >": (r"\bon(?:[ ][^\s>]+){0,9}[ ]>(?P<value>[^\s\0>=]+)",),  # a rule of Redis's ACL
+    "-cli": (rf"\b(?:redis|valkey)-cli{_LATER}-a[ \0](?P<value>{_WORD})",),
+    "mysql|mariadb|sshpass": (
+        rf"\b(?:(?:mysql|mariadb)\w*{_LATER}(?-i:-p)|sshpass[ \0]-p[ \0]?)(?P<value>{_WORD})",
+    ),
+    "curl|etcdctl": (rf"\b(?:curl|etcdctl){_LATER}(?:-u|--user)[ \0=][^\s\0:]+:(?P<value>[^\s\0]+)",),
+}
+"""Where a line holds a secret, by the words that make a search worthwhile. NUL precedes each word of an argv."""
+
+_SWITCH = re.compile(r"\**|on|off|yes|no|true|false|none|null", re.IGNORECASE)
+_METHODS = ("trust", "peer", "md5", "scram-sha-256", "simple", "required", "optional")
+_COMMON = re.compile(r".{0,5}|[A-Za-z][a-z]{5,11}|\d{6,9}")
+"""A secret like this may also be an innocent word or number, such as `postgres`."""
+
+
+class Mask:
+    """Masks secrets by their place, and masks every occurrence of the secrets that `sources` hold."""
+
+    def __init__(self, *sources: object) -> None:
+        self._sources = sources
+
+    def text(self, text: str) -> str:
+        """Mask text from outside, such as a line of a log or the message of an error."""
+        return self._common(_in_text(self.exact(text), _hide))
+
+    def exact(self, text: str) -> str:
+        """Mask only the known secrets that nothing else resembles. JSON stays valid, and keeps its meaning."""
+        for secret in self._known:
+            if secret in text and not _COMMON.fullmatch(secret):
+                text = text.replace(secret, MASKED)
+        return text
+
+    def record(self, record: T) -> T:
+        """Mask settings, an argv, or a record that holds them. A setting that resembles a secret stays."""
+        return cast(T, _in_record(record, "", _hide, self.exact))
+
+    def _common(self, text: str) -> str:
+        for secret in self._known:
+            if secret in text:
+                text = re.sub(rf"(?<![^\W_]){re.escape(secret)}(?![^\W_])", MASKED, text)
+        return text
+
+    @functools.cached_property
+    def _known(self) -> list[str]:
+        """The secrets in each spelling, the longest first."""
+        inherited = (each for each in _secrets_in(dict(os.environ)) if not _COMMON.fullmatch(each))
+        secrets = {*_secrets_in(self._sources), *(each for each in inherited if not each.startswith("/"))}
+        spellings = {spelling for secret in secrets for spelling in _spellings(secret) if len(spelling) > 3}
+        return sorted(spellings, key=lambda each: (-len(each), each))
+
+
+def _hide(secret: str) -> str:
+    return f"{secret[0]}{MASKED}{secret[0]}" if _unquoted(secret) != secret else MASKED
+
+
+def _unquoted(text: str) -> str:
+    return text[1:-1] if text[1:] and text[0] == text[-1] and text[0] in "\"'" else text
+
+
+def _secrets_in(record: object) -> list[str]:
+    found: list[str] = []
+
+    def note(secret: str) -> str:
+        found.append(_unquoted(secret))
+        return _hide(secret)
+
+    _in_record(record, "", note, str)
+    return found
+
+
+def _spellings(secret: str) -> Iterator[str]:
+    """Yield a secret as it may be quoted, and the telling words of a secret command."""
+    yield from (secret, unquote(secret), quote(secret, safe="", errors="replace"), repr(secret)[1:-1])
+    yield from (json.dumps(secret)[1:-1], secret.replace("'", "''"))
+    words = map(_unquoted, secret.split())
+    yield from (word for word in words if word[:1].isalnum() and not _COMMON.fullmatch(word))
+
+
+def _is_secret(name: str, value: str) -> bool:
+    name, value = name.lower(), _unquoted(value).rstrip(").,")
+    count = value.isdigit() and name.endswith(("tokens", "passwords", "secrets"))
+    method = value in _METHODS and name.endswith(("auth", "token"))
+    return not (count or method or _SWITCH.fullmatch(value))
+
+
+def _in_record(value: Any, name: str, hide: Callable[[str], str], known: Callable[[str], str]) -> Any:
+    """Return a copy of the value called `name`, with `hide` applied to each secret and `known` to other text."""
+    if isinstance(value, Struct):
+        return replace(value, **_in_record(asdict(value), "", hide, known))
+    if isinstance(value, Mapping):
+        return {key: _in_record(each, f"{name}.{key}", hide, known) for key, each in value.items()}
+    secret = _compiled(f"{_NAME}$").search(name)
+    if type(value) in (list, tuple):
+        if value and not secret and all(type(each) in (str, int) and "\0" not in str(each) for each in value):
+            words = _in_text(known("".join(f"\0{each}" for each in value)), hide).split("\0")[1:]
+            return type(value)(old if str(old) == new else new for old, new in zip(value, words, strict=True))
+        return type(value)(_in_record(each, name, hide, known) for each in value)
+    if secret and type(value) in (str, int, float) and _is_secret(name, str(value)):
+        return hide(str(value))
+    return _in_text(known(value), hide) if type(value) is str else value
+
+
+def _in_text(text: str, hide: Callable[[str], str]) -> str:
+    def masked(found: re.Match[str]) -> str:
+        if not _is_secret(found.groupdict().get("name", ""), found["value"]):
+            return found[0]
+        start, end = found.span("value")
+        return found.string[found.start() : start] + hide(found["value"]) + found.string[end : found.end()]
+
+    for hint, places in _PLACES.items():
+        if re.search(hint, text.lower()):
+            lines = text.split("\n")
+            for at in [at for at, line in enumerate(lines) if re.search(hint, line.lower())]:
+                for place in places:
+                    lines[at] = _compiled(place).sub(masked, lines[at])
+            text = "\n".join(lines)
+    return text
+
+
+@functools.cache
+def _compiled(pattern: str) -> re.Pattern[str]:
+    return re.compile(pattern, re.IGNORECASE | re.VERBOSE)

@@ -1,0 +1,101 @@
+"""Secrets are masked by their place and by their value, and nothing else is."""
+
+import json
+
+import pytest
+
+from harness.history.reading.read import read
+from harness.masking import Mask
+
+MASKED_NAMES = """masterauth requirepass tls-key-file-pass tls-client-key-file-pass ssl_passphrase_command
+    PGPASSWORD ssl.keyStore.password wsrep_sst_auth MYSQL_PWD secret-access-key auth_token apiKey dbPass"""
+INNOCENT_NAMES = """password_encryption passfile tls-key-file ssl_key_file masteruser tls-auth-clients bypass key
+    authentication_timeout auth-token-ttl ssl_passphrase_command_supports_reload initial-cluster-token"""
+
+
+def test_settings_are_masked_by_their_names() -> None:
+    secret, innocent = MASKED_NAMES.split(), INNOCENT_NAMES.split()
+    same = dict.fromkeys(innocent, "word") | {"max_tokens": 5, "skip_password": True, "auth": "md5"}
+    assert Mask().record({"auth": {"user": "me", "key": "k"}}) == {"auth": {"user": "me", "key": "***"}}
+    for value in ("word", 1234, "two words"):
+        settings = {"parameters": [dict.fromkeys(secret, value) | same]}
+        assert Mask(settings).record(settings) == {"parameters": [dict.fromkeys(secret, "***") | same]}
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "postgresql://me:%s@db:5432/x?sslmode=require",
+        "redis://:%s@db",
+        "nats://%s@n1:4222",
+        "jdbc:mysql://db/x?user=me&password=%s&ssl=true",
+        "primary_conninfo = 'host=n1 password=%s port=5432'",
+        "host=n1 password='%s' port=5432",
+        "Server=db;Pwd=%s;Database=x",
+        '{"user":"me","password":"%s"}',
+        "parameters: {masterauth: %s, save: no}",
+        "  ssl_passphrase_command: %s",
+        "CREATE ROLE me PASSWORD '%s';",
+        "GRANT ALL TO me IDENTIFIED BY '%s'",
+        "CONFIG SET masterauth %s",
+        "Authorization: Bearer %s",
+        "default on >%s ~* +@all",
+        "tool --password %s --verbose",
+        "mysql -u me -p%s db",
+    ],
+)
+def test_text_is_masked_by_the_place_of_the_secret(text: str) -> None:
+    assert Mask().text(text % "s3cr3t-w0rd") in (text % "***", "Authorization: ***")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'FATAL: password authentication failed for user "acked"',
+        "Access denied for user 'me'@'n1' (using password: YES)",
+        "settings.parameters.requirepass: this must be text",
+        "postgresql://me@db:5432/x http://n1:2379/a@b",
+        "password_encryption = 'scram-sha-256', key: 5",
+        'the names "password" and "token" are reserved',
+    ],
+)
+def test_innocent_text_stays(text: str) -> None:
+    assert Mask().text(text) == text
+
+
+def test_an_argv_keeps_its_words() -> None:
+    argv = (
+        "run",
+        "--ask-password",
+        "a.yaml",
+        "--set",
+        "settings.parameters.masterauth=a b",
+        "--token",
+        "c d",
+        5,
+    )
+    assert Mask().record(argv) == (*argv[:4], "settings.parameters.masterauth=***", "--token", "***", 5)
+
+
+def test_a_known_secret_is_masked_wherever_it_is_quoted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DATABASE_URL", "postgresql://me:fr0m%20outside@db")
+    mask = Mask(
+        {"requirepass": 'a"b\\c-1234', "ssl_passphrase_command": "echo open-sesame", "token": "redis"}
+    )
+    assert mask.text(json.dumps('got a"b\\c-1234')) == '"got ***"'
+    assert (
+        mask.text("sh: open-sesame, fr0m outside, redis, redistribute") == "sh: ***, ***, ***, redistribute"
+    )
+    assert mask.record({"system": "redis", "command": "x open-sesame"}) == {
+        "system": "redis",
+        "command": "x ***",
+    }
+
+
+def test_the_errors_of_a_history_are_masked_but_not_its_values(tmp_path) -> None:
+    (tmp_path / "history.edn").write_text(
+        '{:type :invoke, :process 0, :f :write, :value "password=x1"}\n'
+        '{:type :info, :process 0, :f :write, :value "password=x1", :error "password=x1"}\n'
+    )
+    (operation,) = read(tmp_path / "history.edn").history
+    assert (operation.args, operation.error) == (("password=x1",), "password=***")

@@ -1,0 +1,88 @@
+"""A system repeats its secrets in errors and logs. Nothing that is made to be handed on shows them."""
+
+import base64
+import json
+import re
+import subprocess
+import sys
+import zlib
+from pathlib import Path
+
+SECRETS = ("m4ster-w0rd", "open-sesame", "typed-w0rd")
+
+SYSTEM = """
+from msgspec.structs import replace
+from harness.api import OperationFailed
+from nodes.systems.reference import ReferenceSystem
+
+class Talkative(ReferenceSystem):
+    def __init__(self, config):
+        self.said = "refused " + " and ".join(config.settings["parameters"].values())
+        super().__init__(replace(config, settings={"bug": "ack-before-local-flush"}))
+
+    def client(self, *, process, **options):
+        client = super().client(process=process, **options)
+        async def refuse(*_):
+            raise OperationFailed(self.said)
+        if process == 1:
+            client.append = refuse
+        return client
+
+    def log_files(self, machine):
+        machine.disk.write_file(Path(path := f"{machine.directory}/said.log"), self.said.encode())
+        return [path]
+
+    async def disconnect(self):
+        raise RuntimeError(self.said)
+
+from pathlib import Path
+"""
+
+SCENARIO = """
+name: s
+system: ./mine.py:Talkative
+mode: async
+machines: sim
+settings: {parameters: {masterauth: m4ster-w0rd, ssl_passphrase_command: echo open-sesame, masteruser: innocent}}
+time_limit_s: 0.3
+workload: {rate: 60}
+faults: [{power-cut: {}, target: all, at_s: 0.2, for_s: 0.05}]
+"""
+
+
+def test_only_the_raw_record_keeps_the_secrets(tmp_path: Path) -> None:
+    (tmp_path / "mine.py").write_text(SYSTEM)
+    (tmp_path / "s.yaml").write_text(SCENARIO)
+    (tmp_path / "plan.yaml").write_text(
+        "{budget: 1h, shrink: 0, seeds: {new: 0}, matrix: [{scenarios: s.yaml}]}"
+    )
+
+    def acked(line: str) -> str:
+        argv = [sys.executable, "-m", "harness", *line.split()]
+        done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, check=False)
+        return done.stdout + done.stderr
+
+    shown = {
+        line: acked(line)
+        for line in (
+            "run s.yaml --set settings.parameters.requirepass=typed-w0rd --json",
+            "run s.yaml --set settings.parameters.masterauth.requirepass=typed-w0rd",
+            "check runs/latest --trust --log-pattern refused",
+            "nightly plan.yaml",
+            "site --trust",
+        )
+    }
+    result, mistake, checked, *_ = shown.values()
+    assert json.loads(result)["verdict"] == "violated"
+    assert "requirepass=***" in mistake
+    assert "refused *** and *** and innocent and ***" in checked
+    raw = re.compile(r"(runs|nights)/.*(\.yaml|/scenario\.json|/logs/.*)")
+    for path in tmp_path.glob("*/**/*"):
+        if path.is_file() and not raw.fullmatch(name := str(path.relative_to(tmp_path))):
+            shown[name] = path.read_text(errors="replace")
+    packed = re.findall(r'"(eJ[\w+/=]+)"', shown["site/compare.html"])
+    shown["facts"] = "".join(zlib.decompress(base64.b64decode(each)).decode() for each in packed)
+    assert "innocent" in shown["facts"]
+    assert [name for name, text in shown.items() if any(secret in text for secret in SECRETS)] == []
+    assert all(secret in (tmp_path / "runs/latest/scenario.yaml").read_text() for secret in SECRETS)
+    assert all(SECRETS[0] in path.read_text() for path in tmp_path.glob("nights/latest/shortest/*.yaml"))

@@ -1,0 +1,45 @@
+"""Litestream's replica outlives a lost disk, but not its run."""
+
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from harness.cli import command_line
+
+STAND_IN = f"""#!{sys.executable} -IS
+import json, pathlib, sys, time
+if sys.argv[1] == "replicate":
+    replica = pathlib.Path(json.loads(pathlib.Path(sys.argv[3]).read_text())["dbs"][0]["replica"]["path"])
+    replica.mkdir(exist_ok=True)
+    (replica / "first.ltx").touch()
+    time.sleep(600)
+"""
+
+
+@pytest.mark.cluster
+def test_a_killed_run_leaves_nothing_that_pruning_would_miss(tmp_path: Path) -> None:
+    for name in ("bin", "tmp"):
+        (tmp_path / name).mkdir()
+    (program := tmp_path / "bin/litestream").write_text(STAND_IN)
+    program.chmod(0o755)
+    (tmp_path / "s.yaml").write_text(
+        "{name: s, system: litestream, mode: async, nodes: 1, time_limit_s: 600}"
+    )
+    env = os.environ | {"TMPDIR": f"{tmp_path}/tmp", "PATH": f"{program.parent}:{os.environ['PATH']}"}
+    argv, deadline = [sys.executable, "-m", "harness", "run", "s.yaml", "--json"], time.monotonic() + 120
+    with subprocess.Popen(argv, cwd=tmp_path, env=env) as run:
+        try:
+            while not any(tmp_path.rglob("first.ltx")):
+                assert run.poll() is None and time.monotonic() < deadline, "the replica never began"
+                time.sleep(0.1)
+        finally:
+            run.kill()
+    assert list(tmp_path.glob("tmp/*")) == []
+    while any(tmp_path.glob("runs/2*")):  # the run's lock ends with its last process
+        assert time.monotonic() < deadline, "the run was not pruned"
+        command_line.main(["prune", "--results", f"{tmp_path}/runs", "--older-than", "0d", "--yes"])
+        time.sleep(0.1)

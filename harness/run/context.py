@@ -164,5 +164,5 @@ class RunContext:
             self.observer.on_warning(death.description)
 
     def _on_stranger(self, message: str) -> None:
-        self.state.error, self.state.stranger = message, True
+        self.state.error, self.state.stranger = self.mask.text(message), True
         self.stranger.set()

@@ -15,7 +15,7 @@ import zipfile
 from collections.abc import Collection
 from pathlib import Path, PurePosixPath
 
-from harness import files, plugins
+from harness import files, interpreter
 from harness.errors import FolderError, MissingError, UsageError
 from harness.extras import pip_command
 from nodes.systems import releases
@@ -155,7 +155,7 @@ def _from_wheel(
 def _download(wanted: str, scratch: Path) -> Path:
     """Download a wheel with pip, so that the user's mirrors, proxies and credentials apply."""
     options = ("--disable-pip-version-check", "--no-deps", "--only-binary=:all:", f"--dest={scratch}")
-    command = [*plugins.PYTHON, "-m", "pip", "download", *options, wanted]
+    command = interpreter.command("-m", "pip", "download", *options, wanted)
     try:
         done = subprocess.run(command, cwd=scratch, capture_output=True, timeout=_FETCH_S, check=False)
     except subprocess.TimeoutExpired as error:

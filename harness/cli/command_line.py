@@ -17,6 +17,7 @@ import click
 
 from harness.errors import AckedError, UsageError
 from harness.jargon import plain
+from harness.shadowing import shadowing
 from harness.text import escaped
 from harness.verdict import ExitCode, Verdict
 
@@ -69,6 +70,8 @@ def main(args: Sequence[str]) -> int:
     # By default numpy starts a thread for each core. A process with threads can't unshare or fork safely.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     try:
+        if clash := shadowing():
+            raise UsageError(clash)
         return int(cli.main(list(args), prog_name="acked", standalone_mode=False) or 0)
     except click.exceptions.NoArgsIsHelpError as error:
         click.echo(error.ctx.get_help() if error.ctx else "", err=True)

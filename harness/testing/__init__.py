@@ -1,1 +1,1 @@
-"""What the fixtures of `acked.plugin` do: run scenarios and steer clusters. See `docs/pytest.md`."""
+"""The pytest plug-in, with which a user's own tests run scenarios and steer clusters. See `docs/pytest.md`."""

@@ -15,7 +15,7 @@ from harness.cli.command_line import cli
 
 ROOT = Path(__file__).parents[2]
 ACKED = Path(sys.executable).with_name("acked")
-OURS = ("acked", "harness", "nodes", "checkers", "faults")
+OURS = ("harness", "nodes", "checkers", "faults")
 
 SCENARIO = """
 {name: s, mode: async, machines: sim, time_limit_s: 0.3, workload: {rate: 30}, settings: {bug: BUG},

@@ -22,7 +22,7 @@ from pathlib import Path
 from mutate import Mutant, mutants
 
 ROOT = Path(__file__).parents[2]
-COPIED = ("acked", "harness", "nodes", "checkers", "faults", "tests", "docs", "pyproject.toml", "README.md")
+COPIED = ("harness", "nodes", "checkers", "faults", "tests", "docs", "pyproject.toml", "README.md")
 
 TARGETS: dict[str, tuple[str, ...]] = {
     "checkers/linearizability/*.py": (

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PACKAGES = ("acked", "harness", "nodes", "checkers", "faults")
+PACKAGES = ("harness", "nodes", "checkers", "faults")
 DATA = (
     "harness/cli/new_system",
     "nodes/systems/track_record",

@@ -17,7 +17,7 @@ from harness.scenario import scenario_file
 
 DOCS = Path(__file__).parents[3] / "docs/pytest.md"
 PLAIN = (sys.executable, "-m", "pytest", "-W", "error", "--strict-markers", "-p", "no:hypothesispytest")
-PYTEST = (*PLAIN, "-p", "acked.plugin")
+PYTEST = (*PLAIN, "-p", "harness.testing.plugin")
 
 SUITE = """
 import copy
@@ -234,7 +234,7 @@ def test_ctrl_c_heals_and_keeps_the_run(tmp_path: Path) -> None:
 
 def test_a_project_with_a_harness_of_its_own_opts_in_and_is_told_of_the_clash(tmp_path: Path) -> None:
     (tmp_path / "harness.py").write_text("MINE = True")
-    (tmp_path / "test_mine.py").write_text(
+    (mine := tmp_path / "test_mine.py").write_text(
         "import harness\ndef test_mine(): assert harness.MINE\ndef test_with_acked(acked): pass\n"
     )
 
@@ -242,5 +242,7 @@ def test_a_project_with_a_harness_of_its_own_opts_in_and_is_told_of_the_clash(tm
         return subprocess.run(PLAIN, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
 
     assert re.search("fixture 'acked' not found.*1 passed, 1 error", output(), re.DOTALL)
+    (tmp_path / "harness.py").rename(tmp_path / "nodes.py")
+    mine.write_text(mine.read_text().replace("harness", "nodes"))
     (tmp_path / "pytest.ini").write_text(textwrap.dedent(re.findall(r" +\[pytest]\n.*", DOCS.read_text())[0]))
-    assert re.search("harness.py' shadows Acked's package harness.*1 passed, 1 error", output(), re.DOTALL)
+    assert re.search("nodes.py' shadows Acked's package nodes.*1 passed, 1 error", output(), re.DOTALL)

@@ -1,7 +1,7 @@
 """The options, the marker, the fixtures and the hooks of the pytest plug-in.
 
-A project opts in with `addopts = -p acked.plugin`. Only the fixtures import the harness, so the project's other
-tests work even if it has a `harness` of its own.
+A project opts in with `addopts = -p harness.testing.plugin`. Only the fixtures import the rest of Acked, so the
+project's other tests start quickly, and work even if the project has a `nodes` of its own.
 """
 
 import os
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from acked import shadowing
+from harness.shadowing import shadowing
 
 if TYPE_CHECKING:
     from harness.testing.runs import Acked, LiveCluster

@@ -24,7 +24,7 @@ _WORDINGS = (
     (r"Input data was truncated", "the data ends too early"),
     (r"JSON is malformed: .*\(byte (\d+)\)", r"not valid JSON at byte \1"),
     (r"'[\w-]+' codec can't decode .*", "not UTF-8 text"),
-    (r"maximum recursion depth exceeded.*", "nested too deeply"),
+    (r"(maximum recursion depth exceeded|Stack overflow \(used).*", "nested too deeply"),
     (r"Expecting '(.)' delimiter", r"a '\1' is missing"),
     (r"Expecting property name enclosed in double quotes", "a name in double quotes is missing"),
     (r"Expecting value", "a value is missing"),

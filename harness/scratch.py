@@ -13,6 +13,8 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+from harness.errors import MissingError
+
 _PREFIX = "acked-scratch-"
 
 
@@ -20,7 +22,7 @@ class Scratch:
     """A new temporary folder `path`, inside `within` or the system's temporary folder."""
 
     def __init__(self, within: Path | str | None = None) -> None:
-        home = Path(within or tempfile.gettempdir())
+        home = Path(within or temporary_folder())
         remove_abandoned(home)
         self.path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=home))
         self._lock = hold(self.path)
@@ -38,11 +40,19 @@ class Scratch:
         os.close(self._lock)
 
 
+def temporary_folder() -> str:
+    """Return the system's temporary folder. Raises MissingError if it can't be written."""
+    try:
+        return tempfile.gettempdir()
+    except FileNotFoundError as error:
+        raise MissingError("no temporary folder can be written: name one with TMPDIR") from error
+
+
 def in_memory() -> str | None:
     """Return a folder that is backed by memory. Return None if there is none, or if TMPDIR is set."""
     if "TMPDIR" in os.environ:
         return None
-    return "/dev/shm" if Path("/dev/shm").is_dir() else None  # noqa: S108 - a fresh folder is made in it
+    return "/dev/shm" if os.access("/dev/shm", os.W_OK) else None  # noqa: S108 - a fresh folder is made in it
 
 
 def remove_abandoned(home: Path) -> None:

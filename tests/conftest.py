@@ -1,6 +1,5 @@
 """What all tests share: which of them run, how examples are drawn, and that nothing is skipped unnoticed."""
 
-import gc
 from collections.abc import Iterator
 
 import pytest
@@ -52,7 +51,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     left_out = {item for item in items if any(mark.name in unwanted for mark in item.iter_markers())}
     config.hook.pytest_deselected(items=list(left_out))
     items[:] = [item for item in items if item not in left_out]
-    gc.freeze()  # or each full collection in a test would walk through thousands of collected tests
 
 
 class UnexpectedSkips:

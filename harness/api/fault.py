@@ -100,7 +100,7 @@ class HasEffects(Protocol):
 
 def effects_of(fault: Fault) -> tuple[Effect, ...] | None:
     """Return the declared effects of a fault, or None. Raises UsageError for an unknown effect."""
-    if not isinstance(fault, HasEffects):
+    if not hasattr(fault, "effects"):  # since Python 3.12, `isinstance` does not evaluate a property
         return None
     try:
         return tuple(Effect(effect) for effect in fault.effects)

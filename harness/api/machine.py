@@ -13,6 +13,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 from msgspec import Struct
 
 from harness.clock import Time
+from harness.errors import MissingError
 
 CLIENTS = "clients"
 """The name of the harness's own end of the network."""
@@ -293,7 +294,7 @@ class OwnLoop(Protocol):
 
 @runtime_checkable
 class RefusesFolders(Protocol):
-    """A kind of machines that restricts where a run's folder may be."""
+    """A kind of machines that can't see every folder, such as a run's or an adapter's."""
 
     def refuse_folder(self, folder: Path) -> None:
         """Raise UsageError for an unsuitable folder. The folder may not exist yet."""
@@ -330,15 +331,23 @@ def describe_deaths(deaths: Iterable[Death]) -> tuple[str, ...]:
 
 
 class Check(NamedTuple):
-    """One check of the host. `detail` gives the finding or the remedy."""
+    """One check of the host. `detail` gives the finding or the remedy. Nothing runs if a `needed` one fails."""
 
     what: str
     ok: bool
     detail: str
+    needed: bool = False
 
 
+def require(checks: Iterable[Check]) -> None:
+    """Raise MissingError with a line for each needed check that failed."""
+    if failed := [check.detail for check in checks if check.needed and not check.ok]:
+        raise MissingError("\n".join(failed))
+
+
+@runtime_checkable
 class ProbesHost(Protocol):
-    """A kind of machines that can check its requirements, for `acked doctor`."""
+    """A kind of machines that can check its requirements: for `acked doctor`, and before a batch of runs."""
 
-    def probe_host(self) -> Sequence[Check]:
-        """Check this host and leave nothing behind. This may take seconds."""
+    def probe_host(self, folder: Path) -> Sequence[Check]:
+        """Check this host. The empty `folder` lies where the runs will be. This may take seconds."""

@@ -12,10 +12,16 @@ class CellProgress(CellWatcher):
 
     def __init__(self, display: Display) -> None:
         self._display = display
+        self._told: dict[str, int] = {}
 
     def ended(self, done: CellResult, number: int, total: int) -> None:
-        """Print the cell's line."""
-        self._display.say(Coloured(line(done, number, total), done.result.verdict))
+        """Print the cell's line. Only the first cell with a certain error, or reason to skip, spells it out."""
+        text = line(done, number, total)
+        if (why := done.result.skipped or done.result.error) and why in self._told:
+            text = f"{text.removesuffix(why)}see [{self._told[why]}/{total}]"
+        elif why:
+            self._told[why] = number
+        self._display.say(Coloured(text, done.result.verdict))
 
 
 def line(done: CellResult, number: int, total: int) -> str:

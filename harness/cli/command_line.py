@@ -15,6 +15,7 @@ from pathlib import Path
 
 import click
 
+from harness import host
 from harness.errors import AckedError, UsageError
 from harness.jargon import plain
 from harness.shadowing import shadowing
@@ -69,6 +70,7 @@ def main(args: Sequence[str]) -> int:
     """Run a command line and return the exit code."""
     # By default numpy starts a thread for each core. A process with threads can't unshare or fork safely.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
+    host.adapt()
     try:
         if clash := shadowing():
             raise UsageError(clash)
@@ -94,6 +96,10 @@ def main(args: Sequence[str]) -> int:
             message = plain(f"{error.filename}: {error.strerror}")
             click.echo(escaped(f"acked: {message}"), err=True)
             return _fail(args, ExitCode.USAGE, message)
+        if isinstance(error, OSError) and error.errno == errno.EMFILE:
+            message = "too many open files: raise the hard limit (ulimit -Hn), or use fewer --jobs"
+            click.echo(f"acked: {message}", err=True)
+            return _fail(args, ExitCode.ERROR, message)
         traceback.print_exc()
         click.echo("acked: this is a defect of the harness, please report it with the lines above", err=True)
         return _fail(args, ExitCode.ERROR, _masked(args, f"{type(error).__name__}: {error}"))

@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from harness import memory
+from harness import extensions, memory
 from harness.api import undeclared
 from harness.api.checker import CheckResult, Limits, RecordedRun
 from harness.api.system import Reports
@@ -153,7 +153,7 @@ def _conclude(
         latency=measured.latency,
         stretches=measured.stretches,
         episodes=tuple(run.episodes),
-        warnings=(*state.warnings, *cut),
+        warnings=(*state.warnings, *cut, *extensions.warnings()),
     )
     if state.survivor is None and (state.error or state.recovered is None):
         result = replace(result, causes=tuple(_without_echoes(result)))

@@ -8,11 +8,11 @@ runs/latest         a link to the newest
 """
 
 import contextlib
+import errno
 import os
 import platform
 import secrets
 import stat
-import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from importlib import metadata
@@ -28,7 +28,7 @@ from harness.history import json_lines
 from harness.masking import Mask
 from harness.ownership import Manifest
 from harness.record import commits
-from harness.scratch import hold, in_memory, remove_abandoned, unheld
+from harness.scratch import hold, in_memory, remove_abandoned, temporary_folder, unheld
 
 LATEST = "latest"
 SCENARIO_FILE = "scenario.json"
@@ -46,7 +46,7 @@ MACHINES = "machines"
 
 PACKAGES = ("click", "jinja2", "msgspec", "networkx", "numpy", "pyyaml", "rich", "uvloop")
 
-_ELSEWHERE = "; name another place with --results"
+ELSEWHERE = "; name another place with --results"
 
 
 class RunInfo(Struct, frozen=True, kw_only=True):
@@ -73,7 +73,7 @@ def create(root: Path, name: str, seed: int, now: datetime) -> Path:
 
     The folder stays locked while this process or its forks live. Leftovers of killed runs are removed first.
     """
-    with storing(root, _ELSEWHERE):
+    with storing(root, ELSEWHERE):
         root.mkdir(parents=True, exist_ok=True)
         _refuse_real_latest(root)
         remove_leftovers(root)
@@ -99,7 +99,7 @@ def create_exactly(folder: Path) -> Path:
 
 def remove_leftovers(root: Path) -> None:
     """Remove the temporary folders and the machines' disks that killed runs left behind."""
-    for home in filter(None, (tempfile.gettempdir(), in_memory())):
+    for home in filter(None, (temporary_folder(), in_memory())):
         remove_abandoned(Path(home))
     for run in [run for run in root.iterdir() if Manifest(run).original]:
         remove_abandoned(run)
@@ -128,6 +128,11 @@ def find(run: Path) -> Path:
     expose other files or never end.
     """
     folder = Path(os.path.realpath(run))  # `resolve` raises RuntimeError for a loop of links
+    try:
+        folder.stat()  # since Python 3.14, `is_dir` hides why a path can't be reached
+    except OSError as error:
+        if error.errno in (errno.EACCES, errno.ENAMETOOLONG):
+            raise UsageError(f"{run}: {error.strerror}") from error
     if folder.is_file():
         folder = folder.parent
     if not folder.is_dir():

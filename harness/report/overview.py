@@ -71,6 +71,12 @@ def shared_weaknesses(by_mode: Mapping[str, Certainty]) -> list[str]:
     return [each for each in lists[0] if all(each in other for other in lists)] if len(lists) > 1 else []
 
 
+def shared_warnings(cells: Sequence[RunSummary]) -> list[str]:
+    """Return the warnings that every judged cell has. They concern the host or the installation."""
+    lists = [cell.warnings for cell in cells if cell.checks]
+    return [each for first in lists[:1] for each in first if all(each in other for other in lists)]
+
+
 def why(result: RunSummary | HistorySummary) -> str:
     """Return the cause of a headline in one sentence, or "" if none is known."""
     return next((brief(cause.sentence) for cause in result.causes if cause.verdict is result.verdict), "")

@@ -211,7 +211,8 @@ class FaultSchedule:
     async def _ends_within(self, seconds: float | None) -> bool:
         """Wait up to `seconds` for the end of the run, and return whether the run ended."""
         try:
-            await asyncio.wait_for(self._ending.wait(), seconds)
+            async with asyncio.timeout(seconds):  # `wait_for` rounds virtual time differently in Python 3.11
+                await self._ending.wait()
         except TimeoutError:
             return False
         return True

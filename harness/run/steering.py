@@ -92,7 +92,8 @@ class Steering:
         channel.setblocking(simulated)
         try:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._run.writing.wait(), FIRST_WRITE_S)
+                async with asyncio.timeout(FIRST_WRITE_S):
+                    await self._run.writing.wait()
             with contextlib.suppress(ConnectionError):  # the other process left without reading its reply
                 while packet := (
                     channel.recv(PACKET_BYTES) if simulated else await loop.sock_recv(channel, PACKET_BYTES)

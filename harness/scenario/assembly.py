@@ -33,6 +33,8 @@ def node_names(count: int) -> tuple[str, ...]:
 def machine_kind(scenario: Scenario, hosts: Hosts | None = None) -> MachineKind:
     """Return the kind of machines. Raises UsageError if `hosts` are missing, too few, or not wanted."""
     kind: MachineKind = plugins.load("acked.machines", scenario.machines)
+    if ".py:" in scenario.system:  # an adapter may copy the files beside it to the machines
+        refuse_folder(kind, Path(scenario.system).parent)
     if hosts is None:
         if isinstance(kind, OnHosts):
             raise UsageError(f"machines: {scenario.machines} run on hosts; say which: --nodes-file or --node")
@@ -64,7 +66,7 @@ def patience_of_run_s(scenario: Scenario) -> float:
 
 
 def refuse_folder(kind: MachineKind, folder: Path) -> None:
-    """Raise UsageError if this kind of machines can't store a run in `folder`."""
+    """Raise UsageError if this kind of machines can't see `folder`."""
     if isinstance(kind, RefusesFolders):
         kind.refuse_folder(folder)
 

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from harness import interpreter
 from harness.errors import HarnessError, NodeError
 from harness.interpreter import Imports
-from nodes.linux import init
+from nodes.linux import init, kernel
 from nodes.linux.programs import find, last_line, search_path
 
 KILLED = -int(signal.SIGKILL)
@@ -55,7 +55,7 @@ class Boot:
         self._ids = itertools.count(1)
         self._replies: dict[int, asyncio.Future[Mapping[str, Any]]] = {}
         self._exits: dict[int, asyncio.Future[int]] = {}
-        self._pidfd = os.pidfd_open(pid)
+        self._pidfd = kernel.open_process(pid)
         self.network = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY | os.O_CLOEXEC)
         asyncio.get_running_loop().add_reader(control.fileno(), self._read)
 
@@ -65,7 +65,7 @@ class Boot:
         return self._control.fileno() >= 0
 
     async def spawn(self, argv: Sequence[str], env: Mapping[str, str], stdio: tuple[int, int, int]) -> Child:
-        """Start a process in a new session; raises NodeError. If the caller is cancelled, the process is killed.
+        """Start a process in a new group; raises NodeError. If the caller is cancelled, the process is killed.
 
         The process inherits only the descriptors `stdio`. Its environment is PATH, HOME, LANG and `env`.
         """
@@ -93,7 +93,7 @@ class Boot:
         self.ending = True
         if self._pidfd >= 0:
             with suppress(ProcessLookupError):
-                signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+                kernel.kill_process(self._pidfd)
             os.close(self._pidfd)
             self._pidfd = -1
         try:

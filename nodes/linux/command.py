@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 
 from harness.errors import NodeError
+from nodes.linux import kernel
 from nodes.linux.boot import Boot, Child
 from nodes.linux.programs import last_line
 
@@ -66,7 +67,7 @@ async def spawn(
     """Start a process whose standard output and error go to the two `pipes`; raises NodeError."""
     try:
         # Unlike a pipe, a memory file needs no task that feeds it.
-        with open(os.memfd_create("stdin") if stdin else os.devnull, "w+b") as source:  # noqa: ASYNC230, PTH123
+        with open(kernel.memory_file() if stdin else os.devnull, "w+b") as source:  # noqa: ASYNC230, PTH123
             source.write(stdin)
             source.flush()
             os.lseek(source.fileno(), 0, os.SEEK_SET)

@@ -37,7 +37,7 @@ class DataDisk(Protocol):
         """Make the disk blank, with a new identity. The machine must be off."""
 
     def mount_script(self) -> str:
-        """Return the shell commands with which the machine mounts the disk."""
+        """Return the shell commands that mount the disk. Run them only in a private mount namespace."""
 
     def lose_power(self, root: Path) -> None:
         """Drop all unflushed data. `root` is the root folder of the running machine."""
@@ -78,7 +78,11 @@ class Ext4Disk:
 
     def mount_script(self) -> str:
         # Without noauto_da_alloc, ext4 would flush a file that is renamed over another one.
-        return mount_ext4(self.image, self.directory, "loop,noauto_da_alloc")
+        script = mount_ext4(self.image, self.directory, "loop,noauto_da_alloc")
+        if _dev_is_complete():
+            return script
+        # A container's /dev is a copy, which lacks the loop devices that the kernel makes on demand.
+        return f"mount -t devtmpfs devtmpfs /dev\n{script}\numount --lazy /dev"
 
     def lose_power(self, root: Path) -> None:
         mounted = Path(f"{root}{self.directory}")
@@ -159,12 +163,13 @@ def mount_ext4(device: Path, directory: Path, options: str) -> str:
 def why_no_ext4(folder: Path) -> str | None:
     """Try to mount an Ext4Disk below `folder`; return why that fails, or None. Blocks for about 20 ms."""
     if user_folders.why_not() is not None:
-        return "an ordinary user can't mount a file system: run as root"
+        return "an ordinary user can't mount a file system: run as root (in a container: --privileged)"
+    if not Path("/dev/loop-control").exists():
+        return "there is no /dev/loop-control: load the module loop (in a container: --privileged)"
     disk = Ext4Disk(folder / "trial")
     try:
         disk.format()
-        script = f"{disk.mount_script()}\numount {shlex.quote(str(disk.directory))}"
-        call("/bin/sh", "-e", text=script, path=search_path())
+        call("unshare", "--mount", "/bin/sh", "-e", text=disk.mount_script(), path=search_path())
     except (AckedError, OSError) as error:
         return str(error)
     except RuntimeError as error:
@@ -172,6 +177,12 @@ def why_no_ext4(folder: Path) -> str | None:
     finally:
         shutil.rmtree(folder / "trial", ignore_errors=True)
     return None
+
+
+def _dev_is_complete() -> bool:
+    """Return whether /dev is the kernel's own file system of devices."""
+    mounts = [line.split() for line in Path("/proc/self/mounts").read_bytes().splitlines()]
+    return [kind for _, target, kind, *_ in mounts if target == b"/dev"][-1:] == [b"devtmpfs"]
 
 
 def loop_devices() -> dict[str, str]:

@@ -78,7 +78,7 @@ class Init:
                 argv,
                 env,
                 file_actions=[(os.POSIX_SPAWN_DUP2, fd, number) for number, fd in enumerate(fds)],
-                setsid=True,
+                setpgroup=0,
                 setsigmask=[],
                 # Python ignores the first two, and the harness may have been started with the others ignored.
                 setsigdef=[signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT],
@@ -103,6 +103,7 @@ def main(control_fd: int, hostname: str = "") -> None:
     if hostname:
         socket.sethostname(hostname)
     os.chdir("/")
+    os.umask(0o022)  # not the caller's: a server that gives up root must read what its set-up wrote
     control = socket.socket(fileno=control_fd)
     control.set_inheritable(False)
     init = Init(control)

@@ -1,4 +1,7 @@
-"""System calls for which Python 3.11 has no function. Each wrapper raises OSError when the call fails."""
+"""System calls for which some Pythons have no function. Each wrapper raises OSError when the call fails.
+
+A Python has only the functions that the C library of its build host had. So conda-forge's lacks several.
+"""
 
 import ctypes
 import fcntl
@@ -28,7 +31,10 @@ _SIOCSIFFLAGS = 0x8914
 _IFF_UP = 0x1
 _EXT4_IOC_SHUTDOWN = 0x8004_587D
 _EXT4_GOING_FLAGS_NOLOGFLUSH = 2
+_MFD_CLOEXEC = 0x1
 
+_PIDFD_SEND_SIGNAL = 424
+_PIDFD_OPEN = 434
 _OPENAT2 = 437
 _RESOLVE_NO_SYMLINKS = 0x04
 _RESOLVE_IN_ROOT = 0x10
@@ -67,6 +73,22 @@ def open_in_root(root: int, path: str, *, links: bool) -> int:
     if fd < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return fd
+
+
+def open_process(pid: int) -> int:
+    """Return a descriptor of a process. Unlike the id, it never comes to mean another process."""
+    return _check(_libc.syscall(*map(ctypes.c_long, (_PIDFD_OPEN, pid, 0))), "pidfd_open")
+
+
+def kill_process(fd: int) -> None:
+    """Send SIGKILL to a process from `open_process`."""
+    arguments = map(ctypes.c_long, (_PIDFD_SEND_SIGNAL, fd, signal.SIGKILL, 0, 0))
+    _check(_libc.syscall(*arguments), "pidfd_send_signal")
+
+
+def memory_file() -> int:
+    """Return a descriptor of a new file that exists only in memory."""
+    return _check(_libc.memfd_create(b"acked", ctypes.c_uint(_MFD_CLOEXEC)), "memfd_create")
 
 
 def mount(source: str, target: str, filesystem: str, *, flags: int = 0, data: str = "") -> None:
@@ -109,7 +131,8 @@ def flush_file_system(fd: int) -> None:
     _check(_libc.syncfs(ctypes.c_int(fd)), "syncfs")
 
 
-def _check(result: int, what: str) -> None:
-    if result != 0:
+def _check(result: int, what: str) -> int:
+    if result < 0:
         code = ctypes.get_errno()
         raise OSError(code, f"{what}: {os.strerror(code)}")
+    return result

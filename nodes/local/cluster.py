@@ -1,25 +1,29 @@
 """A cluster of local machines, and the bridge that connects them."""
 
 import json
+import resource
 import shutil
 import subprocess
-from collections.abc import Mapping
+import sys
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from pathlib import Path
 
-from harness import files, interpreter, ownership
+from harness import files, host, interpreter, ownership
 from harness.api.controls import Clocks, OwnKernel
 from harness.api.disks import DetachableDisk, FaultyDisk, WriteCache
-from harness.api.machine import CLIENTS, Check, ClusterConfig
+from harness.api.machine import CLIENTS, Check, ClusterConfig, require
 from harness.api.network import Cloggable, ResetsConnections, TrafficShaper
 from harness.draws import Draws, derive
 from harness.errors import HarnessError, MissingError, UsageError
-from harness.scratch import Scratch
+from harness.scratch import temporary_folder
 from harness.tasks import together
 from nodes.agent.service import missing_abilities
 from nodes.linux.disk import DirectoryDisk, Ext4Disk, why_no_ext4
 from nodes.linux.probe import connects
-from nodes.linux.programs import feed, find
+from nodes.linux.programs import feed, find, last_line
+from nodes.loading import OWN_CODE
 from nodes.local import enter, network
 from nodes.local.machine import LocalMachine
 from nodes.local.switch import PROBE_PORT, BridgeSwitch
@@ -39,9 +43,9 @@ ELSEWHERE: Mapping[str, str] = {
 }
 """The abilities that only other kinds of machines have, and why."""
 
+LEAST_OPEN_FILES = 256
+
 _NEEDED = ("ip", "nft", "unshare", "mount")
-_HIDDEN = [Path("/", folder) for folder in ("run", "dev/shm", "proc")]
-"""Each machine has its own mounts here, which would hide a run's folder."""
 _SELF_CHECK_S = 60.0
 
 
@@ -53,7 +57,6 @@ class LocalCluster(BridgeSwitch):
     """
 
     kind = "local"
-    enter = staticmethod(enter.enter)
 
     def __init__(self, config: ClusterConfig) -> None:
         if not enter.entered():
@@ -77,23 +80,28 @@ class LocalCluster(BridgeSwitch):
             self.machines[name] = LocalMachine(name, config, disk, self._ports)
 
     @staticmethod
-    def refuse_folder(folder: Path) -> None:
-        if any(folder.resolve().is_relative_to(hidden) for hidden in _HIDDEN):
-            raise UsageError(f"{folder} can't be seen on the machines: choose a folder for results elsewhere")
+    def enter() -> None:
+        """Check what the machines need, and move into new namespaces (`enter.enter`). Raises MissingError."""
+        require(_requirements())
+        enter.enter()
 
     @staticmethod
-    def probe_host() -> list[Check]:
-        """Look for the programs, and then try two machines in another process. Takes about a second."""
-        checks = [_check_program(program) for program in (*_NEEDED, "mkfs.ext4")]
-        if not all(check.ok for check in checks if check.what in _NEEDED):
-            return [*checks, Check("machines", False, "not tried: install the missing programs first")]
-        with Scratch() as folder:
-            return [*checks, *_self_check(folder)]
+    def refuse_folder(folder: Path) -> None:
+        with files.storing(folder):  # the working folder may be gone
+            why = _why_unseen(folder)
+        if why:
+            raise UsageError(f"{why}: choose a folder elsewhere")
+
+    @staticmethod
+    def probe_host(folder: Path) -> list[Check]:
+        """Check what the machines need, and then try two in another process. Takes about a second."""
+        checks = list(_requirements())
+        if not all(check.ok for check in checks if check.needed):
+            return [*checks, Check("machines", False, "not tried: mend what is missing first")]
+        return [*checks, *_self_check(folder)]
 
     async def up(self) -> None:
         """Start all machines in parallel; five take about 0.2 s. Raises MissingError or NodeError."""
-        for program in _NEEDED:
-            find(program)
         versions, machines = network.ip_versions(), self.machines.values()
         if self._ip not in versions:
             raise MissingError("this kernel has IPv6 switched off (ipv6.disable): use ip: 4, or enable IPv6")
@@ -122,19 +130,44 @@ class LocalCluster(BridgeSwitch):
         return await connects(address, PROBE_PORT, netns=boot.network if boot else None, timeout_s=timeout_s)
 
 
-def _check_program(program: str) -> Check:
+def _requirements() -> Iterator[Check]:
+    """Check everything that needs no trial."""
+    for program in (*_NEEDED, "mkfs.ext4"):
+        yield _check_place(program, partial(find, program), needed=program in _NEEDED)
+    yield _check_place("TMPDIR", temporary_folder)
+    installed = (sys.prefix, sys.executable, sys.base_prefix, OWN_CODE)
+    why = next(filter(None, map(_why_unseen, installed)), None)
+    yield Check(
+        "installation", not why, f"{why}: install Acked elsewhere" if why else sys.prefix, needed=True
+    )
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    few = f"the limit of open files is {limit}, and machines need {LEAST_OPEN_FILES}: raise it (ulimit -n)"
+    enough = limit >= LEAST_OPEN_FILES
+    yield Check("open files", enough, f"up to {limit}" if enough else few, needed=True)
+
+
+def _check_place(what: str, look: Callable[[], str], *, needed: bool = True) -> Check:
     try:
-        return Check(program, True, find(program))
+        path = look()
     except MissingError as error:
-        return Check(program, False, str(error))
+        return Check(what, False, str(error), needed)
+    why = _why_unseen(path)
+    return Check(what, not why, f"{why}: move it elsewhere" if why else path, needed)
+
+
+def _why_unseen(path: Path | str) -> str | None:
+    hiding = host.hidden_by(path)
+    return f"{path} can't be seen on the machines, which have their own {hiding}" if hiding else None
 
 
 def _self_check(folder: Path) -> list[Check]:
     argv = interpreter.command("-m", "nodes.local.self_check", str(folder))
     try:
-        done = subprocess.run(argv, capture_output=True, check=False, text=True, timeout=_SELF_CHECK_S)
+        done = subprocess.run(argv, capture_output=True, check=False, timeout=_SELF_CHECK_S)
     except subprocess.TimeoutExpired:
-        return [Check("machines", False, f"two machines did not start and stop within {_SELF_CHECK_S:g} s")]
-    if done.returncode != 0:
-        return [Check("machines", False, done.stderr.strip())]
-    return [Check(*check) for check in json.loads(done.stdout)]
+        why = f"they took more than {_SELF_CHECK_S:g} s"
+    else:
+        if done.returncode == 0:
+            return [Check(*check) for check in json.loads(done.stdout)]
+        why = last_line(done.stderr) or f"exit status {done.returncode}"
+    return [Check("machines", False, f"two machines did not start and stop: {why}", needed=True)]

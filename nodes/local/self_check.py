@@ -5,7 +5,6 @@ This is a separate program, because the caller must not be moved into other name
 
 import asyncio
 import json
-import os
 import sys
 import time
 from pathlib import Path
@@ -13,6 +12,7 @@ from pathlib import Path
 from harness.api.controls import PowerControl
 from harness.api.machine import Check, ClusterConfig
 from harness.errors import AckedError, MissingError
+from nodes.linux import user_folders
 from nodes.local.cluster import LocalCluster
 
 
@@ -24,12 +24,12 @@ async def try_machines(folder: Path) -> list[Check]:
         await cluster.up()
         took_s = time.monotonic() - started
         return [
-            Check("machines", True, f"two machines were up in {took_s:.2f} s"),
+            Check("machines", True, f"two machines were up in {took_s:.2f} s", needed=True),
             await _partition(cluster),
             await _power_cut(cluster),
         ]
     except AckedError as error:
-        return [Check("machines", False, str(error))]
+        return [Check("machines", False, str(error), needed=True)]
     finally:
         await cluster.down()
 
@@ -56,13 +56,13 @@ async def _power_cut(cluster: LocalCluster) -> Check:
 
 def main(folder: Path) -> None:
     """Write the findings to standard output."""
-    by = "as root" if os.geteuid() == 0 else "in a user namespace"
     try:
         LocalCluster.enter()
     except MissingError as error:
-        findings: list[Check] = [Check("namespaces", False, str(error))]
+        findings: list[Check] = [Check("namespaces", False, str(error), needed=True)]
     else:
-        findings = [Check("namespaces", True, by), *asyncio.run(try_machines(folder))]
+        by = "in a user namespace" if user_folders.why_not() else "as root"
+        findings = [Check("namespaces", True, by, needed=True), *asyncio.run(try_machines(folder))]
     sys.stdout.write(json.dumps(findings))
 
 

@@ -190,6 +190,7 @@ def _close(task: "asyncio.Task[Any]") -> None:
     task._log_destroy_pending = False  # type: ignore[attr-defined]
     asyncio._unregister_task(task)
     coroutine = task.get_coro()
+    assert coroutine is not None, "only an eager task lacks a coroutine"
     for _ in range(100):
         try:
             coroutine.close()

@@ -20,6 +20,7 @@ from harness.scenario import overrides
 from harness.verdict import Verdict, exit_code
 from harness.verify import calibration, track_record, verification
 from harness.verify.calibration import Calibration
+from harness.verify.host_checks import require_host
 from harness.verify.verification import CellResult
 
 _CONCLUSIONS = {
@@ -65,6 +66,7 @@ def command(
         raise UsageError("--third-party needs --install")
     changes = [overrides.of_set(assignment) for assignment in assignments]
     cases = calibration.cases(wanted, short=short, soak_s=soak, changes=changes)
+    require_host((case.scenario.machines for case in cases if case.scenario), results)
     display = Display(stderr=as_json)
     if install:
         scenarios = (case.scenario for case in cases if case.scenario)

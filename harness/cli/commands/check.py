@@ -17,7 +17,7 @@ import click
 import msgspec
 from msgspec import Struct
 
-from harness import files, memory, plugins
+from harness import extensions, files, memory, plugins
 from harness.api.checker import MODEL_MEMBERS, BareHistory, CheckResult, Finding, Limits, Request
 from harness.cli import options
 from harness.cli.display import Display, print_result
@@ -141,6 +141,7 @@ def _check_history(file: Path, args: _Arguments) -> int:
         mask = Recording(file.parent).mask
         judgement = judgement.with_check(log_patterns.search(_logs(file, args.logs), patterns, mask))
     checked = time.monotonic()
+    notes += extensions.warnings()
     history = None if isinstance(reading, CheckResult) else reading.history
     saved = (
         _save(args.out, judgement, history, file=file, format_name=format_name, notes=notes)

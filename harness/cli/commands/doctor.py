@@ -7,7 +7,6 @@ import importlib.util
 import os
 import platform
 import shutil
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -15,37 +14,44 @@ from pathlib import Path
 
 import click
 
-from harness import plugins
-from harness.api.machine import Check, ProbesHost
+from harness import extensions, plugins
+from harness.api.machine import Check
 from harness.cli import options, systems
 from harness.cli.display import Coloured, Display, print_result
+from harness.errors import AckedError
 from harness.extras import pip_command
+from harness.jargon import plain
+from harness.scenario import assembly
+from harness.scratch import Scratch
 from harness.verdict import ExitCode, Verdict
+from harness.verify.host_checks import trial_folder
 
 ENOUGH_FREE_BYTES = 1 << 30
 ENOUGH_FLUSHES_PER_SECOND = 100
 _MEASURE_S = 0.3
 
-NEEDED = frozenset({"Python", "ip", "nft", "unshare", "mount", "setpriv", "namespaces", "machines"})
-"""The checks that `acked verify` requires. Any other failed check only costs cells, speed or tests."""
-
 
 @click.command(help=__doc__)
+@click.option(
+    "--results", type=options.PATH, default=Path("runs"), help="The folder that will hold the runs."
+)
 @options.as_json
-def command(*, as_json: bool) -> int:
+def command(*, results: Path, as_json: bool) -> int:
     display, checks = Display(stderr=False), []
-    for check in examine(Path("runs")):
+    for found in examine(results):
+        check = found._replace(detail=plain(found.detail))
         checks.append(check)
         if not as_json:
-            severity = Verdict.VIOLATED if check.what in NEEDED else Verdict.INCONCLUSIVE
+            severity = Verdict.VIOLATED if check.needed else Verdict.INCONCLUSIVE
             state = Coloured("ok      ", Verdict.HOLDS) if check.ok else Coloured("missing ", severity)
             display.say(state, f" {check.what:<14} {check.detail}")
-    missing = [check.what for check in checks if not check.ok]
-    if needed := [what for what in missing if what in NEEDED]:
-        conclusion = f"acked verify can't run here: {', '.join(needed)} missing"
+    missing = [check for check in checks if not check.ok]
+    if needed := ", ".join(check.what for check in missing if check.needed):
+        conclusion = f"acked verify can't run here: {needed} missing"
     else:
-        conclusion = "acked verify can run here" + (f", without {', '.join(missing)}" if missing else "")
-    rows = [{**check._asdict(), "needed": check.what in NEEDED} for check in checks]
+        without = ", ".join(check.what for check in missing)
+        conclusion = "acked verify can run here" + (without and f", without {without}")
+    rows = [check._asdict() for check in checks]
     states = list(systems.states())
     result = {"verify": not needed, "checks": rows, "systems": [state._asdict() for state in states]}
     print_result(result, ["", *systems.lines(states), "", conclusion], as_json=as_json)
@@ -54,10 +60,14 @@ def command(*, as_json: bool) -> int:
 
 def examine(results: Path) -> Iterator[Check]:
     """Check the host, and the disk that will hold the folder `results`. This takes a few seconds."""
-    yield _check("Python", sys.version_info >= (3, 11), platform.python_version(), "3.11 is needed")
-    yield _program("setpriv", "util-linux", "stops cells when `acked verify` dies")
-    local: ProbesHost = plugins.load("acked.machines", "local")
-    yield from local.probe_host()
+    yield Check("Python", True, platform.python_version(), needed=True)
+    lacking = extensions.warnings()
+    yield Check("C extensions", not lacking, "".join(lacking) or "built")
+    yield _program("setpriv", "util-linux", "stops cells when `acked verify` dies")._replace(needed=True)
+    try:
+        yield from _trial(results)
+    except (AckedError, OSError) as error:
+        yield Check("machines", False, f"the trial failed: {error}", needed=True)
     yield _check(
         "FUSE", os.access("/dev/fuse", os.R_OK | os.W_OK), "/dev/fuse", "load the kernel module fuse"
     )
@@ -65,13 +75,26 @@ def examine(results: Path) -> Iterator[Check]:
     yield Check(
         "uvloop", fast, "installed" if fast else f"makes clients 4 × faster: run `{pip_command('uvloop')}`"
     )
-    folder = next(each for each in (results.resolve(), *results.resolve().parents) if each.is_dir())
-    rate = _flushes_per_second(folder)
+
+
+def _trial(results: Path) -> Iterator[Check]:
+    """Try local machines as `acked verify` does before its first cell, and measure the disk."""
+    local = plugins.load("acked.machines", "local")
+    try:
+        assembly.refuse_folder(local, results)
+        scratch = trial_folder(results)
+    except AckedError as error:
+        yield Check("results", False, str(error), needed=True)
+        scratch = Scratch()
+    with scratch as folder:
+        yield from local.probe_host(folder)
+        rate, free = _flushes_per_second(folder), shutil.disk_usage(folder).free
     advice = "verdicts stay correct, but latencies mean little; use a faster disk or fewer --jobs"
     yield _check("disk flushes", rate >= ENOUGH_FLUSHES_PER_SECOND, f"{rate:.0f} a second", advice)
-    free = shutil.disk_usage(folder).free
     advice = "free some space, or choose another folder with --results"
-    yield _check("free space", free >= ENOUGH_FREE_BYTES, f"{free / 2**30:.1f} GiB at {folder}", advice)
+    yield _check(
+        "free space", free >= ENOUGH_FREE_BYTES, f"{free / 2**30:.1f} GiB at {folder.parent}", advice
+    )
 
 
 def _check(what: str, ok: bool, detail: str, advice: str) -> Check:

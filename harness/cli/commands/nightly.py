@@ -35,6 +35,7 @@ from harness.scratch import hold
 from harness.text import plural
 from harness.verdict import ExitCode, FailOn, Verdict, merge
 from harness.verify import verification
+from harness.verify.host_checks import require_host
 
 
 def _part(text: str) -> tuple[int, int]:
@@ -116,7 +117,8 @@ def command(
         else:
             for cell in plan.cells_of(*part):
                 named = hosts.hosts if hosts and verification.runs_on_hosts(cell.scenario.machines) else None
-                assembly.refuse_folder(assembly.machine_kind(cell.scenario, named), results)
+                assembly.machine_kind(cell.scenario, named)
+            require_host((cell.scenario.machines for cell in plan.cells_of(*part)), results)
             folder, shard = _open(root, plan, name, part)
         night = _Tonight(plan, folder, Display(stderr=as_json))
         if shard and not shard.finished:

@@ -28,6 +28,7 @@ from harness.search import attempts
 from harness.text import plural
 from harness.verdict import Verdict, exit_code, merge
 from harness.verify import verification
+from harness.verify.host_checks import require_host
 from harness.verify.matrix import Cell
 
 
@@ -69,7 +70,8 @@ def command(
         # A server parameter can be a command, such as PostgreSQL's archive_command.
         if path.is_dir() and scenario.system != "reference" and not trust:
             raise UsageError(f"{path}: a server's settings can run commands, so this replay needs --trust")
-        assembly.refuse_folder(assembly.machine_kind(scenario), results)
+        assembly.machine_kind(scenario)
+        require_host([machines], results)
     elif times is not None:
         raise UsageError("--times: a simulated run always repeats exactly; choose other --machines")
     folder = steps.new_folder(results, f"replay-{scenario.name}", scenario.seed)

@@ -28,6 +28,7 @@ from harness.scenario.problems import nearest
 from harness.scenario.scenario import Scenario, files_named
 from harness.verdict import Verdict, exit_code, merge
 from harness.verify import calibration, matrix, verification
+from harness.verify.host_checks import require_host
 from harness.verify.matrix import Cell
 
 
@@ -71,6 +72,8 @@ def command(
     on_hosts = hosts.hosts if hosts else None
     kind = assembly.machine_kind(scenario, on_hosts)
     assembly.refuse_folder(kind, folder or results)
+    if repeat > 1:
+        require_host([scenario.machines], folder or results)
     folder = steps.new_folder(results, scenario.name, scenario.seed, exactly=folder)
     if changes or any(name not in text for name in files_named(scenario)):
         text = scenario_file.dump(scenario)  # the saved copy needs the overrides, and absolute paths

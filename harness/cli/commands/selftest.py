@@ -16,7 +16,6 @@ from harness.cli import host_options, options, steps
 from harness.cli.display import Coloured, Display, print_json
 from harness.cli.options import COUNT, SECONDS
 from harness.errors import UsageError
-from harness.scenario import assembly
 from harness.scenario.scenario import SIMULATED
 from harness.search import aims, executors, tables
 from harness.search.machines import SearchMachines
@@ -25,6 +24,7 @@ from harness.search.shrink import describe_size
 from harness.text import brief, plural
 from harness.verdict import ExitCode, Verdict, exit_code
 from harness.verify import verification
+from harness.verify.host_checks import require_host
 
 CORRECT_STORE_SEEDS = 200
 CANARY_SEEDS = 40
@@ -80,7 +80,7 @@ def command(
         limits = SelfTestLimits(canary=CANARY_SEEDS, **given)
     else:
         limits = SelfTestLimits(canary=REAL_CANARY_SEEDS, share=REAL_SHARE, **given)
-        assembly.refuse_folder(plugins.load("acked.machines", machines), results)
+        require_host([machines], results)
     folder = steps.new_folder(results, "selftest", limits.first)
     on_disk = None if machines == SIMULATED else folder
     where = SearchMachines(machines, on_disk and on_disk / "cells")

@@ -29,6 +29,7 @@ from harness.scenario import assembly, scenario_file
 from harness.text import plural
 from harness.verdict import FailOn, Verdict, exit_code, merge
 from harness.verify import flaky, matrix, verification
+from harness.verify.host_checks import require_host
 from harness.verify.matrix import Cell, Plan
 
 _WIDE = 120
@@ -135,14 +136,13 @@ def _plan(*, scenarios: Sequence[Path], modes: Sequence[str], system: str, **oth
 
 
 def _check_machines(plan: Plan, cells: Sequence[Cell], hosts: HostOptions | None, results: Path) -> None:
-    """Raise UsageError if the hosts or the results folder do not suit the kinds of machines."""
+    """Raise an AckedError if the hosts, this host or the results folder do not suit the kinds of machines."""
     on_hosts = set(filter(verification.runs_on_hosts, plan.machines))
     if hosts and not on_hosts:
         raise UsageError(
             f"machines: {plan.machines[0]} don't run on hosts; leave out --nodes-file and --node"
         )
-    for kind in plan.machines:
-        assembly.refuse_folder(plugins.load("acked.machines", kind), results)
+    require_host(plan.machines, results)
     for cell in cells:
         named = hosts.hosts if hosts and cell.scenario.machines in on_hosts else None
         assembly.machine_kind(cell.scenario, named)
@@ -234,6 +234,7 @@ def _notes(result: VerifyResult) -> Iterator[str]:
             yield f"  again: acked run {shlex.quote(f'{cell.folder}.yaml')}"
     yield ""
     yield from summary_text.without_failover(result.without_failover, expected=result.expect_no_loss)
+    yield from (f"warning: {warning}" for warning in overview.shared_warnings(result.cells))
     if result.not_run:
         yield f"interrupted: {plural(len(result.not_run), 'cell')} not run"
     if skipped := [cell.name for cell in result.cells if cell.skipped]:

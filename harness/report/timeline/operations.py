@@ -98,7 +98,7 @@ def _by_distance(plotted: Plotted, moments_ns: Sequence[int]) -> Ints:
     by_time, places = np.argsort(plotted.at_ns, kind="stable"), np.arange(len(plotted.at_ns))
     moments = np.unique(np.searchsorted(plotted.at_ns[by_time], moments_ns or [0]))
     after = np.searchsorted(moments, places)
-    distance = np.minimum(*(abs(moments.take(after - back, mode="clip") - places) for back in (0, 1)))
+    distance: Ints = np.minimum(*(abs(moments.take(after - back, mode="clip") - places) for back in (0, 1)))
     return by_time[np.argsort(distance, kind="stable")]
 
 

@@ -11,28 +11,30 @@ from harness.cli.commands import doctor
 from nodes.local import LocalCluster
 
 ALL_WELL = [
-    Check(what, True, "/bin/x") for what in ("ip", "nft", "unshare", "mount", "namespaces", "machines")
+    Check(what, True, "/bin/x", needed=True)
+    for what in ("ip", "nft", "unshare", "mount", "namespaces", "machines")
 ]
 
 
 def examine(monkeypatch: pytest.MonkeyPatch, checks: list[Check], folder: Path) -> list[Check]:
-    monkeypatch.setattr(LocalCluster, "probe_host", lambda: checks)
+    monkeypatch.setattr(LocalCluster, "probe_host", lambda folder: checks)
     return list(doctor.examine(folder))
 
 
 def test_a_host_with_all_that_is_needed_can_verify(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     findings = examine(monkeypatch, [*ALL_WELL, Check("power cuts", False, "run as root")], tmp_path)
-    assert command_line.main(["doctor"]) == 0
-    assert {finding.what for finding in findings} >= doctor.NEEDED
+    assert command_line.main(["doctor", "--results", str(tmp_path)]) == 0
+    needed = {finding.what for finding in findings if finding.needed}
+    assert needed == {"Python", "setpriv", *(check.what for check in ALL_WELL)}
 
 
 @pytest.mark.parametrize("missing", sorted(check.what for check in ALL_WELL))
 def test_without_one_of_them_it_can_not(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, missing: str
 ) -> None:
-    checks = [Check(check.what, check.what != missing, "install it") for check in ALL_WELL]
+    checks = [Check(check.what, check.what != missing, "install it", needed=True) for check in ALL_WELL]
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(LocalCluster, "probe_host", lambda: checks)
+    monkeypatch.setattr(LocalCluster, "probe_host", lambda folder: checks)
     assert command_line.main(["doctor"]) == 2
 
 
@@ -52,8 +54,8 @@ def test_the_exit_code_and_the_object_agree(
     code: int,
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    checks = [Check("machines", ok, "said by the kernel"), *ALL_WELL[:-1]]
-    monkeypatch.setattr(LocalCluster, "probe_host", lambda: checks)
+    checks = [Check("machines", ok, "said by the kernel", needed=True), *ALL_WELL[:-1]]
+    monkeypatch.setattr(LocalCluster, "probe_host", lambda folder: checks)
     assert command_line.main(["doctor", "--json"]) == code
     told = json.loads(capsys.readouterr().out)
     assert told["verify"] is ok
@@ -64,3 +66,14 @@ def test_the_exit_code_and_the_object_agree(
     assert lines[-1].startswith(
         "acked verify can run here" if ok else "acked verify can't run here: machines missing"
     )
+
+
+def test_a_trial_that_fails_is_a_row_and_no_traceback(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    def fail(folder: Path) -> None:
+        raise BlockingIOError(11, "no more processes")
+
+    monkeypatch.setattr(LocalCluster, "probe_host", fail)
+    row = Check("machines", False, "the trial failed: [Errno 11] no more processes", needed=True)
+    assert row in list(doctor.examine(tmp_path))

@@ -46,6 +46,14 @@ def test_a_line_for_each_cell() -> None:
     assert line(done(Verdict.ERROR, error="boom"), 1, 2) == "[1/2] sync × kill (primary): error: boom"
 
 
+def test_a_reason_is_spelled_out_once(capsys: pytest.CaptureFixture[str]) -> None:
+    progress = cells.CellProgress(Display(stderr=False))
+    for number, why in enumerate(("no root", "no loop device", "no root"), 1):
+        progress.ended(done(Verdict.INCONCLUSIVE, skipped=why), number, 3)
+    reasons = [line.partition("skipped: ")[2] for line in capsys.readouterr().out.splitlines()]
+    assert reasons == ["no root", "no loop device", "see [1/3]"]
+
+
 def show_cell(cell: CellResult) -> None:
     with Display(stderr=False) as display:
         progress = cells.CellProgress(display)

@@ -1,5 +1,6 @@
 """A try in simulation: what is told of it, and that a second one must give the same."""
 
+import hashlib
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,13 @@ def test_a_try_made_twice_gives_the_same() -> None:
     outcome = attempt(Try(seed=2, scenario=SHORT, twice=True))
     assert outcome.verdict is Verdict.HOLDS
     assert outcome.digest == attempt(Try(seed=2, scenario=SHORT)).digest
+
+
+def test_a_seed_gives_the_same_run_on_every_python(tmp_path: Path) -> None:
+    """Renew the hash after a change of the store or the simulator, and then run this on the other Pythons."""
+    attempt(Try(seed=4, scenario=scenario(4, Aim(span_s=4.0))), keep=tmp_path, always=True)
+    recorded = b"".join((tmp_path / f"seed-4/{name}.jsonl").read_bytes() for name in ("episodes", "history"))
+    assert hashlib.sha256(recorded).hexdigest()[:16] == "009b07b468d40e85"
 
 
 def test_a_second_run_that_differs_is_an_error(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

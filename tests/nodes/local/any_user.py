@@ -277,6 +277,8 @@ async def abilities(cluster: LocalCluster) -> None:
     assert isinstance(n1, WipeableDisk)
     assert isinstance(cluster, Switch)
     assert {"PowerControl", "RottingDisk", "SealedDisk"} <= cluster.missing.keys()
-    assert cluster.missing["PowerControl"] == "an ordinary user can't mount a file system: run as root"
+    assert cluster.missing["PowerControl"].startswith(
+        "an ordinary user can't mount a file system: run as root"
+    )
     assert cluster.missing["UserFolders"] == "an ordinary user's machine has no other users: run as root"
     assert (await n1.run(["id", "-u"])).stdout == b"0\n"

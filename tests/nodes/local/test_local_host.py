@@ -37,15 +37,14 @@ def test_a_missing_program_is_reported_with_its_package(
 
 def test_the_doctor_hears_of_missing_programs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(programs, "search_path", lambda: str(tmp_path))
-    *missing, machines = LocalCluster.probe_host()
+    *missing, machines = (check for check in LocalCluster.probe_host(tmp_path) if not check.ok)
     assert [check.what for check in missing] == list(PACKAGES)
-    assert not any(check.ok for check in missing)
-    assert machines == Check("machines", False, "not tried: install the missing programs first")
+    assert machines == Check("machines", False, "not tried: mend what is missing first")
 
 
 @pytest.mark.cluster
-def test_the_doctor_tries_machines_in_earnest() -> None:
-    found = {check.what: check for check in LocalCluster.probe_host()}
+def test_the_doctor_tries_machines_in_earnest(tmp_path: Path) -> None:
+    found = {check.what: check for check in LocalCluster.probe_host(tmp_path)}
     assert found["namespaces"].ok, found
     assert found["machines"].ok, found
     assert found["partitions"].ok, found
@@ -53,10 +52,10 @@ def test_the_doctor_tries_machines_in_earnest() -> None:
 
 
 @pytest.mark.cluster
-def test_the_doctor_hears_of_missing_namespaces() -> None:
+def test_the_doctor_hears_of_missing_namespaces(tmp_path: Path) -> None:
     script = (
         "from nodes.local import LocalCluster\n"
-        "for check in LocalCluster.probe_host()[-1:]: print(check.what, check.ok)"
+        f"for check in LocalCluster.probe_host({str(tmp_path)!r})[-1:]: print(check.what, check.ok)"
     )
     limit = ["unshare", "-Ur", "sh", "-c", 'echo 0 > /proc/sys/user/max_net_namespaces; exec "$@"', "sh"]
     done = subprocess.run(

@@ -178,3 +178,15 @@ def test_a_log_on_a_full_disk_keeps_no_process_from_starting_again(
     monkeypatch.setattr(os, "write", full)
     asyncio.run(main())
     assert (tmp_path / "store.log").read_text() == "a first life\na second life\n"
+
+
+async def umask(cluster: LocalCluster) -> None:
+    os.umask(0o077)
+    machine = cluster.machines["n1"]
+    await machine.cut_power()
+    await machine.service.hardware.switch_on()
+    assert (await machine.run(["sh", "-c", "umask"])).stdout == b"0022\n"
+
+
+def test_processes_do_not_inherit_the_callers_umask(tmp_path: Path) -> None:
+    on_cluster(umask, tmp_path, machines=1)

@@ -373,9 +373,9 @@ async def no_room(local: LocalCluster) -> None:
     said = await complaint(lab, lab.hosts())
     assert said.startswith("n1 (root@10.77.0.1): /var/lib/acked")
     assert said.endswith("can't be written: No space left on device")
-    await lab.run("n1", ["sh", "-c", "rm -rf /var/lib/acked; mount -o remount,size=2m /var/lib"])
+    await lab.run("n1", ["sh", "-c", "rm -rf /var/lib/acked; mount -o remount,size=2560k /var/lib"])
     said = await complaint(lab, lab.hosts())
-    assert said.startswith("n1: /var/lib/acked has 1 MiB free, and 256 MiB are needed")
+    assert said.startswith("n1: /var/lib/acked has 1 MiB free, and 256 MiB are needed"), said
 
 
 def test_a_full_disk_is_told_of(tmp_path: Path) -> None:

@@ -1,0 +1,26 @@
+"""Adapts the process to the limits and habits of its host. All child processes inherit the result."""
+
+import os
+import resource
+from pathlib import Path
+
+OPEN_FILES = 1 << 14
+"""Acked raises its limit of open files to this. Some servers start slowly under a much higher limit."""
+
+_HIDDEN = [Path("/", folder) for folder in ("run", "dev/shm", "proc")]
+
+
+def adapt() -> None:
+    """Raise the limit of open files, keep the owner's rights out of the umask, and drop a hidden TMPDIR."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, OPEN_FILES)), hard))
+    os.umask(os.umask(0o077) & 0o077)
+    for name in ("TMPDIR", "TEMP", "TMP"):
+        if os.environ.get(name, "").startswith("/") and hidden_by(os.environ[name]):
+            del os.environ[name]
+
+
+def hidden_by(path: Path | str) -> Path | None:
+    """Return the folder that hides a path from local machines, because each of them has its own. Else None."""
+    ways = (Path(os.path.normpath(Path(path).absolute())), Path(os.path.realpath(path)))
+    return next((each for each in _HIDDEN for way in ways if way.is_relative_to(each)), None)

@@ -1,0 +1,92 @@
+"""On an awkward host Acked works, or says once what is missing; and `acked doctor` agrees with `acked verify`."""
+
+import json
+import os
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.root,
+    pytest.mark.skipif(os.geteuid() != 0, reason="only root can make these hosts"),
+]
+
+OWN_DEV = """
+mkdir dev; mount -t tmpfs -o mode=755 dev dev; mkdir -m 1777 dev/shm
+cp -a /dev/null /dev/zero /dev/urandom /dev/loop-control dev; mount --move dev /dev
+"""
+"""A container's /dev, which has no loop device."""
+
+WITHOUT_ADMIN = 'set -- setpriv --bounding-set=-sys_admin "$@"'
+
+
+def acked(host: str, folder: Path, *args: str) -> subprocess.CompletedProcess[str]:
+    """Call Acked in a private mount namespace, after the shell commands `host`. They may change `python`."""
+    script = (
+        f'python={shlex.quote(sys.executable)}\n{host}\nexec "$@" "$python" -m harness {shlex.join(args)}'
+    )
+    argv = ["unshare", "--mount", "sh", "-ec", script]
+    return subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=180, check=False)
+
+
+def failed_checks(host: str, folder: Path, *, can_verify: bool) -> dict[str, str]:
+    done = acked(host, folder, "doctor", "--json")
+    assert (done.returncode, done.stderr) == (0 if can_verify else 2, ""), done
+    return {check["what"]: check["detail"] for check in json.loads(done.stdout)["checks"] if not check["ok"]}
+
+
+@pytest.mark.parametrize(
+    ("what", "host", "remedy"),
+    [
+        ("results", "mkdir -p ro; mount -t tmpfs -o ro ro ro; cd ro", "name another place with --results"),
+        (
+            "results",
+            "mkdir -p full; mount -t tmpfs -o size=64k full full; cd full",
+            "name another place with --results",
+        ),
+        (
+            "installation",
+            'mount -t tmpfs run /run; ln -s "${python%/bin/*}" /run/venv; python=/run/venv/bin/python',
+            "which have their own /run: install Acked elsewhere",
+        ),
+        ("open files", "ulimit -n 40", "raise it (ulimit -n)"),
+        (
+            "namespaces",
+            """set -- unshare -Ur sh -c 'echo 0 > /proc/sys/user/max_net_namespaces; exec "$@"' sh""",
+            "kernel.apparmor_restrict_unprivileged_userns=0",
+        ),
+    ],
+    ids=["read-only", "full", "installed below run", "hard limit", "no namespaces"],
+)
+def test_verify_says_once_what_the_doctor_misses(what: str, host: str, remedy: str, tmp_path: Path) -> None:
+    detail = failed_checks(host, tmp_path, can_verify=False)[what]
+    assert remedy in detail
+    done = acked(host, tmp_path, "verify")
+    assert done.returncode in (3, 64), done
+    assert (done.stdout, done.stderr) == ("", "".join(f"acked: {line}\n" for line in detail.splitlines()))
+    assert not (tmp_path / "runs").exists()
+
+
+def test_machines_lose_power_on_a_host_with_every_oddity_that_acked_mends(tmp_path: Path) -> None:
+    host = f"""{OWN_DEV}
+        mount -t tmpfs run /run; mkdir /run/tmp
+        export TMPDIR=/run/tmp HOME=/nowhere PATH=/usr/bin:/bin
+        ulimit -Sn 20; umask 777
+        set -- setpriv --bounding-set=-dac_override
+    """
+    assert failed_checks(host, tmp_path, can_verify=True).keys().isdisjoint({"power cuts", "partitions"})
+
+
+@pytest.mark.parametrize(
+    ("host", "remedy"),
+    [(f"{OWN_DEV}rm /dev/loop-control", "load the module loop"), (WITHOUT_ADMIN, "--privileged")],
+    ids=["no loop devices", "root without CAP_SYS_ADMIN"],
+)
+def test_machines_that_cannot_mount_disks_lack_only_power_cuts(
+    host: str, remedy: str, tmp_path: Path
+) -> None:
+    assert remedy in failed_checks(host, tmp_path, can_verify=True)["power cuts"]

@@ -1,0 +1,72 @@
+"""Without the C extensions, the doctor and every result say so, and name the command that builds them."""
+
+import html
+import json
+import re
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness import extensions
+from harness.cli import command_line
+from harness.cli.commands import doctor
+from harness.verify import verification
+
+HISTORY = "{:process 0 :type :invoke :f :write :value 1}\n{:process 0 :type :ok :f :write :value 1}\n"
+SCENARIO = "name: short\nmode: sync\nmachines: sim\ntime_limit_s: 1\n"
+
+
+@pytest.fixture
+def warning(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> str:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(extensions, "MODULES", (*extensions.MODULES, "harness._never_built"))
+    (text,) = extensions.warnings()
+    return text
+
+
+def test_every_extension_is_looked_for() -> None:
+    project = (Path(__file__).parents[2] / "pyproject.toml").read_text()
+    assert list(extensions.MODULES) == re.findall(r'ext-modules\]\]\nname = "(.*)"', project)
+    assert extensions.warnings() == ()
+
+
+def test_the_doctor_names_the_command(warning: str, tmp_path: Path) -> None:
+    assert f"apt-get install gcc python3-dev && {sys.executable} -m pip install --force-reinstall" in warning
+    row = next(check for check in doctor.examine(tmp_path) if check.what == "C extensions")
+    assert (row.ok, row.needed, row.detail) == (False, False, warning)
+
+
+@pytest.mark.parametrize(
+    ("args", "field"),
+    [(("check", "history.edn", "--out"), "notes"), (("run", "short.yaml", "--folder"), "warnings")],
+)
+def test_terminal_page_and_json_say_it(
+    warning: str, args: tuple[str, ...], field: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    Path("history.edn").write_text(HISTORY)
+    Path("short.yaml").write_text(SCENARIO)
+    command_line.main([*args, "one"])
+    assert capsys.readouterr().out.count(warning) == 1
+    assert warning in html.unescape(Path("one/report.html").read_text())
+    command_line.main([*args, "two", "--json"])
+    assert warning in json.loads(capsys.readouterr().out)[field]
+
+
+def test_a_verification_says_it_once(
+    warning: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    unbuilt = "import sys; sys.modules['checkers.linearizability._dive'] = None"
+    main = "import runpy; runpy.run_module('harness', run_name='__main__')"
+    usual = verification.worker
+
+    def worker(scenario: Path, folder: Path) -> tuple[str, ...]:
+        argv = usual(scenario, folder)
+        return (sys.executable, "-c", f"{unbuilt}; {main}", *argv[argv.index("run") :])
+
+    monkeypatch.setattr(verification, "worker", worker)
+    for name in ("short", "other"):
+        Path(f"{name}.yaml").write_text(SCENARIO.replace("short", name))
+    command_line.main(["verify", "short.yaml", "other.yaml", "--machines", "sim"])
+    assert capsys.readouterr().out.count(warning) == 1
+    assert html.unescape(Path("runs/latest/report.html").read_text()).count(warning) == 1

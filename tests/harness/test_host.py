@@ -1,0 +1,45 @@
+"""What a host lacks is told in one line, with its remedy."""
+
+import errno
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from harness import host
+from harness.cli import command_line
+from harness.errors import MissingError, UsageError
+from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
+from harness.scratch import Scratch
+
+
+def test_a_link_into_a_hidden_folder_is_hidden(tmp_path: Path) -> None:
+    (tmp_path / "link").symlink_to("/dev/shm")
+    assert host.hidden_by(tmp_path / "link" / "runs") == Path("/dev/shm")
+    assert host.hidden_by("/run/../running") is None
+
+
+def test_an_adapter_that_the_machines_cannot_see_is_refused() -> None:
+    scenario = Scenario(name="mine", mode="sync", machines="local", system="/run/job/mine.py:Mine")
+    with pytest.raises(UsageError, match="/run/job can't be seen on the machines, which have their own /run"):
+        assembly.machine_kind(scenario)
+
+
+def test_without_a_temporary_folder_the_variable_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tempfile, "tempdir", None)
+    monkeypatch.setattr(tempfile, "_candidate_tempdir_list", lambda: ["/proc"])
+    with pytest.raises(MissingError, match="name one with TMPDIR"):
+        Scratch()
+
+
+def test_too_many_open_files_are_no_defect(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def fail(*_: object, **__: object) -> None:
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    monkeypatch.setattr(command_line.cli, "main", fail)
+    assert command_line.main(["fuzz"]) == 3
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "ulimit -Hn" in line

@@ -47,7 +47,8 @@ test: install-test
 
 # The tests that need no root, no server and no browser, and that are over soon.
 test-quick: install-test
-	$(RUN) pytest --numprocesses auto --quick $(PYTEST_ARGS)
+	$(RUN) pytest --numprocesses auto -m 'not (slow or cluster or root or redis)' \
+		--ignore=tests/{browser,cluster,databases,detection,examples,hostile,packaging,nodes/local,nodes/ssh} $(PYTEST_ARGS)
 
 # Every sweep whole, and every property with many new examples (tests/support/effort.py).
 test-long: install-test

@@ -25,9 +25,6 @@ if not LONG:
     # Hypothesis also draws constants from the modules that are loaded, so earlier tests would change the examples.
     providers.is_local_module_file = lambda path: False
 
-NOT_QUICK = {"slow", "cluster", "root", "redis"}
-"""The markers of the tests that `--quick` leaves out."""
-
 EXPECTED_SKIPS: dict[str, str] = {
     "tests/nodes/vagrant/test_vagrantfile.py": "Vagrant is installed by make vm, not by make test",
     "tests/checkers/linearizability/test_check.py::test_verdicts_of_others_histories": (
@@ -43,14 +40,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="Fail when a test is skipped that tests/conftest.py does not list.",
     )
-    parser.addoption("--quick", action="store_true", help="Leave out what is slow, or needs root or servers.")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    unwanted = (set() if LONG else {"long"}) | (NOT_QUICK if config.getoption("--quick") else set())
-    left_out = {item for item in items if any(mark.name in unwanted for mark in item.iter_markers())}
-    config.hook.pytest_deselected(items=list(left_out))
-    items[:] = [item for item in items if item not in left_out]
+    if not LONG:
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
+        items[:] = [item for item in items if not item.get_closest_marker("long")]
 
 
 class UnexpectedSkips:

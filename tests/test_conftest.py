@@ -34,10 +34,6 @@ from hypothesis import given, strategies as st
 def test_sweep(case):
     pass
 
-@pytest.mark.root
-def test_root():
-    pass
-
 def drawn():
     numbers = []
     given(st.integers())(lambda number: numbers.append(number))()
@@ -59,24 +55,14 @@ def _our_conftest(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.parametrize(
-    "options,long,outcomes",
-    [
-        (["--quick"], "", {"passed": 2, "deselected": 3}),
-        ([], "", {"passed": 3, "deselected": 2}),
-        ([], "1", {"passed": 4, "failed": 1}),
-    ],
+    "long,outcomes", [("", {"passed": 2, "deselected": 2}), ("1", {"passed": 3, "failed": 1})]
 )
 def test_only_the_long_tests_run_whole_sweeps_and_draw_new_examples(
-    pytester: pytest.Pytester,
-    monkeypatch: pytest.MonkeyPatch,
-    options: list[str],
-    long: str,
-    outcomes: dict[str, int],
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, long: str, outcomes: dict[str, int]
 ) -> None:
     monkeypatch.setenv("ACKED_LONG", long)
     pytester.makepyfile(test_it=SWEEP, constants=f"NUMBERS = {list(range(7001, 7100))}")
-    done = pytester.runpytest_subprocess("-o", "markers=long\nroot", *options)
-    assert done.parseoutcomes() == outcomes
+    assert pytester.runpytest_subprocess("-o", "markers=long").parseoutcomes() == outcomes
 
 
 @pytest.mark.parametrize(

@@ -38,6 +38,7 @@ def check_that_the_loss_is_shown(result: dict[str, Any]) -> None:
     assert "acknowledged" in story
 
 
+@pytest.mark.long
 def test_a_failover_loses_acknowledged_writes(tmp_path: Path) -> None:
     check_that_the_loss_is_shown(run("--results", str(tmp_path)))
     (report,) = tmp_path.glob("*redis-failover*/report.html")

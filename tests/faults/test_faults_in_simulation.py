@@ -30,6 +30,8 @@ from nodes.simulated.loop import VirtualLoop
 from nodes.systems.managed import ManagedSystem
 from nodes.systems.reference import ReferenceSystem
 
+pytestmark = pytest.mark.slow
+
 NAMES = (
     "flaky", "clog", "reset", "lying-flush", "flush-error", "disk-full", "slow-disk", "bit-rot", "lost-write",
     "misdirected-write", "clock-drift", "clock-jump",

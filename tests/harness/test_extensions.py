@@ -13,6 +13,8 @@ from harness.cli import command_line
 from harness.cli.commands import doctor
 from harness.verify import verification
 
+pytestmark = pytest.mark.slow
+
 HISTORY = "{:process 0 :type :invoke :f :write :value 1}\n{:process 0 :type :ok :f :write :value 1}\n"
 SCENARIO = "name: short\nmode: sync\nmachines: sim\ntime_limit_s: 1\n"
 

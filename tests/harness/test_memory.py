@@ -19,6 +19,8 @@ from harness.judge.checking import judge_history
 from harness.judge.guard import ran_out
 from harness.verdict import Verdict
 
+pytestmark = pytest.mark.slow
+
 
 def test_more_than_the_limit_is_refused_and_afterwards_no_more() -> None:
     before = resource.getrlimit(resource.RLIMIT_DATA)

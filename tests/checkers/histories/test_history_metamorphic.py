@@ -13,6 +13,8 @@ from harness.history.synthetic.catalogue import WORKLOADS, HistorySpec, generate
 from harness.judge import checking
 from harness.verdict import Verdict
 
+pytestmark = pytest.mark.slow
+
 CASES = [
     (name, anomaly, unknown)
     for name, kind in WORKLOADS.items()

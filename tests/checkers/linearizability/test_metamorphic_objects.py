@@ -16,6 +16,8 @@ from checkers.linearizability.columns import NEVER
 from checkers.linearizability.model import Call
 from harness.verdict import Verdict
 
+pytestmark = pytest.mark.slow
+
 HISTORIES = size(8, 200)
 UNIQUE = "cas-register, unique values"
 KINDS = (*MODELS, UNIQUE)

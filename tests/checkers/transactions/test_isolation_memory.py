@@ -19,6 +19,8 @@ from harness.extras import pip_command
 from harness.history.operation import Outcome
 from harness.verdict import Verdict
 
+pytestmark = pytest.mark.slow
+
 LOST = (t(1, r("x", []), a("x", 1)), t(2, r("x", []), a("x", 2)))
 SOUND = (t(1, a("x", 1)), t(2, r("x", [1])))
 

@@ -12,6 +12,8 @@ from small_transactions import columns, executions
 from checkers.transactions import check
 from harness.history.operation import Outcome
 
+pytestmark = pytest.mark.slow
+
 KINDS = ("list-append", "rw-register")
 
 

@@ -17,6 +17,8 @@ from checkers.transactions.anomalies import TimeOrder
 from checkers.transactions.models import model
 from harness.history.operation import Outcome
 
+pytestmark = pytest.mark.slow
+
 OK, FAIL, INFO = Outcome.OK, Outcome.FAIL, Outcome.INFO
 SEEDS = size(300, 3000)
 LEVELS = (

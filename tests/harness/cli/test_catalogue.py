@@ -14,6 +14,8 @@ from harness.cli.command_line import main
 from harness.scenario import assembly
 from harness.scenario.scenario import Asked
 
+pytestmark = pytest.mark.slow
+
 THEIRS = '''
 from harness.api import Clocks
 

@@ -25,6 +25,8 @@ from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from harness.verify import matrix, verification
 
+pytestmark = pytest.mark.slow
+
 Acked = Callable[..., tuple[int, str, str]]
 
 TEXTBOOK = "name: textbook-tail\nmode: async\n"

@@ -10,6 +10,8 @@ from harness.cli import command_line
 from harness.cli.commands import doctor
 from nodes.local import LocalCluster
 
+pytestmark = pytest.mark.slow
+
 ALL_WELL = [
     Check(what, True, "/bin/x", needed=True)
     for what in ("ip", "nft", "unshare", "mount", "namespaces", "machines")

@@ -10,6 +10,8 @@ import pytest
 
 from harness import extras, plugins
 
+pytestmark = pytest.mark.slow
+
 WITHOUT_DRIVERS = """
 import runpy, sys
 sys.modules.update(dict.fromkeys(["aiohttp", "aiomysql", "kazoo", "nats", "psycopg", "redis"]))

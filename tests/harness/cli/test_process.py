@@ -15,6 +15,8 @@ from effort import sample
 
 from harness.run import signals
 
+pytestmark = pytest.mark.slow
+
 BEGIN = f"""
 import atexit, os, signal, sys
 sys.path[:0] = [{str(Path(__file__).parent)!r}, {str(Path(__file__).parents[1])!r}]

@@ -20,6 +20,8 @@ from harness.cli.command_line import main
 from harness.record import progress, pruning
 from harness.record.recording import Recording
 
+pytestmark = pytest.mark.slow
+
 LOSING = """
 name: losing
 mode: semi_sync

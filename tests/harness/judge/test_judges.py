@@ -19,6 +19,8 @@ from harness.scenario.scenario import Asked
 from harness.verdict import ExitCode
 from nodes import reference
 
+pytestmark = pytest.mark.slow
+
 MINE = """\
 from harness.api.checker import BareHistory, CheckResult, RecordedRun, not_judged
 from harness.verdict import Verdict

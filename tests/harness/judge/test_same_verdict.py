@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from effort import sample
 
 from harness.api.contract import Mode
 from harness.cli import command_line
@@ -14,6 +15,8 @@ from harness.scenario import overrides, scenario_file
 from harness.scenario.scenario import Scenario
 from harness.search import aims, drawn_scenarios
 from harness.verdict import Verdict
+
+pytestmark = pytest.mark.slow
 
 TEXTBOOK = Path(scenario_file.__file__).parent / "textbook"
 COPIES = ("edn", "json", "jsonl", "parquet")
@@ -101,13 +104,16 @@ def test_a_promise_of_ones_own_is_judged_by_the_history(verdicts, check, tmp_pat
 
 @pytest.mark.parametrize(
     "seed,bug",
-    [
-        *((seed, None) for seed in range(1, 6)),
-        (26, "half-of-the-members-elects"),
-        (51, "snapshot-claims-too-much"),
-        (60, "client-forgets-its-doubt"),
-        (66, "crc-not-checked"),
-    ],
+    sample(
+        [
+            *((seed, None) for seed in range(1, 6)),
+            (26, "half-of-the-members-elects"),
+            (51, "snapshot-claims-too-much"),
+            (60, "client-forgets-its-doubt"),
+            (66, "crc-not-checked"),
+        ],
+        [(66, "crc-not-checked"), (26, "half-of-the-members-elects")],
+    ),
 )
 def test_a_copy_never_says_the_opposite(verdicts, seed, bug):
     aim = drawn_scenarios.Aim() if bug is None else aims.planted(aims.of(bug))

@@ -18,6 +18,8 @@ from harness.nights import night_folder
 from harness.scenario import scenario_file
 from harness.search.attempts import Try, attempt
 
+pytestmark = pytest.mark.slow
+
 NIGHTLY = (sys.executable, "-m", "harness", "nightly", "plan.yaml", "--json")
 SCHEMA = json.loads((Path(__file__).parents[3] / "docs/schemas/nightly.json").read_text())
 

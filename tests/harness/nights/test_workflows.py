@@ -12,6 +12,8 @@ import yaml
 
 from harness.nights import plan_file
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 READY = ROOT / "docs/workflows"
 OURS = ROOT / ".github/workflows/nightly.yml"

@@ -37,6 +37,8 @@ from harness.report.timeline import build
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
+pytestmark = pytest.mark.slow
+
 S = 1_000_000_000
 HOSTILE = "<script>alert(1)</script>\"'><img src=x onerror=alert(2)>{{ 7*7 }}{% endraw %}\x00\u202e</svg>"
 TAME = re.sub(r"[^\w ]", "x", HOSTILE)

@@ -14,6 +14,8 @@ from test_lifecycle import Play
 from harness import environment
 from harness.api import ClientProgram, NodeError, NodeStatus, Verdict
 
+pytestmark = pytest.mark.slow
+
 ECHO = """
 import json, os, sys
 for line in sys.stdin:

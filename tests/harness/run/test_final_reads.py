@@ -20,6 +20,8 @@ from harness.run import final_reads
 from harness.run.session import SURE
 from harness.verdict import Verdict
 
+pytestmark = pytest.mark.slow
+
 
 class Forgetful(FakeSystem):
     """A store that says of some keys, after a fault, that they do not exist; `says` is how it says so."""

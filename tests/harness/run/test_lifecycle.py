@@ -34,6 +34,8 @@ from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.verdict import Verdict
 
+pytestmark = pytest.mark.slow
+
 KILL = FaultStep(fault="kill", target="n2", at_s=0.05, for_s=0.05)
 
 

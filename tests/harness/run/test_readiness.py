@@ -18,6 +18,8 @@ from harness.history.spool import Spool
 from harness.run import readiness
 from harness.run.session import own_session
 
+pytestmark = pytest.mark.slow
+
 READ = Invocation(f="peek", args=(["k"],), node="n1")
 
 

@@ -14,6 +14,8 @@ from harness.run import running
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.verdict import Verdict
 
+pytestmark = pytest.mark.slow
+
 STORE = Path(__file__).parents[3] / "nodes" / "reference"
 
 

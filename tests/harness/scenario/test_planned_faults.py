@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 THEIRS = """\
 from faults.process import Kill
 from harness.api.planning import Column, Drawn, Strike, aimed_at

@@ -13,6 +13,8 @@ import worker_calls
 
 from harness.search.executors import LIVES, LocalProcesses, WorkerLostError
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def workers() -> Iterator[LocalProcesses]:

@@ -25,6 +25,8 @@ from harness.search.drawn_scenarios import Aim, scenario
 from harness.verdict import Verdict
 from nodes.planted import BUGS
 
+pytestmark = pytest.mark.slow
+
 Acked = Callable[..., tuple[int, str, str]]
 
 LOST = {"violations": (("durability", "list-1=2 was lost"),)}

@@ -15,6 +15,8 @@ from harness.search.machines import SearchMachines
 from harness.search.selftest import CANARY, HOPELESS, Hunter, SelfTest, SelfTestLimits, SkippedBug
 from harness.verdict import Verdict
 
+pytestmark = pytest.mark.slow
+
 LIMITS = SelfTestLimits(time_s=60, bug_seeds=10, canary=40, silence=5)
 BUGS = tuple(Bug(name=name, way=1, summary=f"{name} is wrong.", edits=()) for name in ("one", "two"))
 

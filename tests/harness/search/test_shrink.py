@@ -19,6 +19,8 @@ from harness.search.attempts import Try, TryResult, attempt, violations
 from harness.search.shrink import Shrunk, scripted, shrink
 from harness.verdict import Verdict
 
+pytestmark = pytest.mark.slow
+
 AIM = drawn_scenarios.Aim(
     modes=(Mode.QUORUM,), settings={"bug": "ack-before-replica-flush"}, faults=("power-cut", "kill")
 )

@@ -23,6 +23,8 @@ from harness.site.serving import SiteServer
 from harness.verdict import Verdict
 from harness.verify.track_record import CaseOutcome, TrackRecord
 
+pytestmark = pytest.mark.slow
+
 BAD = f"bad/{CELL}-s1"
 SCRIPT = "<script>alert('foreign')</script>"
 

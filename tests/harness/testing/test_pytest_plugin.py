@@ -24,7 +24,7 @@ import copy
 import time
 import pytest
 
-pytestmark = pytest.mark.acked(mode="async", machines="sim", workload={"rate": 40}, seed=1)
+pytestmark = [pytest.mark.slow, pytest.mark.acked(mode="async", machines="sim", workload={"rate": 40}, seed=1)]
 STRICT = "no acknowledged write is lost"
 
 def isolate(cluster):

@@ -10,6 +10,8 @@ from harness.verdict import Verdict
 from harness.verify import comparison, verification
 from harness.verify.matrix import Plan
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def done(tmp_path_factory):

@@ -26,6 +26,8 @@ from harness.verify import flaky, verification
 from harness.verify.matrix import Cell, Plan
 from harness.verify.verification import CellResult
 
+pytestmark = pytest.mark.slow
+
 FAKE = Path(__file__).parents[1] / "fake_cell.py"
 S = 10**9
 

@@ -25,6 +25,8 @@ from harness.verify import matrix, processes, verification
 from harness.verify.matrix import Cell, Plan
 from harness.verify.verification import CellResult
 
+pytestmark = pytest.mark.slow
+
 FAKE = Path(__file__).parents[1] / "fake_cell.py"
 PLAN = Plan()
 

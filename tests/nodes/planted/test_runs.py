@@ -20,6 +20,8 @@ from nodes.loading import OWN_CODE
 from nodes.planted import BUGS, variant
 from nodes.simulated import store
 
+pytestmark = pytest.mark.slow
+
 TOO_EARLY = "the simulated disks know that it acknowledges before what it counts is flushed"
 TOO_FEW = "it counts too few copies of every write"
 

@@ -8,6 +8,8 @@ from little_world import MS, S, World
 
 from nodes.reference.settings import Failover, Mode, Visibility
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(size(2, 100))
 
 CLUSTERS = {

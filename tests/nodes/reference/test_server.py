@@ -20,6 +20,8 @@ from nodes.reference.client import NodeConnection, RefusedError, StoreClient, Un
 from nodes.reference.records import FRAME
 from nodes.reference.wire import MAX_FRAME, pack_json
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 
 

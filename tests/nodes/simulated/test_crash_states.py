@@ -19,6 +19,8 @@ from nodes.reference.files import CorruptDiskError
 from nodes.reference.storage import FatalError, Storage
 from nodes.simulated.disk import Malfunction, SimulatedDisk
 
+pytestmark = pytest.mark.slow
+
 Work = Callable[[Life], None]
 
 

@@ -168,5 +168,6 @@ async def hosts(local: LocalCluster) -> None:
 
 
 @pytest.mark.skipif(shutil.which("sshd", path=search_path()) is None, reason="sshd is not installed")
+@pytest.mark.long
 def test_nothing_is_left_on_hosts(tmp_path: Path) -> None:
     on_cluster(hosts, tmp_path, machines=3, timeout_s=300 + 200 * KILLS)

@@ -360,6 +360,7 @@ def test_hosts_heal_themselves_when_the_harness_does_not_come_back(tmp_path: Pat
     on_cluster(abandoned, tmp_path, machines=2)
 
 
+@pytest.mark.long
 def test_hosts_whose_disks_are_full_heal_themselves_too(tmp_path: Path) -> None:
     on_cluster(abandoned_on_full_disks, tmp_path, machines=2)
 

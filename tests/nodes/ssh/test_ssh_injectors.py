@@ -154,6 +154,7 @@ async def two_cards(local: LocalCluster) -> None:
         await cluster.down()
 
 
+@pytest.mark.long
 def test_packets_that_come_by_another_card_have_the_same_shaping(tmp_path: Path) -> None:
     on_cluster(two_cards, tmp_path, machines=2)
 

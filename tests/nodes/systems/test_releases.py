@@ -23,6 +23,8 @@ from nodes.systems import releases
 from nodes.systems.releases import Build
 from nodes.systems.sources import SOURCES
 
+pytestmark = pytest.mark.slow
+
 MACHINE = SimpleNamespace(name="n1")
 PLACEHOLDER = "/opt/placeholder"
 

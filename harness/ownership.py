@@ -62,12 +62,12 @@ def claim(path: Path, *, contents: bool = False) -> Path:
 
 def copy(source: Path, target: Path) -> None:
     """Copy a folder of Acked's, and enter each file. Raises OSError."""
+    claim(target).mkdir(parents=True, exist_ok=True)
     for path in source.iterdir():
         if path.is_dir():
             copy(path, target / path.name)
         elif path.name != FILE:
-            claim(target / path.name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy2(path, target / path.name)
+            shutil.copy2(path, claim(target / path.name))
 
 
 class Manifest:

@@ -144,7 +144,7 @@ def test_violations_are_told_first():
 def test_it_agrees_with_a_model_that_knows_every_log(mode):
     draw = random.Random(f"{mode}")
     cuts = wrong = 0
-    for _ in range(runs := size(60, 800)):
+    for _ in range(runs := size(200, 800)):
         world = World(mode)
         for _ in range(draw.randrange(20, 90)):
             world.step(draw.choice(STEPS), draw.randrange(4), draw.randrange(16))

@@ -16,6 +16,8 @@ from harness.record.result import RunResult
 from harness.scenario import scenario_file
 
 DOCS = Path(__file__).parents[3] / "docs/pytest.md"
+pytestmark = pytest.mark.slow
+
 PLAIN = (sys.executable, "-m", "pytest", "-W", "error", "--strict-markers", "-p", "no:hypothesispytest")
 PYTEST = (*PLAIN, "-p", "harness.testing.plugin")
 
@@ -24,7 +26,7 @@ import copy
 import time
 import pytest
 
-pytestmark = [pytest.mark.slow, pytest.mark.acked(mode="async", machines="sim", workload={"rate": 40}, seed=1)]
+pytestmark = pytest.mark.acked(mode="async", machines="sim", workload={"rate": 40}, seed=1)
 STRICT = "no acknowledged write is lost"
 
 def isolate(cluster):

@@ -2,11 +2,11 @@
 
 import importlib
 import json
-import shlex
-import sys
 from importlib import metadata
 from pathlib import Path
 from urllib.parse import unquote
+
+from harness.extras import pip_install
 
 MODULES = (
     "harness.history.reading._scan",
@@ -14,7 +14,7 @@ MODULES = (
     "checkers.linearizability._dive",
 )
 
-_REINSTALL = (sys.executable, "-m", "pip", "install", "--force-reinstall", "--no-deps", "--no-cache-dir")
+_REINSTALL = ("--force-reinstall", "--no-deps", "--no-cache-dir")
 
 
 def warnings() -> tuple[str, ...]:
@@ -25,7 +25,7 @@ def warnings() -> tuple[str, ...]:
     except ImportError:
         return (
             "Acked was installed without its C extensions, so checks are much slower and may end without a "
-            f"verdict. To build them: apt-get install gcc python3-dev && {shlex.join((*_REINSTALL, *_source()))}",
+            f"verdict. To build them: apt-get install gcc python3-dev && {pip_install(*_REINSTALL, *_source())}",
         )
     return ()
 

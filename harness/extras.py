@@ -3,6 +3,7 @@
 Acked's environment is often not on the PATH, least of all under sudo. So each command names its program in full.
 """
 
+import importlib.util
 import os
 import re
 import shlex
@@ -11,6 +12,8 @@ import sys
 import sysconfig
 from importlib import metadata
 from pathlib import Path
+
+from harness import interpreter
 
 
 def pip_command(*modules: str, package: str = "acked") -> str:
@@ -22,7 +25,16 @@ def pip_command(*modules: str, package: str = "acked") -> str:
         line.partition(";")[0].strip() for line in metadata.requires(package) or () if "extra" in line
     )
     wanted = {each for each in optional if set(re.split(r"[^\w-]", each)[0].split("-")) & set(modules)}
-    return shlex.join([sys.executable, "-m", "pip", "install", *sorted(wanted)]) if wanted else ""
+    return pip_install(*sorted(wanted)) if wanted else ""
+
+
+def pip_install(*arguments: str) -> str:
+    """Return the command that installs into Acked's environment. An environment that uv made has no pip."""
+    if importlib.util.find_spec("pip") is None:
+        return shlex.join(["uv", "pip", "install", "--python", sys.executable, *arguments])
+    return shlex.join(
+        interpreter.command("-m", "pip", "install", *arguments, imports=interpreter.Imports.GIVEN)
+    )
 
 
 def acked_command(*arguments: str) -> str:

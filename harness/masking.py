@@ -6,7 +6,6 @@ A secret is recognized by its place: it is the value of a name such as `masterau
 
 import functools
 import json
-import os
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar, cast
@@ -15,13 +14,15 @@ from urllib.parse import quote, unquote
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from harness import environment
+
 T = TypeVar("T")
 
 MASKED = "***"
 
-_NAME = r"""(?<!ask-)(?<!ask-sudo-)(?<!\bno-)(?<!cluster-)(?P<name>
+_NAME = r"""(?<!ask-)(?<!ask-sudo-)(?<!\bno-)(?<!cluster-)(?<!fencing[-_ ])(?P<name>
     (?: password | passwd | passphrase | secret | token | credential | authorization
-      | requirepass | (?:master|primary)auth | (?:access|account|api|auth|encryption|private)[-_.]?key
+      | requirepass | (?:master|primary)auth | (?:access|account|api|auth|encryption|private)[-_.]?key | filekey
       | (?<![a-z])(?:pass|pwd|auth) | (?-i:Pass|Pwd) )
     s? (?: [-_.]?(?:cmd|command|hash|id|key|new|old|value|\d+) )? )"""
 """The end of the name of a secret. So `ssl_passphrase_command` is one, and `password_encryption` is not."""
@@ -35,8 +36,8 @@ _PLACES = {
         r"://[^\s\0:/]{0,200}:(?!\d+[/?,])(?P<value>(?:(?!://)[^\s\0]){1,500})@",
         r"\b(?:nats|tls|https?)://(?P<value>[^\s\0:/@]+)@",
     ),
-    "pass|pwd|auth|secret|token|credential|(?:access|account|api|encryption|private).?key": (
-        rf"\0(?:--|[\w-]+\.)[\w.-]*?{_NAME}=(?P<value>[^\0]+)",
+    "pass|pwd|auth|secret|token|credential|filekey|(?:access|account|api|encryption|private).?key": (
+        rf"\0(?:--set=)?(?:--|[\w-]+\.)[\w.-]*?{_NAME}=(?P<value>[^\0]+)",
         rf"\0--[\w.-]*?{_NAME}\0(?P<value>[^\0-][^\0]*)",
         rf"(?<![\w-])--[\w.-]{{0,100}}?{_NAME}[ ](?!-)(?P<value>{_WORD})",
         rf"""{_NAME}["']?[ ]*=[ ]*(?![=>])(?P<value>{_QUOTED}|(?:\\[^\0]|(?![&;][\w ]+=)[^\s\0])+)""",
@@ -57,7 +58,7 @@ _PLACES = {
 }
 """Where a line holds a secret, by the words that make a search worthwhile. NUL precedes each word of an argv."""
 
-_SWITCH = re.compile(r"\**|on|off|yes|no|true|false|none|null", re.IGNORECASE)
+_SWITCH = re.compile(r"\**|on|off|yes|no|true|false|none|null|empty|exhausted|expired|denied", re.IGNORECASE)
 _METHODS = ("trust", "peer", "md5", "scram-sha-256", "simple", "required", "optional")
 _COMMON = re.compile(r".{0,5}|[A-Za-z][a-z]{5,11}|\d{6,9}")
 """A secret like this may also be an innocent word or number, such as `postgres`."""
@@ -93,7 +94,7 @@ class Mask:
     @functools.cached_property
     def _known(self) -> list[str]:
         """The secrets in each spelling, the longest first."""
-        inherited = (each for each in _secrets_in(dict(os.environ)) if not _COMMON.fullmatch(each))
+        inherited = (each for each in _secrets_in(environment.of_caller()) if not _COMMON.fullmatch(each))
         secrets = {*_secrets_in(self._sources), *(each for each in inherited if not each.startswith("/"))}
         spellings = {spelling for secret in secrets for spelling in _spellings(secret) if len(spelling) > 3}
         return sorted(spellings, key=lambda each: (-len(each), each))

@@ -76,9 +76,8 @@ def of_run(run: RunSummary) -> bytes:
     system = f"{run.system} {run.version}".strip()
     about = " · ".join(filter(None, (run.name, system, f"mode {run.mode}", run.machines, f"seed {run.seed}")))
     figures = table(_FIGURES, [_figures(run)]) if run.checks else ""
-    return document(
-        (*_causes(run, about), figures, "### Certainty", *_certainty(certainty.of([run])), *_checks(run))
-    )
+    sure = "### Certainty", *_certainty(certainty.of([run]))
+    return document((*_causes(run, about), bullets(run.warnings), figures, *sure, *_checks(run)))
 
 
 def of_history(checked: HistorySummary) -> bytes:
@@ -95,6 +94,7 @@ def of_verification(result: VerifyResult) -> bytes:
 def _verification(result: VerifyResult) -> Iterator[str]:
     yield title(result.verdict, result.headline)
     yield f"{plural(result.failovers, 'failover')} · {result.seconds:.0f} s · seed {result.seed}"
+    yield bullets(overview.shared_warnings(result.cells))
     yield bullets(summary_text.without_failover(result.without_failover, expected=result.expect_no_loss))
     for cell, *others in overview.to_look_at(result.cells):
         yield f"### {_outcome(cell)}: {text(cell.name)}"

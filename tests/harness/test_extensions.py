@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import extensions
+from harness import extensions, extras
 from harness.cli import command_line
 from harness.cli.commands import doctor
 from harness.verify import verification
@@ -34,7 +34,7 @@ def test_every_extension_is_looked_for() -> None:
 
 
 def test_the_doctor_names_the_command(warning: str, tmp_path: Path) -> None:
-    assert f"apt-get install gcc python3-dev && {sys.executable} -m pip install --force-reinstall" in warning
+    assert f"apt-get install gcc python3-dev && {extras.pip_install()} --force-reinstall" in warning
     row = next(check for check in doctor.examine(tmp_path) if check.what == "C extensions")
     assert (row.ok, row.needed, row.detail) == (False, False, warning)
 
@@ -51,6 +51,7 @@ def test_terminal_page_and_json_say_it(
     command_line.main([*args, "one"])
     assert capsys.readouterr().out.count(warning) == 1
     assert warning in html.unescape(Path("one/report.html").read_text())
+    assert "without its C extensions" in Path("one/summary.md").read_text()
     command_line.main([*args, "two", "--json"])
     assert warning in json.loads(capsys.readouterr().out)[field]
 
@@ -72,3 +73,4 @@ def test_a_verification_says_it_once(
     command_line.main(["verify", "short.yaml", "other.yaml", "--machines", "sim"])
     assert capsys.readouterr().out.count(warning) == 1
     assert html.unescape(Path("runs/latest/report.html").read_text()).count(warning) == 1
+    assert Path("runs/latest/summary.md").read_text().count("without its C extensions") == 1

@@ -4,11 +4,13 @@ import json
 
 import pytest
 
+from harness import environment
 from harness.history.reading.read import read
 from harness.masking import Mask
 
 MASKED_NAMES = """masterauth requirepass tls-key-file-pass tls-client-key-file-pass ssl_passphrase_command
-    PGPASSWORD ssl.keyStore.password wsrep_sst_auth MYSQL_PWD secret-access-key auth_token apiKey dbPass"""
+    PGPASSWORD ssl.keyStore.password wsrep_sst_auth MYSQL_PWD secret-access-key auth_token apiKey dbPass
+    file_key_management_filekey"""
 INNOCENT_NAMES = """password_encryption passfile tls-key-file ssl_key_file masteruser tls-auth-clients bypass key
     authentication_timeout auth-token-ttl ssl_passphrase_command_supports_reload initial-cluster-token"""
 
@@ -57,6 +59,8 @@ def test_text_is_masked_by_the_place_of_the_secret(text: str) -> None:
         "postgresql://me@db:5432/x http://n1:2379/a@b",
         "password_encryption = 'scram-sha-256', key: 5",
         'the names "password" and "token" are reserved',
+        "stale fencing token: 17, fencing-token=18",
+        "no token: empty",  # the checker of queues reads this error
     ],
 )
 def test_innocent_text_stays(text: str) -> None:
@@ -75,6 +79,13 @@ def test_an_argv_keeps_its_words() -> None:
         5,
     )
     assert Mask().record(argv) == (*argv[:4], "settings.parameters.masterauth=***", "--token", "***", 5)
+    assert Mask().record(["--set=settings.password=a b"]) == ["--set=settings.password=***"]
+
+
+def test_the_callers_secrets_are_known_while_a_run_withholds_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("VAULT_TOKEN", "s3cr3t-w0rd")
+    with environment.withheld():
+        assert Mask().text("refused s3cr3t-w0rd") == "refused ***"
 
 
 def test_a_known_secret_is_masked_wherever_it_is_quoted(monkeypatch: pytest.MonkeyPatch) -> None:

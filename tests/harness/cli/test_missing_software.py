@@ -25,9 +25,24 @@ def acked(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def requirements(message: str) -> list[str]:
-    python, *arguments = shlex.split(message.split("`")[1])
-    assert [python, *arguments[:3]] == [sys.executable, "-m", "pip", "install"]
-    return [each.partition(">=")[0] for each in arguments[3:]]
+    arguments = shlex.split(message.split("`")[1].removeprefix(extras.pip_install()))
+    return [each.partition(">=")[0] for each in arguments]
+
+
+def test_the_command_for_pip_runs_no_module_of_the_working_folder(tmp_path: Path) -> None:
+    (tmp_path / "pip.py").write_text("raise SystemExit(9)")
+    subprocess.run([*shlex.split(extras.pip_command("redis")), "--help"], cwd=tmp_path, check=True)
+
+
+def test_an_environment_without_pip_gets_a_command_for_uv(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "pip", None)
+    assert shlex.split(extras.pip_command("redis"))[:-1] == [
+        "uv",
+        "pip",
+        "install",
+        "--python",
+        sys.executable,
+    ]
 
 
 def test_a_run_without_its_driver_is_one_line_with_the_command(tmp_path: Path) -> None:

@@ -126,7 +126,7 @@ def test_a_failure_of_conda_forge_leads_to_no_other_source(tmp_path, root, chang
 def test_without_rattler_the_message_names_the_command_that_installs_it(monkeypatch, capsys):
     monkeypatch.setitem(sys.modules, "rattler", None)
     assert main(["install", "valkey", "9.1.0"]) == 3
-    assert f"`{shlex.quote(sys.executable)} -m pip install 'py-rattler>=" in only_line(capsys)
+    assert f"`{shlex.quote(sys.executable)} -P -m pip install 'py-rattler>=" in only_line(capsys)
 
 
 def test_the_command_that_a_missing_release_names_installs_it(tmp_path, root, monkeypatch, capsys):

@@ -188,10 +188,10 @@ static int number(struct scanner *s)
     int negative = *s->at == '-';
     const char *first = s->at += negative;
     int64_t value = 0;
-    while (s->at < s->end && *s->at >= '0' && *s->at <= '9' && s->at - first <= DIGITS)
+    while (s->at < s->end && *s->at >= '0' && *s->at <= '9' && s->at - first < DIGITS)
         value = 10 * value + (*s->at++ - '0');
     size_t digits = (size_t)(s->at - first);
-    if (digits == 0 || digits > DIGITS || (digits > 1 && *first == '0') || !delimited(s))
+    if (digits == 0 || (digits > 1 && *first == '0') || !delimited(s))
         return 0;
     return put(s, INT, negative ? -value : value, 0);
 }

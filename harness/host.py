@@ -4,9 +4,12 @@ import os
 import resource
 from pathlib import Path
 
+from harness.errors import MissingError
+
 OPEN_FILES = 1 << 14
 """Acked raises its limit of open files to this. Some servers start slowly under a much higher limit."""
 
+_FILES_BESIDE_CLIENTS = 128
 _HIDDEN = [Path("/", folder) for folder in ("run", "dev/shm", "proc")]
 
 
@@ -18,6 +21,15 @@ def adapt() -> None:
     for name in ("TMPDIR", "TEMP", "TMP"):
         if os.environ.get(name, "").startswith("/") and hidden_by(os.environ[name]):
             del os.environ[name]
+
+
+def require_open_files(clients: int) -> None:
+    """Raise MissingError if the connections of so many clients would leave a run no files for its own work."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if limit < (needed := clients + _FILES_BESIDE_CLIENTS):
+        raise MissingError(
+            f"the limit of open files is {limit}, and {clients} clients need {needed}: raise it (ulimit -n)"
+        )
 
 
 def hidden_by(path: Path | str) -> Path | None:

@@ -24,7 +24,7 @@ _PAUSE_NS = 5_000_000_000
 _REASONS = (
     re.compile(
         r"address already in use|cannot assign requested|unrecognized|unknown (variable|option|field)"
-        r"|not defined|invalid value|^caused by",
+        r"|cannot allocate memory|not defined|invalid value|^caused by",
         re.IGNORECASE,
     ),
     re.compile(r"\b(FATAL|PANIC|ERROR|FTL|panic)[]:](?! Aborting)|^[\w.$]+(Error|Exception):"),

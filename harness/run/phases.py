@@ -5,7 +5,7 @@ import contextlib
 from collections.abc import Callable
 from pathlib import Path
 
-from harness import files, ownership
+from harness import files, host, ownership
 from harness.api import (
     Exposed,
     Generator,
@@ -61,6 +61,8 @@ def reserve_writes(run: RunContext) -> Generator:
 
 async def up(run: RunContext) -> None:
     """Start the machines."""
+    if not run.simulated:
+        host.require_open_files(run.scenario.clients)
     with run.phase("up"):
         await unless(run.interrupts.stop.wait(), run.cluster.up())
     if isinstance(run.cluster, Exposed) and run.cluster.exposed:

@@ -78,7 +78,8 @@ class Ext4Disk:
 
     def mount_script(self) -> str:
         # Without noauto_da_alloc, ext4 would flush a file that is renamed over another one.
-        script = mount_ext4(self.image, self.directory, "loop,noauto_da_alloc")
+        remedy = "each machine needs a loop device: allow more loop devices, or use fewer --jobs"
+        script = mount_ext4(self.image, self.directory, "loop,noauto_da_alloc", remedy=remedy)
         if _dev_is_complete():
             return script
         # A container's /dev is a copy, which lacks the loop devices that the kernel makes on demand.
@@ -151,11 +152,15 @@ def make_ext4(device: Path, *, zeroed: bool) -> None:
     call(find("mkfs.ext4"), "-q", "-F", "-b", "4096", "-m", "0", "-E", options, str(device))
 
 
-def mount_ext4(device: Path, directory: Path, options: str) -> str:
-    """Return shell commands that mount a file system and remove lost+found, which some databases refuse."""
+def mount_ext4(device: Path, directory: Path, options: str, *, remedy: str = "") -> str:
+    """Return shell commands that mount a file system and remove lost+found, which some databases refuse.
+
+    If the mount fails, they print one line: mount's words and the `remedy`.
+    """
     source, target = shlex.quote(str(device)), shlex.quote(str(directory))
     return (
-        f"mount -t ext4 -o {options},noinit_itable {source} {target}\n"
+        f"why=$(mount -t ext4 -o {options},noinit_itable {source} {target} 2>&1) ||"
+        f' {{ echo "$(echo "$why" | head -n 1)" {shlex.quote(remedy and f"({remedy})")} >&2; exit 1; }}\n'
         f"rmdir {target}/lost+found 2>/dev/null || true"
     )
 

@@ -11,7 +11,17 @@ from nodes.linux import kernel
 
 
 async def connects(address: str, port: int, *, timeout_s: float, netns: int | None = None) -> bool:
-    """Return whether `address` accepts or refuses a connection from the network namespace `netns` (None: ours).
+    """Return whether `address` accepts or refuses a connection from the network namespace `netns` (None: ours)."""
+    return await _connect(address, port, timeout_s, netns) in (0, errno.ECONNREFUSED)
+
+
+async def accepts(address: str, port: int, *, timeout_s: float) -> bool:
+    """Return whether `address` accepts a connection. Nothing is sent through it."""
+    return await _connect(address, port, timeout_s, None) == 0
+
+
+async def _connect(address: str, port: int, timeout_s: float, netns: int | None) -> int:
+    """Return the error number of a connect, or 0.
 
     The final state of the socket decides. The order of events can't, because a late event loop sees the answer and
     the time-out at the same moment.
@@ -21,7 +31,7 @@ async def connects(address: str, port: int, *, timeout_s: float, netns: int | No
         code = probe.connect_ex((address, port))
         if code == errno.EINPROGRESS and await _becomes_writable(probe, timeout_s):
             code = probe.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-        return code in (0, errno.ECONNREFUSED)
+        return code
 
 
 async def _becomes_writable(probe: socket.socket, timeout_s: float) -> bool:

@@ -94,7 +94,7 @@ class LocalCluster(BridgeSwitch):
 
     @staticmethod
     def probe_host(folder: Path) -> list[Check]:
-        """Check what the machines need, and then try two in another process. Takes about a second."""
+        """Check what the machines need, and then try three in another process. Takes about a second."""
         checks = list(_requirements())
         if not all(check.ok for check in checks if check.needed):
             return [*checks, Check("machines", False, "not tried: mend what is missing first")]
@@ -170,4 +170,4 @@ def _self_check(folder: Path) -> list[Check]:
         if done.returncode == 0:
             return [Check(*check) for check in json.loads(done.stdout)]
         why = last_line(done.stderr) or f"exit status {done.returncode}"
-    return [Check("machines", False, f"two machines did not start and stop: {why}", needed=True)]
+    return [Check("machines", False, f"three machines did not start and stop: {why}", needed=True)]

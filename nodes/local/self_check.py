@@ -1,4 +1,4 @@
-"""Tries two machines on this host. `python -m nodes.local.self_check FOLDER` prints the results as JSON.
+"""Tries three machines on this host. `python -m nodes.local.self_check FOLDER` prints the results as JSON.
 
 This is a separate program, because the caller must not be moved into other namespaces.
 """
@@ -17,14 +17,14 @@ from nodes.local.cluster import LocalCluster
 
 
 async def try_machines(folder: Path) -> list[Check]:
-    """Start two machines, partition them, cut the power of one, and return the results."""
-    cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), folder=folder))
+    """Start as many machines as `acked verify` needs, partition two, cut the power of one, and report."""
+    cluster = LocalCluster(ClusterConfig(names=("n1", "n2", "n3"), folder=folder))
     started = time.monotonic()
     try:
         await cluster.up()
         took_s = time.monotonic() - started
         return [
-            Check("machines", True, f"two machines were up in {took_s:.2f} s", needed=True),
+            Check("machines", True, f"three machines were up in {took_s:.2f} s", needed=True),
             await _partition(cluster),
             await _power_cut(cluster),
         ]

@@ -17,7 +17,7 @@ from harness.errors import AckedError, NodeError, UsageError
 from harness.tasks import together
 from nodes.agent.host import MachineSpec
 from nodes.injectors import clock
-from nodes.linux.probe import connects
+from nodes.linux.probe import accepts, connects
 from nodes.processes import ProcessTable
 from nodes.ssh.addresses import AddressHint, choose_addresses, list_candidates
 from nodes.ssh.channel import AgentChannel
@@ -35,6 +35,7 @@ _ELSEWHERE: Mapping[type, str] = {
     OwnKernel: "a host would not come back from a kernel panic: use machines: vagrant",
     CrashPoints: "processes on hosts can't be crashed at a chosen step: use machines: sim",
 }
+_ANSWER_S = 2.0
 _CHECK_S = 10.0
 
 MakeMachine = Callable[[ClusterConfig, AgentChannel, ProcessTable, str], SshMachine]
@@ -77,6 +78,7 @@ class SshCluster(HostNetwork):
         candidates = dict(zip(machines, list_candidates(facts, hints), strict=True))
         self.addresses = await choose_addresses(self._agents, candidates, ip=self._config.ip, port=port)
         created = await together(machine.create(self._spec(name)) for name, machine in machines.items())
+        await together(self._refuse_forwarded(name, setting) for name in machines for setting in self._ports)
         for name, result in zip(machines, created, strict=True):
             for ability, why in result["missing"].items():
                 self.missing.setdefault(ability, f"{name}: {why}")
@@ -135,6 +137,15 @@ class SshCluster(HostNetwork):
             device=self._logins[name].host.device,
             log_limit_mb=self._config.log_limit_mb,
         )
+
+    async def _refuse_forwarded(self, name: str, setting: str) -> None:
+        """Raise NodeError if a port answers although no socket of the host listens on it."""
+        address, port = self.machines[name].address, self._ports[setting]
+        if await accepts(address, port, timeout_s=_ANSWER_S):
+            raise NodeError(
+                f"{name} ({address}): port {port} is forwarded to a server that is not part of this run, such "
+                f"as a container: stop that, or choose another port with the setting ports.{setting}"
+            )
 
     async def _check_management(self) -> None:
         """Isolate all machines briefly, to prove that partitions work and can't cut off an agent.

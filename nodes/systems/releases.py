@@ -20,6 +20,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from harness import host
 from harness.api.machine import Check, Machine, OwnFiles
 from harness.api.system import ServerOrigin
 from harness.errors import AckedError, FolderError, MissingError, NodeError, SettingError
@@ -116,6 +117,10 @@ class Build:
         if not folder.is_dir():
             raise MissingError(f"{folder} is not a folder")
         if not isinstance(machine, OwnFiles):
+            if hiding := host.hidden_by(folder):
+                raise MissingError(
+                    f"{machine.name} can't see {folder}, because it has its own {hiding}: move it elsewhere"
+                )
             return str(folder)
         remote = f"{machine.software}/{self._system}"
         if machine.name not in self._copied_to:
@@ -152,7 +157,8 @@ def installed(system: str, version: str) -> Release | None:
     for root in roots():
         folder = root / f"{system}-{version}"
         if os.access(folder / RECORD, os.R_OK):
-            refuse_changeable(folder)
+            for way in dict.fromkeys((folder, folder.resolve())):
+                refuse_changeable(way)
             release = json_lines.read_record(folder / RECORD, Release)
             if Path(release.folder) != folder:  # conda-forge's programs contain the path of their folder
                 raise FolderError(
@@ -180,7 +186,7 @@ def refuse_changeable(folder: Path) -> None:
         if found.st_uid not in owners or (found.st_mode & 0o022 and not harmless):
             raise FolderError(
                 f"another user can change {path}, so Acked runs no server from there: "
-                f"set {FOLDER_VARIABLE} to a folder that only you can change"
+                f"take that right away (chmod go-w), or set {FOLDER_VARIABLE} to a folder that only you can change"
             )
 
 

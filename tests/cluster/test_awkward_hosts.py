@@ -21,6 +21,13 @@ cp -a /dev/null /dev/zero /dev/urandom /dev/loop-control dev; mount --move dev /
 """
 """A container's /dev, which has no loop device."""
 
+TWO_LOOP_DEVICES = r"""
+mkdir -p bin; export PATH="$PWD/bin:$PATH"
+printf '#!/bin/sh\ncase "$*" in *loop,*/n3/*) echo "no free loop device" >&2; exit 32;; esac\nexec %s "$@"' \
+    "$(command -pv mount)" > bin/mount; chmod +x bin/mount
+"""
+"""A `mount` that fails for the third machine's disk."""
+
 WITHOUT_ADMIN = 'set -- setpriv --bounding-set=-sys_admin "$@"'
 
 
@@ -54,13 +61,14 @@ def failed_checks(host: str, folder: Path, *, can_verify: bool) -> dict[str, str
             "which have their own /run: install Acked elsewhere",
         ),
         ("open files", "ulimit -n 40", "raise it (ulimit -n)"),
+        ("machines", TWO_LOOP_DEVICES, "allow more loop devices"),
         (
             "namespaces",
             """set -- unshare -Ur sh -c 'echo 0 > /proc/sys/user/max_net_namespaces; exec "$@"' sh""",
             "kernel.apparmor_restrict_unprivileged_userns=0",
         ),
     ],
-    ids=["read-only", "full", "installed below run", "hard limit", "no namespaces"],
+    ids=["read-only", "full", "installed below run", "hard limit", "two loop devices", "no namespaces"],
 )
 def test_verify_says_once_what_the_doctor_misses(what: str, host: str, remedy: str, tmp_path: Path) -> None:
     detail = failed_checks(host, tmp_path, can_verify=False)[what]
@@ -90,3 +98,24 @@ def test_machines_that_cannot_mount_disks_lack_only_power_cuts(
     host: str, remedy: str, tmp_path: Path
 ) -> None:
     assert remedy in failed_checks(host, tmp_path, can_verify=True)["power cuts"]
+
+
+@pytest.mark.parametrize(
+    ("host", "fields", "remedy"),
+    [
+        ("ulimit -n 256", "system: reference, workload: {clients: 400}", "raise it (ulimit -n)"),
+        (
+            "mkdir -m 700 own; cp /bin/true own/postgres",
+            "system: postgresql, settings: {build: ./own}",
+            "the user postgres must be able to reach and run it",
+        ),
+    ],
+    ids=["more clients than open files", "a build in a private folder"],
+)
+def test_a_run_that_cannot_work_here_names_the_remedy(
+    host: str, fields: str, remedy: str, tmp_path: Path
+) -> None:
+    (tmp_path / "s.yaml").write_text(f"{{name: s, mode: async, nodes: 1, time_limit_s: 1, {fields}}}")
+    done = acked(host, tmp_path, "run", "s.yaml")
+    assert done.returncode == 3, done
+    assert remedy in done.stdout

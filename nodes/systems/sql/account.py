@@ -6,6 +6,8 @@ from harness.api import Machine, MissingError, NamedProcesses, NodeError, Proces
 
 COMMAND_S = 120.0
 
+_CANNOT_RUN = 126  # see env(1)
+
 
 class ServiceAccount:
     """A user on one machine. Commands run in `home`, the user's folder on the machine's disk."""
@@ -34,6 +36,10 @@ class ServiceAccount:
         if done.returncode != 0:
             lines = (done.stderr or done.stdout).decode(errors="replace").splitlines()
             reason = " ".join(" ".join(lines[:4]).split()) or f"status {done.returncode}"
+            if done.returncode == _CANNOT_RUN:
+                reason += (
+                    f" (the user {self._user} must be able to reach and run it: move it, to /opt for example)"
+                )
             raise NodeError(f"{self.machine.name}: {argv[0]} failed: {reason}")
         return done.stdout.decode(errors="replace").strip()
 

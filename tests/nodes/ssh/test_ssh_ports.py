@@ -149,3 +149,18 @@ async def without_root(local: LocalCluster) -> None:
 
 def test_an_ordinary_user_tells_strangers_from_the_servers_of_the_run(tmp_path: Path) -> None:
     on_cluster(without_root, tmp_path, machines=1)
+
+
+async def forwarded(local: LocalCluster) -> None:
+    lab = await Lab.build(local)
+    await stranger(lab, "10.77.0.1", 7000)
+    rule = "type nat hook prerouting priority -100; tcp dport 7400 redirect to :7000;"
+    await lab.run("n1", ["nft", f"table ip containers {{ chain published {{ {rule} }}; }}"])
+    _, result = await run(lab, "system: reference, mode: async, ready_s: 2", lab.hosts())
+    assert "n1 (10.77.0.1): port 7400 is forwarded to a server" in str(result.error)
+    assert "setting ports.store" in str(result.error)
+    assert "start" not in result.seconds
+
+
+def test_a_port_that_the_host_forwards_stops_the_run(tmp_path: Path) -> None:
+    on_cluster(forwarded, tmp_path, machines=1)

@@ -32,6 +32,8 @@ Usage:
         """*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***
 >>> 'x 1'
 *Bad directive or wrong number of arguments""",
+        """*UTC [63] FATAL:  could not map anonymous shared memory: Cannot allocate memory
+patroni.exceptions.PatroniFatalException: 'Failed to bootstrap cluster'""",
         """*java.io.IOException: No snapshot found
  at org.apache.zookeeper.server.ZKDatabase.loadDataBase""",
     ],

@@ -205,6 +205,20 @@ def test_a_release_that_another_user_can_change_is_refused(root, part, change):
         server(version="1.2.3")
 
 
+def test_a_release_behind_a_link_is_checked_where_it_lies(root, tmp_path):
+    folder, shared = put_release(root), tmp_path / "shared"
+    shared.mkdir()
+    shared.chmod(0o777)
+    folder.symlink_to(folder.rename(shared / "nats"))
+    with pytest.raises(FolderError, match=f"another user can change {shared},"):
+        server(version="1.2.3")
+
+
+def test_a_build_that_local_machines_cannot_see_says_so():
+    with pytest.raises(MissingError, match="n1 can't see /run, because it has its own /run"):
+        asyncio.run(Build("nats", {"build": "/run"}).folder_on(MACHINE))
+
+
 def test_nothing_is_installed_where_another_user_can_write(root, capsys):
     root.parent.mkdir(mode=0o755)
     root.mkdir()

@@ -51,7 +51,8 @@ def test_a_client_program_gets_only_what_it_is_given(monkeypatch: pytest.MonkeyP
             await program.stop()
 
     variables, home = asyncio.run(main())
-    assert (sorted(variables), home) == (["GIVEN", "HOME", "LANG", "PATH"], [])
+    assert sorted(variables) == ["GIVEN", "HOME", "LANG", "PATH"]
+    assert home == [f".{Path(variables['HOME']).name}"], "only the marker of a temporary folder"
     assert not Path(variables["HOME"]).exists()
 
 

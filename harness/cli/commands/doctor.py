@@ -69,7 +69,10 @@ def examine(results: Path) -> Iterator[Check]:
     except (AckedError, OSError) as error:
         yield Check("machines", False, f"the trial failed: {error}", needed=True)
     yield _check(
-        "FUSE", os.access("/dev/fuse", os.R_OK | os.W_OK), "/dev/fuse", "load the kernel module fuse"
+        "FUSE",
+        os.access("/dev/fuse", os.R_OK | os.W_OK),
+        "/dev/fuse",
+        "load the module fuse, and allow /dev/fuse",
     )
     fast = importlib.util.find_spec("uvloop") is not None
     yield Check(

@@ -25,7 +25,7 @@ jobs:
         with:
           persist-credentials: false
       - name: Install Acked
-        run: sudo make install
+        run: sudo make install install-check
       - name: Restore the earlier nights
         uses: actions/cache/restore@v6
         with:
@@ -87,7 +87,7 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v7
-      - run: sudo make install
+      - run: sudo make install install-check
       - name: Verify every mode against every fault
         run: sudo .venv/bin/acked verify --full --seed "$GITHUB_RUN_NUMBER"
       - name: Write the job summary

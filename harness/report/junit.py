@@ -107,9 +107,12 @@ def _details(result: RunSummary | HistorySummary) -> Iterator[str]:
     yield ""
     yield from (f"{check.checker}: {check.outcome}: {check.reason}" for check in result.checks)
     if isinstance(result, RunSummary):
+        yield from (f"warning: {warning}" for warning in result.warnings)
         yield from (result.error or "").splitlines()
         if result.folder:
             yield f"kept in {result.folder}"
+    else:
+        yield from result.notes
 
 
 def _totals(cases: Sequence[ET.Element]) -> dict[str, str]:

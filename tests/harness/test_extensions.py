@@ -51,7 +51,9 @@ def test_terminal_page_and_json_say_it(
     command_line.main([*args, "one"])
     assert capsys.readouterr().out.count(warning) == 1
     assert warning in html.unescape(Path("one/report.html").read_text())
-    assert "without its C extensions" in Path("one/summary.md").read_text()
+    assert all(
+        "without its C extensions" in Path("one", file).read_text() for file in ("summary.md", "junit.xml")
+    )
     command_line.main([*args, "two", "--json"])
     assert warning in json.loads(capsys.readouterr().out)[field]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from effort import size
+from effort import LONG, size
 
 pytestmark = [pytest.mark.cluster, pytest.mark.root]
 
@@ -68,9 +68,8 @@ def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path)
     rows = {name: [value["text"] for value in row] for name, row in result["comparison"]["rows"].items()}
     assert rows["Copies at the acknowledgement"] == ["1 of 3 disks", "2 of 3 disks", "3 of 3 disks"]
     assert rows["Loss at a failover"][1:] == ["none", "none"]
-    assert any(
-        "× the round trip" in value["detail"] for value in result["comparison"]["rows"]["Median latency"]
-    )
+    latencies = result["comparison"]["rows"]["Median latency"]  # only a whole verification measures them
+    assert any("× the round trip" in value["detail"] for value in latencies) is LONG
 
 
 def test_the_harness_can_say_no(tmp_path: Path) -> None:

@@ -41,4 +41,4 @@ def test_a_release_from_conda_forge_runs(tmp_path: Path, monkeypatch: pytest.Mon
     subprocess.run([*acked, "install", "litestream", "0.5.10"], check=True)
     case = ["run", "23b-litestream-release-before", "--set", "settings.version=0.5.10", "--json"]
     done = subprocess.run([*acked, *case], cwd=tmp_path, stdout=subprocess.PIPE, check=True)
-    assert "conda-forge" in json.loads(done.stdout)["origin"]["source"]
+    assert "conda-forge" in json.loads(done.stdout)["server"]["source"]

@@ -15,9 +15,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.root]
 MODES = size(
     {"async", "semi_sync", "sync"}, {"async", "semi_sync", "semi_sync_memory", "sync", "quorum", "hybrid"}
 )
-FAULTS = size(
-    {"none", "failover"}, {"none", "partition", "kill", "pause", "power-cut", "disk-loss", "failover"}
-)
+FAULTS = size({"failover"}, {"none", "partition", "kill", "pause", "power-cut", "disk-loss", "failover"})
 LOSING = {
     "01-async-failover",
     "04-sync-degraded-loss",

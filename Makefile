@@ -85,9 +85,10 @@ mutation: install-test
 schemas: install
 	for file in docs/schemas/*.json; do $(RUN) harness schema $$(basename $$file .json) > $$file || exit; done
 
-# Pins the newest version of every package in .ci/constraints.txt. The oldest Python decides which versions fit.
+# Pins the newest version of every package in .ci/constraints.txt. They must fit the oldest Python that we support,
+# which is Debian 12's 3.11.2. Some packages refuse it, and accept a later 3.11.
 constraints:
-	@PYTHON=$${PYTHON:-python3.11} .ci/host constraints
+	@PYTHON=$${PYTHON:-/usr/bin/python3.11} .ci/host constraints
 
 vm: install-test
 	@.ci/host vm

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import yaml
 
+_MOST_OPEN_BRACKETS = 50  # the parser's time for each token grows with this number
 _MOST_CHARACTERS = 20_000
 _MOST_REPAIRS = 40
 """Each repair costs one more parse, so a hostile file must not get many or long ones."""
@@ -59,7 +60,7 @@ def advise(text: str, error: yaml.MarkedYAMLError, *, numbered: bool) -> tuple[i
     best, reached = _in_general(error, stuck, opened), float(stuck)
     if "'\\t'" in (error.problem or ""):
         best = _Repair(stuck, "", "replace each tab in {line} with spaces")
-    elif len(text) <= _MOST_CHARACTERS:
+    elif len(text) <= _MOST_CHARACTERS and _open_brackets(text) <= _MOST_OPEN_BRACKETS:
         repairs = itertools.chain(_slips(lines, tuple(suspects)), _indentations(lines, [*filled, stuck]))
         for repair in itertools.islice(repairs, _MOST_REPAIRS):
             row = _reached([*lines[: repair.row], repair.text, *lines[repair.row + 1 :]])
@@ -119,6 +120,12 @@ def _in_general(error: yaml.MarkedYAMLError, stuck: int, opened: int) -> _Repair
 
 def _depth(line: str, indent: str = " ") -> int:
     return len(line) - len(line.lstrip(indent))
+
+
+def _open_brackets(text: str) -> int:
+    """Return the largest number of brackets that are open at once."""
+    steps = (1 if each in "[{" else -1 for each in text if each in "[{]}")
+    return max(itertools.accumulate(steps, lambda depth, step: max(0, depth + step), initial=0))
 
 
 def _reached(lines: Sequence[str]) -> float:

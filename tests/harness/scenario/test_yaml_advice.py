@@ -86,3 +86,9 @@ def test_no_damage_brings_out_the_words_of_the_parser(at: int, damage: str) -> N
         yaml_document.read(GOOD[:at] + damage + GOOD[at + 1 :], "s.yaml")
     except ScenarioError as error:
         assert not re.search("while (pars|scann)ing|token|scalar|<stream|mapping values", str(error))
+
+
+def test_no_repair_is_tried_on_deeply_nested_text(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.scenario.yaml_advice._reached", lambda _: pytest.fail("a repair was parsed"))
+    with pytest.raises(ScenarioError, match=r"s\.yaml:2"):
+        scenario_file.parse(f"name: x\nmode: syn,: 1}}\nfaults: {'[' * 900}{']' * 900}\n", "s.yaml")

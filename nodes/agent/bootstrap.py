@@ -74,7 +74,12 @@ def main(directory: str, code: str, ssh_connection: str) -> None:
         if data:
             fresh.mkdir(exist_ok=True)  # no parents: an exiting agent may just have removed them
             zipfile.ZipFile(io.BytesIO(data)).extractall(fresh)
-            fresh.replace(home)
+            try:
+                fresh.replace(home)
+            except OSError:
+                if not home.is_dir():
+                    raise
+                shutil.rmtree(str(fresh))  # another connection has just unpacked the same code
     except EOFError:
         undo(folder, fresh)
         return

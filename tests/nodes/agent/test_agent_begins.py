@@ -48,6 +48,13 @@ def test_the_code_is_sent_once(tmp_path: Path) -> None:
     assert names_in(folder) == [f"agent-code-{bootstrap.boot_id()}", bootstrap.OWNER_MARKER]
 
 
+def test_code_that_another_connection_has_unpacked_meanwhile_is_used(tmp_path: Path) -> None:
+    folder, code = tmp_path / "acked", agent(b"")
+    begin(folder, code)
+    assert begin(folder, code)[1:] == [{"ready": True}]
+    assert names_in(folder) == [f"agent-code-{bootstrap.boot_id()}", bootstrap.OWNER_MARKER]
+
+
 def test_a_folder_of_others_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "thesis").write_text("mine")
     (said,) = begin(tmp_path)

@@ -930,8 +930,10 @@ static PyObject *ends_of(const struct search *s)
     PyObject *ends = PyList_New(0);
     for (int32_t i = 0; ends && s->status == VIOLATED && i < s->n_ends; i++) {
         const struct end *end = &s->ends[i];
-        PyObject *state = Py_BuildValue("y#y#", (char *)end->cells, (Py_ssize_t)(8 * s->n_cells),
-                                        (char *)(end->cells + s->n_cells), (Py_ssize_t)(4 * end->length));
+        /* No format with a length: compiled with the headers of Python 3.13, it fails on older Pythons. */
+        PyObject *state = Py_BuildValue(
+            "NN", PyBytes_FromStringAndSize((char *)end->cells, (Py_ssize_t)(8 * s->n_cells)),
+            PyBytes_FromStringAndSize((char *)(end->cells + s->n_cells), (Py_ssize_t)(4 * end->length)));
         if (!state || PyList_Append(ends, state) < 0)
             Py_CLEAR(ends);
         Py_XDECREF(state);

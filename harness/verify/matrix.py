@@ -20,7 +20,7 @@ from harness.api.system import MOST_ADVANCED
 from harness.errors import UsageError
 from harness.scenario import scenario_file
 from harness.scenario.planned_faults import in_matrix, ours
-from harness.scenario.problems import hint
+from harness.scenario.problems import InvalidValue, hint
 from harness.scenario.scenario import FaultStep, Scenario
 
 NONE = "none"
@@ -54,9 +54,21 @@ def usual() -> tuple[str, ...]:
     return names[: names.index(FAILOVER) + 1]
 
 
+def chosen_variant(fault: str) -> tuple[str, Variant | None]:
+    """Split `NAME` or `NAME:VARIANT` into a column's name and its variant. Raises InvalidValue."""
+    name, colon, label = fault.partition(":")
+    if name not in columns():
+        raise InvalidValue(f"unknown fault{hint(name, columns())}")
+    variants = {each.label: each for each in columns()[name].variants if each.label}
+    if colon and label not in variants:
+        raise InvalidValue(f"unknown variant of {name}{hint(label, variants) or '; it has none'}")
+    return name, variants.get(label)
+
+
 class Plan(Struct, frozen=True, kw_only=True):
     """What to verify. Empty `modes` and `faults` mean all modes and the default columns.
 
+    Each of the `faults` is the name of a column, or `NAME:VARIANT` for the variant with that label.
     `cases` names textbook cases. By default the plan includes the cases of the chosen modes, unless `faults` is
     set. `scenarios` are the user's own; they replace the matrix and the cases, unless those are named too. Each
     cell runs with the same seed on each kind of `machines`. `failover` gives the system's kind of failover in each
@@ -131,18 +143,20 @@ def _on(kind: str, cell: Cell, plan: Plan) -> Cell:
 
 
 def _matrix(plan: Plan) -> Iterator[Cell]:
-    refuse_unknown("fault", plan.faults, tuple(columns()))
     if (plan.cases or plan.scenarios) and not plan.modes and not plan.faults:
         return
     for mode in plan.modes or tuple(Mode):
-        for fault in plan.faults or usual():
-            if fault != FAILOVER or plan.faults or mode in plan.failover:
-                yield from _cells_of(plan, mode, fault)
+        faults = plan.faults or [fault for fault in usual() if fault != FAILOVER or mode in plan.failover]
+        yield from {cell.name: cell for fault in faults for cell in _cells_of(plan, mode, fault)}.values()
 
 
-def _cells_of(plan: Plan, mode: Mode, fault: str) -> Iterator[Cell]:
-    variants = columns()[fault].variants
-    if plan.full or fault == FAILOVER:
+def _cells_of(plan: Plan, mode: Mode, choice: str) -> Iterator[Cell]:
+    try:
+        fault, chosen = chosen_variant(choice)
+    except InvalidValue as error:
+        raise UsageError(f"--fault {choice}: {error}") from None
+    variants = (chosen,) if chosen else columns()[fault].variants
+    if plan.full or chosen or fault == FAILOVER:
         for variant in variants:
             yield _cell(plan, mode, fault, variant, "-".join(filter(None, (mode, fault, variant.label))))
         return

@@ -49,6 +49,32 @@ def test_seeds_are_stable_across_versions() -> None:
     assert matrix.seed_of(1, "async-kill") < 2**48
 
 
+def test_a_named_variant_gives_the_cell_that_full_has_for_it() -> None:
+    every = {cell.name: cell for cell in matrix.cells(Plan(full=True, faults=("kill", "failover")), [])}
+    chosen = matrix.cells(Plan(modes=(Mode.SYNC,), faults=("kill:all", "failover:one-cut-off")), TEXTBOOK)
+    assert chosen == (every["sync-kill-all"], every["sync-failover-one-cut-off"])
+    assert [(cell.fault, cell.variant) for cell in chosen] == [("kill", "all"), ("failover", "one-cut-off")]
+
+
+def test_a_variant_that_is_named_twice_gets_one_cell() -> None:
+    plan = Plan(modes=(Mode.SYNC,), faults=("failover:one-cut-off", "failover"))
+    assert names(plan) == ["sync-failover-one-cut-off", "sync-failover-all-cut-off"]
+
+
+@pytest.mark.parametrize(
+    "fault,message",
+    [
+        ("pause:all", "unknown variant of pause; allowed: primary, replica, holder$"),
+        ("pause:", "unknown variant of pause; allowed: primary"),
+        ("none:all", "unknown variant of none; it has none$"),
+        ("kil:all", "unknown fault; did you mean 'kill'"),
+    ],
+)
+def test_an_unknown_variant_is_refused_with_the_allowed_ones(fault: str, message: str) -> None:
+    with pytest.raises(UsageError, match=f"^--fault {fault}: {message}"):
+        names(Plan(faults=(fault,)))
+
+
 def test_full_takes_every_variant() -> None:
     cells = matrix.cells(Plan(full=True, modes=(Mode.SYNC,)), [])
     columns = [matrix.columns()[name] for name in matrix.usual() if name != matrix.FAILOVER]

@@ -4,6 +4,7 @@ import io
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from harness.api.contract import Mode
 from harness.cli import cells
@@ -52,6 +53,21 @@ def test_a_reason_is_spelled_out_once(capsys: pytest.CaptureFixture[str]) -> Non
         progress.ended(done(Verdict.INCONCLUSIVE, skipped=why), number, 3)
     reasons = [line.partition("skipped: ")[2] for line in capsys.readouterr().out.splitlines()]
     assert reasons == ["no root", "no loop device", "see [1/3]"]
+
+
+@pytest.mark.parametrize(("jobs", "left"), [(1, ["", "12", "16", "", ""]), (2, ["", "6", "8", "", ""])])
+def test_a_line_says_the_time_left_if_that_is_over_a_minute(
+    jobs: int, left: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    progress = cells.CellProgress(Display(stderr=False))
+    progress.ended(replace(done(Verdict.INCONCLUSIVE, skipped="no root"), seconds=0), 1, 20)
+    for number, seconds in ((2, 40), (4, 80), (19, 30), (20, 30)):
+        running = [replace(done().cell, name=f"{number}-{job}") for job in range(jobs if number == 2 else 1)]
+        for cell in running:
+            progress.started(cell)
+        progress.ended(replace(done(), cell=running[0], seconds=seconds), number, 20)
+    ends = [line.partition("; ")[2] for line in capsys.readouterr().out.splitlines()]
+    assert ends == [minutes and f"about {minutes} min left" for minutes in left]
 
 
 def show_cell(cell: CellResult) -> None:

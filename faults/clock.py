@@ -33,6 +33,13 @@ class ClockDrift(BaseFault):
     needs: tuple[type, ...] = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
     in_search = Drawn(strike=_strike, place=13)
+    in_matrix = Column(
+        variants=(
+            *aimed_at("primary"),
+            Variant(label="primary-slow", target="primary", options={"ppm": -20_000}),
+            *aimed_at("replica"),
+        )
+    )
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         Options(options, {"ppm": "by how many millionths the clocks run too fast; below 0: too slow"})

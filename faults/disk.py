@@ -128,6 +128,7 @@ class BitRot(BaseFault):
 
     needs: tuple[type, ...] = (RottingDisk,)
     in_search = Drawn(place=15, real=True, covered=False)
+    in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._bits = Options(options, {"bits": "how many bits flip"}).whole("bits", 1, least=1)

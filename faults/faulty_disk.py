@@ -157,6 +157,7 @@ class DiskFull(BrokenDisk):
     fault = DiskFault.FULL
     effects = (Effect.DISK_FAILED,)
     in_search = Drawn(strike=_strike_long, place=12, aimless=True)
+    in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         free_kb = Options(options, {"free_kb": "how much room is left"}).whole("free_kb", 0)
@@ -213,6 +214,7 @@ class LostWrite(DamagingFault):
     fault = DiskFault.LOST_WRITE
     effects = (Effect.FLUSHES_LIED, Effect.DISK_DAMAGED)
     in_search = Drawn(place=17, covered=False)
+    in_matrix = Column()
 
 
 class MisdirectedWrite(DamagingFault):
@@ -221,6 +223,7 @@ class MisdirectedWrite(DamagingFault):
     fault = DiskFault.MISDIRECTED_WRITE
     effects = (Effect.FLUSHES_LIED, Effect.DISK_DAMAGED)
     in_search = Drawn(place=18, covered=False)
+    in_matrix = Column()
 
 
 async def revive_or_replace(world: World, name: str) -> Proof:

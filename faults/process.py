@@ -181,6 +181,7 @@ class Slow(_ProcessFault):
     needs: tuple[type, ...] = (Pausable,)
     effects = (Effect.SLOWED,)
     in_search = Drawn(strike=_strike_slowly, place=2, real=True, covered=False)
+    in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = Options(

@@ -1,5 +1,5 @@
-# Every night: Acked's own plan with its site, every shape and target of the matrix, the long tests, and the real
-# databases.
+# Every night: Acked's own two plans with their site, every shape and target of the matrix, the search, the self-test,
+# the long tests, the tests on virtual machines, and the real databases.
 name: nightly
 
 on:
@@ -13,7 +13,54 @@ permissions:
 concurrency: acked # a night must see the night before it
 
 jobs:
+  vms:
+    runs-on: ubuntu-24.04 # x64 runners have KVM
+    timeout-minutes: 360 # keep the plan's budget well below this
+    container: # Ubuntu has no package of Vagrant
+      image: debian:12
+      options: --privileged --init --volume /dev:/dev
+    env:
+      NIGHT: ${{ github.run_number }}.${{ github.run_attempt }}-vms
+    steps:
+      - name: Install what the actions need # without zstd, this job and the next would not share a cache
+        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make zstd
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - name: Install Acked and Vagrant
+        run: |
+          git config --global --add safe.directory "$PWD" # so that the night can record commits
+          .ci/host vm
+          make install install-check
+      - name: Restore the earlier nights # the box is not cached, because it holds a private key
+        uses: actions/cache/restore@v6
+        with:
+          path: nights
+          key: nights-${{ env.NIGHT }}
+          restore-keys: nights-
+      - name: Run the night
+        run: .venv/bin/acked nightly .ci/nightly-vms.yaml --night "$NIGHT" --results nights/vms
+      - name: Write the job summary
+        if: always()
+        run: cat "nights/vms/$NIGHT/summary.md" >> "$GITHUB_STEP_SUMMARY"
+      - name: Save the nights
+        if: always()
+        uses: actions/cache/save@v6
+        with:
+          path: nights
+          key: nights-${{ env.NIGHT }}
+      - name: Upload JUnit and JSON
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v7
+        with:
+          name: night-${{ env.NIGHT }}
+          path: |
+            nights/vms/${{ env.NIGHT }}/junit.xml
+            nights/vms/${{ env.NIGHT }}/night.json
+
   night:
+    needs: vms # the cache brings its results here, for the site
+    if: ${{ !cancelled() }}
     runs-on: ubuntu-24.04
     timeout-minutes: 360 # keep the plan's budget well below this
     env:
@@ -56,7 +103,9 @@ jobs:
       - name: Build the site
         id: build
         if: ${{ !cancelled() }}
-        run: .venv/bin/acked site nights --out public --trust
+        run: |
+          mkdir -p nights/vms
+          .venv/bin/acked site nights nights/vms --out public --trust
       - name: Upload the site
         id: site
         if: ${{ !cancelled() && steps.build.outcome == 'success' }} # half a site must not replace a whole one
@@ -104,6 +153,26 @@ jobs:
             !runs/latest
           if-no-files-found: error
 
+  search:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 340
+    steps:
+      - uses: actions/checkout@v7
+      - run: sudo make install install-check
+      - name: Search for an hour, with other seeds each night
+        run: .venv/bin/acked fuzz --time 3600 --seed "${GITHUB_RUN_NUMBER}000000"
+      - name: Find every planted bug, and accuse no correct store
+        if: ${{ !cancelled() }}
+        run: .venv/bin/acked selftest
+      - uses: actions/upload-artifact@v7
+        if: always()
+        with:
+          name: search
+          path: | # the link would upload the last run twice
+            runs/
+            !runs/latest
+          if-no-files-found: error
+
   tests:
     runs-on: ubuntu-24.04
     timeout-minutes: 340
@@ -113,7 +182,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test-long, test-sanitized]
+        target: [test-long, test-sanitized, test-vm]
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
       - uses: actions/checkout@v7

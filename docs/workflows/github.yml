@@ -1,5 +1,6 @@
 # Acked every night. Save this file as .github/workflows/acked.yml.
-# It needs acked/nightly.yaml, acked/requirements.txt, and Settings > Pages > Source: GitHub Actions.
+# It needs acked/nightly.yaml, acked/nightly-vms.yaml, acked/requirements.txt, and Settings > Pages > Source: GitHub
+# Actions. To do without virtual machines, delete the job `vms` and the line `needs: vms`.
 name: acked
 
 on:
@@ -13,7 +14,59 @@ permissions:
 concurrency: acked # a night must see the night before it
 
 jobs:
+  vms:
+    runs-on: ubuntu-24.04 # x64 runners have KVM
+    timeout-minutes: 360 # keep the plan's budget well below this
+    container: # Ubuntu has no package of Vagrant
+      image: debian:12
+      options: --privileged --init --volume /dev:/dev
+    env:
+      NIGHT: ${{ github.run_number }}.${{ github.run_attempt }}-vms
+    steps:
+      - name: Install what the actions need # without zstd, this job and the next would not share a cache
+        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make zstd
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - name: Install Acked and Vagrant
+        env:
+          DEBIAN_FRONTEND: noninteractive
+        run: |
+          git config --global --add safe.directory "$PWD" # so that the night can record commits
+          apt-get install -y --no-install-recommends iproute2 nftables procps python3-venv gcc libc6-dev python3-dev \
+            vagrant vagrant-libvirt libvirt-daemon-system libvirt-clients dnsmasq-base iptables qemu-system-x86 \
+            qemu-utils mmdebstrap syslinux fdisk mtools e2fsprogs openssh-client
+          python3 -m venv .venv
+          .venv/bin/pip install -r acked/requirements.txt
+      - name: Restore the earlier nights # the box is not cached, because it holds a private key
+        uses: actions/cache/restore@v6
+        with:
+          path: nights
+          key: nights-${{ env.NIGHT }}
+          restore-keys: nights-
+      - name: Run the night
+        run: .venv/bin/acked nightly acked/nightly-vms.yaml --night "$NIGHT" --results nights/vms
+      - name: Write the job summary
+        if: always()
+        run: cat "nights/vms/$NIGHT/summary.md" >> "$GITHUB_STEP_SUMMARY"
+      - name: Save the nights
+        if: always()
+        uses: actions/cache/save@v6
+        with:
+          path: nights
+          key: nights-${{ env.NIGHT }}
+      - name: Upload JUnit and JSON
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v7
+        with:
+          name: night-${{ env.NIGHT }}
+          path: |
+            nights/vms/${{ env.NIGHT }}/junit.xml
+            nights/vms/${{ env.NIGHT }}/night.json
+
   night:
+    needs: vms # the cache brings its results here, for the site
+    if: ${{ !cancelled() }}
     runs-on: ubuntu-24.04
     timeout-minutes: 360 # keep the plan's budget well below this
     env:
@@ -60,7 +113,9 @@ jobs:
       - name: Build the site
         id: build
         if: ${{ !cancelled() }}
-        run: .venv/bin/acked site nights --out public --trust
+        run: |
+          mkdir -p nights/vms
+          .venv/bin/acked site nights nights/vms --out public --trust
       - name: Upload the site
         id: site
         if: ${{ !cancelled() && steps.build.outcome == 'success' }} # half a site must not replace a whole one

@@ -3,7 +3,7 @@
 import copy
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Literal
 
 from msgspec import Struct
@@ -28,6 +28,8 @@ class CellOutcome(NightCell, frozen=True, kw_only=True):
     state: CellState
     runs: int
     seconds: float
+    last_run: datetime | None = None
+    """When the cell last ran: in this night or an earlier one."""
     missed_seeds: tuple[int, ...] = ()
     """The fixed seeds that had no run."""
     build: str
@@ -94,11 +96,11 @@ def conclude(night: Night, before: Past, *, shard: tuple[int, Sequence[str]] | N
     after.add(night)
     runs = by_cell(night.runs)
     cells = [_cell(cell, runs[cell.name], night, after) for cell in night.cells if cell.name in names]
+    cells = list(_with_waiting(cells, before))
     gaps = (*_gaps(night, shard[0] if shard else None), *_not_repeated(cells, night, after))
     allow_skipped = any(each.allow_skipped for each in night.shards)
-    verdicts = [
-        cell.state.verdict for cell in cells if not (allow_skipped and cell.state is CellState.SKIPPED)
-    ]
+    left_out = (CellState.WAITING, CellState.SKIPPED) if allow_skipped else (CellState.WAITING,)
+    verdicts = [cell.state.verdict for cell in cells if cell.state not in left_out]
     findings = sorted(_findings(night, after), key=lambda each: (each.known is not None, -each.runs))
     return NightResult(
         night=night.name,
@@ -136,11 +138,20 @@ def _cell(cell: NightCell, runs: Sequence[NightRun], night: Night, after: Past) 
         **asdict(cell),
         state=state,
         runs=len(runs),
+        last_run=datetime.fromtimestamp(at, UTC) if (at := after.tested_at.get(cell.name)) else None,
         seconds=round(sum(run.seconds for run in runs), 1),
         missed_seeds=tuple(s for s in night.shards[0].fixed_seeds.get(cell.name, ()) if s not in seeds),
         build=after.builds[cell.name] if any(judged(run) or violations(run) for run in runs) else "",
         example=next((shown(run, known) for run in runs if state_of([run], known) is state), None),
     )
+
+
+def _with_waiting(cells: Sequence[CellOutcome], before: Past) -> Iterator[CellOutcome]:
+    """Excuse the cells whose turn has not come. If no cell of a rotation ran, none of them is excused."""
+    turning = {cell.rotation for cell in cells if cell.runs and cell.state is not CellState.SKIPPED} - {None}
+    for cell in cells:
+        waits = not cell.runs and cell.rotation in turning and before.may_wait(cell.name)
+        yield replace(cell, state=CellState.WAITING) if waits else cell
 
 
 def _counts(cells: Sequence[CellOutcome]) -> str:
@@ -217,10 +228,14 @@ def _changes(
         if old and build and old != build:
             yield NightChange("version", subject, f"{old} is now {build}.")
     for cell in cells:
-        was = before.states.get(cell.name, CellState.NOT_REACHED)
+        was = before.states.get(cell.name, CellState.WAITING if cell.rotation else CellState.NOT_REACHED)
+        only_its_turn = cell.state is CellState.WAITING or (was, cell.state) == (
+            CellState.WAITING,
+            CellState.PASSING,
+        )
         if cell.name not in before.planned:
             yield NightChange("cell added", cell.name, f"{cell.name} is new in the plan: {cell.state}.")
-        elif cell.state is not was:
+        elif cell.state is not was and not only_its_turn:
             sentence = f"{cell.name} went from {was} to {cell.state}."
             better = cell.state.rank() > was.rank() and cell.state.verdict is Verdict.HOLDS
             yield NightChange("better" if better else "worse", cell.name, sentence)

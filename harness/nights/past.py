@@ -60,6 +60,11 @@ class Past(Struct, kw_only=True):
         night, shortest = self.shortest.get((system, key), ("", None))
         return str(night / night_folder.shortest_file(shortest.cell, key)) if shortest else None
 
+    def may_wait(self, cell: str) -> bool:
+        """Return whether a cell may sit out a night: it has no open finding, and its last run did not go wrong."""
+        wrong = (CellState.FAILING, CellState.ERROR, CellState.INCONCLUSIVE)
+        return not self.open_seeds(cell) and self.states.get(cell) not in wrong
+
     def open_seeds(self, cell: str) -> list[int]:
         """Return the seeds that showed the open findings of a cell."""
         return [each.seed for (name, _), each in self.open.items() if name == cell]

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from harness import plugins, units
+from harness.api.contract import Mode
 from harness.nights import known
 from harness.nights.plan import KeepPolicy, NightPlan, PlannedCell
 from harness.nights.records import NightCell
@@ -18,8 +19,9 @@ from harness.scenario import fields, overrides, scenario_file, yaml_document
 from harness.scenario.fields import Reader, Validator
 from harness.scenario.overrides import Override
 from harness.scenario.problems import InvalidValue, ScenarioError
+from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import YamlNode
-from harness.verify import calibration
+from harness.verify import calibration, matrix, verification
 
 
 def _with_unit(parse: Callable[[str], int], least: int = 0) -> Reader[int]:
@@ -55,10 +57,11 @@ _SEEDS: _Readers = {
     "new": fields.integer(0, 10**6),
 }
 _ENTRY: _Readers = {
-    **dict.fromkeys(("scenarios", "systems", "modes", "machines", "seeds")),
+    **dict.fromkeys(("scenarios", "faults", "systems", "modes", "machines", "seeds")),
     "exclude": lambda node: tuple(map(fields.text, node.elements)),
     "set": fields.mapping,
     "share": fields.number(above=0),
+    "rotate": fields.flag,
 }
 _SYSTEM: _Readers = {
     "system": fields.text,
@@ -72,6 +75,44 @@ _ATTRIBUTES = {
     **{key: f"{key}_seeds" for key in _SEEDS},
 }
 """The attributes of the records for those keys that have another name there."""
+
+_CLUSTER = ("system", "settings", "mode", "nodes", "time_limit_s")
+"""The fields of a scenario that the steps of a matrix cell depend on."""
+
+
+class _ScenarioFile(NamedTuple):
+    """An element of `scenarios`."""
+
+    path: Path
+
+    def document(self) -> YamlNode:
+        return yaml_document.read(scenario_file.read_text(self.path), str(self.path))
+
+    def default_name(self) -> str:
+        return self.path.stem
+
+    def load(self, changes: Sequence[Override]) -> Scenario:
+        return scenario_file.load(self.path, changes)
+
+
+class _MatrixFault(NamedTuple):
+    """One variant of an element of `faults`, as `NAME:VARIANT`."""
+
+    fault: str
+    base: Path
+
+    def document(self) -> YamlNode:
+        return YamlNode({}, self.fault)
+
+    def default_name(self) -> str:
+        return self.fault.replace(":", "-")
+
+    def load(self, changes: Sequence[Override]) -> Scenario:
+        text = f"name: {self.default_name()}\ntime_limit_s: {matrix.Plan().time_limit_s}"
+        of_cluster = [each for each in changes if each.path[0] in _CLUSTER]
+        cluster = scenario_file.parse(text, self.fault, of_cluster, base=self.base)
+        text = scenario_file.dump(verification.matrix_scenario(cluster, self.fault))
+        return scenario_file.parse(text, self.fault, changes, base=self.base)
 
 
 class _System(NamedTuple):
@@ -93,8 +134,8 @@ def load(path: Path, changes: Sequence[Override] = ()) -> NightPlan:
     keep = KeepPolicy(**_table(root["keep"], _KEEP, validator))
     seeds = _table(root["seeds"], _SEEDS, validator)
     cells: dict[str, PlannedCell] = {}
-    for entry in root["matrix"].elements:
-        for cell in _cells(entry, seeds, validator):
+    for number, entry in enumerate(root["matrix"].elements, 1):
+        for cell in _cells(entry, number, seeds, validator):
             if cells.setdefault(cell.name, cell) is not cell:
                 validator.reject(entry, f"two cells are called {cell.name}; give one system another `name`")
     if not cells and not validator.problems:
@@ -110,26 +151,29 @@ def _table(node: YamlNode, readers: _Readers, validator: Validator) -> dict[str,
     return {_ATTRIBUTES.get(key, key): value for key, value in validator.read_all(node, readers).items()}
 
 
-def _cells(entry: YamlNode, seeds: Mapping[str, Any], validator: Validator) -> Iterator[PlannedCell]:
-    """Yield a cell for each combination of the entry's scenarios, systems, modes and machines."""
+def _cells(
+    entry: YamlNode, number: int, seeds: Mapping[str, Any], validator: Validator
+) -> Iterator[PlannedCell]:
+    """Yield a cell for each combination of the entry's scenarios or faults, systems, modes and machines."""
     values = _table(entry, _ENTRY, validator)
     seeds = {**seeds, **_table(entry["seeds"], _SEEDS, validator)}
     if seeds == {"fixed_seeds": (), "new_seeds": 0}:
         validator.reject(entry["seeds"], "leaves no seed to run; give a fixed seed, or allow new seeds")
-    if not entry["scenarios"].elements:
-        validator.reject(entry["scenarios"], "missing; name scenario files, or cases that come with Acked")
-    for file, system, mode, machines in itertools.product(
-        dict.fromkeys(file for node in entry["scenarios"].elements for file in _files(node, validator)),
+    every_mode = [YamlNode(mode.value, entry.where) for mode in Mode if entry["faults"].elements]
+    modes = entry["modes"].elements or ([] if "mode" in entry["set"].keys else every_mode)
+    for source, system, mode, machines in itertools.product(
+        dict.fromkeys(_sources(entry, validator)),
         [_system(node, validator) for node in entry["systems"].elements] or [_System()],
-        [[_change("mode", node)] for node in entry["modes"].elements] or [[]],
+        [[_change("mode", node)] for node in modes] or [[]],
         [[_change("machines", node)] for node in entry["machines"].elements] or [[]],
     ):
         changes = (*_changes(entry["set"]), *system.changes, *mode, *machines)
-        cell = _identity(file, changes, system.name)
+        cell = _identity(source, changes, system.name)
+        cell = replace(cell, rotation=number if values.get("rotate") else None)
         if any(fnmatchcase(cell.name, pattern) for pattern in values.get("exclude", ())):
             continue
         try:
-            scenario = scenario_file.load(file, changes)
+            scenario = source.load(changes)
         except ScenarioError as error:
             seen = {(problem.where, problem.field) for problem in validator.problems}
             validator.problems += [
@@ -142,21 +186,37 @@ def _cells(entry: YamlNode, seeds: Mapping[str, Any], validator: Validator) -> I
         yield PlannedCell(cell=cell, scenario=scenario, commit=system.commit, share=share, **seeds)
 
 
-def _identity(file: Path, changes: Sequence[Override], system: str) -> NightCell:
+def _sources(entry: YamlNode, validator: Validator) -> Iterator[_ScenarioFile | _MatrixFault]:
+    scenarios, faults = entry["scenarios"].elements, entry["faults"].elements
+    if scenarios and faults:
+        validator.reject(entry["faults"], "an entry has `scenarios` or `faults`; make two entries")
+        return
+    if not scenarios and not faults:
+        validator.reject(
+            entry["scenarios"], "missing; name scenario files or cases that come with Acked, or name `faults`"
+        )
+    for node in scenarios:
+        yield from map(_ScenarioFile, _files(node, validator))
+    for node in faults:
+        variants = validator.read(node, lambda each: matrix.every_variant(fields.text(each)))
+        yield from (_MatrixFault(fault, validator.base) for fault in variants or ())
+
+
+def _identity(source: _ScenarioFile | _MatrixFault, changes: Sequence[Override], system: str) -> NightCell:
     """Name a cell before its scenario is validated, so that `exclude` can drop an impossible combination."""
-    root = overrides.applied(yaml_document.read(scenario_file.read_text(file), str(file)), changes)
+    root = overrides.applied(source.document(), changes)
 
     def part(key: str, default: str) -> str:
         name = str(root[key].plain() or default).strip().rpartition(":")[2]  # the class of `file.py:Class`
         return "".join(each if each.isascii() else "_" for each in name)
 
     parts = {
-        "scenario": part("name", file.stem),
+        "scenario": part("name", source.default_name()),
         "system": system or part("system", "reference"),
         "mode": part("mode", ""),
         "machines": part("machines", "local"),
     }
-    return NightCell(name=".".join(parts.values()), **parts)
+    return NightCell(name=".".join(parts.values()), rotation=None, **parts)
 
 
 def _files(node: YamlNode, validator: Validator) -> list[Path]:

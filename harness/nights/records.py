@@ -20,7 +20,7 @@ class NightCell(Struct, frozen=True, kw_only=True):
     """One scenario on one system and one kind of machines.
 
     `name` identifies the cell from night to night, so it includes neither a version nor a setting. `system` is the
-    plan's name for the system.
+    plan's name for the system. Cells that take turns share a `rotation`, which is the number of their entry.
     """
 
     name: FileName
@@ -28,6 +28,7 @@ class NightCell(Struct, frozen=True, kw_only=True):
     system: str
     mode: str
     machines: str
+    rotation: int | None = None
 
 
 class CellList(Struct, frozen=True, forbid_unknown_fields=True):

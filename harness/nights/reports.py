@@ -1,5 +1,6 @@
 """The result of a night as JSON, JUnit and Markdown, and as lines for the terminal."""
 
+from collections import Counter
 from collections.abc import Iterator
 from datetime import timedelta
 from pathlib import Path
@@ -44,7 +45,14 @@ def clock(seconds: float) -> str:
     return str(timedelta(seconds=round(max(0, seconds))))
 
 
+def last_ran(cell: CellOutcome) -> str:
+    """Say when a cell last ran."""
+    return f"last ran on {cell.last_run:%Y-%m-%d}" if cell.last_run else "never ran"
+
+
 def _case(cell: CellOutcome, result: NightResult) -> ET.Element:
+    if cell.state is CellState.WAITING:
+        return junit.without_run(cell.system, cell.name, f"waiting: the cell {last_ran(cell)}")
     if cell.example is None:
         return junit.without_run(cell.system, cell.name, f"not reached: {_NOT_REACHED}", fails=True)
     entries = (each.known for each in result.findings if each.known and cell.name in each.cells)
@@ -63,8 +71,12 @@ def _markdown(result: NightResult) -> Iterator[str]:
     for title, items in _sections(result, Path()):
         if items:
             yield from (f"### {markdown.text(title)}", markdown.bullets(items))
-    rows = ((cell.name, cell.state, cell.runs, clock(cell.seconds), cell.build) for cell in result.cells)
+    rows = ((cell.name, _state(cell), cell.runs, clock(cell.seconds), cell.build) for cell in result.cells)
     yield from markdown.folded("All cells", markdown.table(("Cell", "State", "Runs", "Time", "System"), rows))
+
+
+def _state(cell: CellOutcome) -> str:
+    return f"{cell.state}; {last_ran(cell)}" if cell.state is CellState.WAITING else cell.state
 
 
 def _about(result: NightResult) -> str:
@@ -82,8 +94,11 @@ def _sections(result: NightResult, root: Path) -> Iterator[tuple[str, list[str]]
         yield f"{'Known finding' if each.known else 'Finding'} {each.key}", list(_finding(each, root))
     absent = (each for each in result.known if each.state != "still occurs")
     yield "Known findings that did not show", [f"{k.finding} ({k.issue}) {k.state}." for k in absent]
-    quiet = (CellState.PASSING, CellState.KNOWN)
+    quiet = (CellState.PASSING, CellState.KNOWN, CellState.WAITING)
     yield "Cells to look at", [_trouble(cell) for cell in result.cells if cell.state not in quiet]
+    waiting = (cell for cell in result.cells if cell.state is CellState.WAITING)
+    ages = Counter(map(last_ran, waiting))
+    yield "Cells that wait for their turn", [f"{plural(n, 'cell')}: {age}" for age, n in sorted(ages.items())]
     missed = (cell for cell in result.cells if cell.missed_seeds and cell.state.verdict is Verdict.HOLDS)
     yield "Fixed seeds that did not run", [f"{c.name}: {', '.join(map(str, c.missed_seeds))}" for c in missed]
     yield "Gaps that rule out a pass", list(result.gaps)

@@ -3,9 +3,12 @@
 Every cell gets one run first, beginning with the cell that has been untested longest. The other seeds that are due
 come next, and new seeds last. In both of these phases, the turn goes to the cell that has used the least time for
 its share.
+
+Cells in rotation get their first run after the other cells, unless they may not wait.
 """
 
 import itertools
+from collections import defaultdict
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
@@ -69,8 +72,7 @@ class NightSchedule:
     """Hands out the runs of some cells. The new seeds derive from the name of the `night`."""
 
     def __init__(self, cells: Iterable[PlannedCell], night: str, past: Past) -> None:
-        ordered = sorted(cells, key=lambda cell: past.tested_at.get(cell.name, 0.0))
-        self._accounts = {cell.name: _Account(cell, night, past) for cell in ordered}
+        self._accounts = {cell.name: _Account(cell, night, past) for cell in _in_order(list(cells), past)}
 
     def next(self, left_s: float, busy: Collection[str] = ()) -> NextRun | None:
         """Return the next run that fits into the time left and needs none of the `busy` kinds of machines."""
@@ -95,3 +97,21 @@ class NightSchedule:
         if run.hung:
             for other in self._accounts.values():
                 other.suspect |= other.cell.cell.system == account.cell.cell.system
+
+
+def _in_order(cells: list[PlannedCell], past: Past) -> list[PlannedCell]:
+    """Order the first runs. In rotation the modes alternate, and a hash mixes the cells that have never run."""
+
+    def tested_at(cell: PlannedCell) -> float:
+        return past.tested_at.get(cell.name, 0.0)
+
+    steady = sorted((each for each in cells if each.cell.rotation is None), key=tested_at)
+    rotating = [each for each in cells if each.cell.rotation is not None]
+    urgent, queues = [], defaultdict(list)
+    for each in sorted(rotating, key=lambda cell: (tested_at(cell), seed_of(0, cell.name))):
+        if past.may_wait(each.name):
+            queues[each.cell.rotation, each.cell.mode].append(each)
+        else:
+            urgent.append(each)
+    rounds = itertools.zip_longest(*queues.values())
+    return [*urgent, *steady, *(cell for one in rounds for cell in one if cell)]

@@ -20,10 +20,11 @@ class CellState(enum.StrEnum):
     KNOWN = "known"
     FLAKY = "flaky"
     PASSING = "passing"
+    WAITING = "waiting"
 
     @property
     def verdict(self) -> Verdict:
-        """What the state contributes to the verdict of the night."""
+        """What the state contributes to the verdict of the night. A night leaves out its waiting cells."""
         if self in (CellState.KNOWN, CellState.FLAKY, CellState.PASSING):
             return Verdict.HOLDS
         return next((verdict for verdict, state in _BAD.items() if state is self), Verdict.INCONCLUSIVE)

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 
 from harness.errors import DamagedError
 from harness.history import json_lines
-from harness.nights import night_folder, outcome, shortening
+from harness.nights import night_folder, outcome, reports, shortening
 from harness.nights.known import entry_for
 from harness.nights.past import Past, by_cell
 from harness.nights.records import NightRun
-from harness.nights.states import violations
+from harness.nights.states import CellState, violations
 from harness.record.result import RunResult
 from harness.record.run_folder import LATEST, RESULTS_FILE, SCENARIO_FILE, RunInfo
 from harness.record.summary import VERIFY_FILE, RunSummary, VerifyResult, summarise
@@ -27,7 +27,7 @@ from harness.search import search_folder
 from harness.search.fuzzing import FuzzResult
 from harness.search.selftest import SELFTEST_FILE, SelfTest
 from harness.site import batches, comparing
-from harness.site.batches import RunBatch, run_id
+from harness.site.batches import CellMark, RunBatch, run_id
 from harness.text import escaped, plural
 from harness.verdict import Verdict, merge
 from harness.verify import track_record
@@ -94,7 +94,16 @@ class BatchReader:
             open=frozenset(past.open),
         )
         runs = by_cell(night.runs)
-        return self._with_runs(batch, [(cell.name, runs[cell.name]) for cell in result.cells])
+        waiting = {
+            cell.name: CellMark(
+                cell=cell.name, state=cell.state, headline=f"The cell {reports.last_ran(cell)}."
+            )
+            for cell in result.cells
+            if cell.state is CellState.WAITING
+        }
+        others = [(cell.name, runs[cell.name]) for cell in result.cells if cell.name not in waiting]
+        batch = self._with_runs(batch, others)
+        return replace(batch, marks=(*batch.marks, *waiting.values()))
 
     def command(self) -> RunBatch:
         """Read the folder of any other command. Raises DamagedError if its `run.json` is not readable."""

@@ -65,6 +65,13 @@ def chosen_variant(fault: str) -> tuple[str, Variant | None]:
     return name, variants.get(label)
 
 
+def every_variant(fault: str) -> list[str]:
+    """Return a `NAME:VARIANT` for each variant that `fault` stands for. Raises InvalidValue."""
+    name, chosen = chosen_variant(fault)
+    variants = (chosen,) if chosen else columns()[name].variants
+    return [f"{name}:{each.label}" if each.label else name for each in variants]
+
+
 class Plan(Struct, frozen=True, kw_only=True):
     """What to verify. Empty `modes` and `faults` mean all modes and the default columns.
 

@@ -112,6 +112,20 @@ def plan_cells(plan: Plan) -> tuple[Cell, ...]:
     return cells
 
 
+def matrix_scenario(cluster: Scenario, fault: str) -> Scenario:
+    """Return the matrix cell of a `NAME:VARIANT` for the system, mode, nodes and time limit of `cluster`."""
+    failover = _failover_of(cluster)
+    plan = Plan(
+        modes=(cluster.mode,),
+        faults=(fault,),
+        nodes=cluster.nodes,
+        system=cluster.system,
+        failover={cluster.mode: failover} if failover else {},
+        time_limit_s=cluster.time_limit_s,
+    )
+    return matrix.cells(plan, ())[0].scenario
+
+
 def _failover(plan: Plan) -> Mapping[Mode, Failover]:
     """Return the system's kind of failover in each mode that has one."""
     modes = plan.modes or tuple(Mode)

@@ -14,8 +14,8 @@ def day(number):
     return datetime(2026, 1, 1, tzinfo=UTC) + timedelta(days=number)
 
 
-def cell(name):
-    return NightCell(name=name, scenario=name, system="db", mode="sync", machines="sim")
+def cell(name, mode="sync", rotation=None):
+    return NightCell(name=name, scenario=name, system="db", mode=mode, machines="sim", rotation=rotation)
 
 
 def run(name, *keys, seed=1, on=0, seconds=1.0, hung=False, doubt=False, **more):
@@ -29,8 +29,10 @@ def run(name, *keys, seed=1, on=0, seconds=1.0, hung=False, doubt=False, **more)
     return NightRun(cell=name, fixed=seed == 1, started=day(on), seconds=seconds, hung=hung, summary=summary)
 
 
-def night(name, *runs, cells="", **more):
-    planned = tuple(map(cell, cells or dict.fromkeys(each.cell for each in runs)))
+def night(name, *runs, cells="", rotation=None, **more):
+    planned = tuple(
+        cell(each, rotation=rotation) for each in cells or dict.fromkeys(each.cell for each in runs)
+    )
     usual = {"plan": "plan", "harness": "1.0", "started": day(0), "updated": day(0), "finished": True}
     return Night(name=name, shards=(Shard(cells=planned, budget_s=60, **usual | more),), runs=runs)
 

@@ -4,6 +4,7 @@ import pytest
 
 from harness.errors import UsageError
 from harness.nights import known, plan_file
+from harness.verify import matrix, verification
 
 
 @pytest.fixture
@@ -25,6 +26,30 @@ def test_the_matrix_has_every_combination_that_is_not_excluded(load):
         "s.reference.async.sim", "s.reference.async.local", "s.reference.hybrid.sim", "s.redis.async.local",
     ]  # fmt: skip
     assert {each.scenario.rate for each in plan.cells} == {7}
+
+
+def test_faults_give_the_cells_of_the_matrix_in_every_mode_and_variant(load):
+    faults = ("none", "partition", "power-cut:all", "failover")
+    plan = load(
+        f"}}\n- {{faults: [{', '.join(faults)}], machines: sim, set: {{time_limit_s: 12, nodes: 5}}, rotate: true"
+    )
+    own, *cells = plan.cells
+    same = matrix.Plan(faults=faults, full=True, machines=("sim",), time_limit_s=12, nodes=5)
+    assert {each.scenario.name: each.scenario for each in cells} == {
+        each.name: each.scenario for each in verification.plan_cells(same)
+    }
+    assert "power-cut-all.reference.hybrid.sim" in [each.name for each in cells]
+    assert (own.cell.rotation, {each.cell.rotation for each in cells}) == (None, {2})
+
+
+def test_the_cells_of_faults_follow_set_systems_and_exclude(load):
+    _, automatic, manual = load(
+        "}\n- {faults: failover, set: {mode: sync, workload.rate: 7, faults.0.at_s: 0.1}, exclude: '*-one-*',"
+        "systems: [reference, {name: manual, settings: {failover: manual}}]"
+    ).cells
+    assert manual.name == "failover-all-cut-off.manual.sync.local"
+    assert [each.scenario.faults[-1].fault for each in (automatic, manual)] == ["power-cut", "promote"]
+    assert (manual.scenario.rate, manual.scenario.faults[0].at_s) == (7, 0.1)
 
 
 def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, tmp_path):
@@ -63,6 +88,10 @@ def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, t
         ("systems: [reference, {settings: {k: 1}}]", "budget: 1h", "two cells are called"),
         ("systems: {source: absent}", "budget: 1h", "finds no commit"),
         ("seeds: {fixed: [], new: 0}", "budget: 1h", "leaves no seed"),
+        ("faults: kill", "budget: 1h", "has `scenarios` or `faults`"),
+        ("}\n- {faults: kill:x", "budget: 1h", "plan.yaml:4:.*unknown variant of kill; allowed: primary"),
+        ("}\n- {faults: kil", "budget: 1h", "plan.yaml:4:.*did you mean 'kill'"),
+        ("}\n- {faults: kill, set: {nodes: x}", "budget: 1h", "plan.yaml:4:.*nodes"),
         ("exclude: '*'", "budget: 1h", "matrix: has no cell"),
         ("}\n- {scenarios: absent.yaml", "budget: 1h", "plan.yaml:4:.* matches no file"),
     ],

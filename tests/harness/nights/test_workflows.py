@@ -1,6 +1,7 @@
 """The ready workflows are linted, and their steps after the installation run on a night with a violation."""
 
 import configparser
+import json
 import os
 import shlex
 import subprocess
@@ -11,6 +12,7 @@ import pytest
 import yaml
 
 from harness.nights import plan_file
+from harness.verify import matrix
 
 pytestmark = pytest.mark.slow
 
@@ -19,6 +21,10 @@ READY = ROOT / "docs/workflows"
 OURS = ROOT / ".github/workflows/nightly.yml"
 
 PLAN = "{budget: 1h, shrink: 0, seeds: {new: 0}, matrix: [{scenarios: s.yaml}]}"
+VMS = """
+{budget: 1h, seeds: {new: 0},
+ matrix: [{faults: kill:primary, modes: sync, machines: sim, set: {workload.rate: 20}, rotate: true}]}
+"""
 SCENARIO = """
 {name: s, mode: semi_sync, machines: sim, time_limit_s: 1, workload: {rate: 20},
  settings: {bug: ack-before-replica-flush}}
@@ -50,9 +56,37 @@ def test_a_workflow_follows_its_schema(schema, paths):
     subprocess.run([sys.executable, "-m", "check_jsonschema", "--builtin-schema", schema, *paths], check=True)
 
 
-@pytest.mark.parametrize("path", [READY / "nightly.yaml", ROOT / ".ci/nightly.yaml"])
+@pytest.mark.parametrize(
+    "path", [READY / "nightly.yaml", READY / "nightly-vms.yaml", ROOT / ".ci/nightly.yaml"]
+)
 def test_a_ready_plan_is_valid(path):
     assert plan_file.load(path).cells
+
+
+def test_our_plan_for_vms_has_every_mode_and_every_cell_of_the_matrix():
+    cells = plan_file.load(ROOT / ".ci/nightly-vms.yaml").cells
+    every = matrix.cells(matrix.Plan(faults=tuple(matrix.columns()), full=True), ())
+    assert {each.scenario.name for each in cells} == {each.name for each in every}
+    assert all(each.cell.rotation for each in cells)
+
+
+def test_github_shows_both_plans_in_one_site_and_compares_each_only_with_itself():
+    Path("acked/nightly-vms.yaml").write_text(VMS)
+    jobs = yaml.safe_load((READY / "github.yml").read_text())["jobs"]
+    assert jobs["night"]["needs"] == "vms"
+    assert jobs["vms"]["steps"][3]["with"] == jobs["night"]["steps"][2]["with"]
+    for number in (1, 2):
+        for job, name, codes in (("vms", f"{number}-vms", [0, 0]), ("night", f"{number}", [1, 0, 0])):
+            scripts = [step["run"] for step in jobs[job]["steps"][3:] if "run" in step]
+            assert [shell(each, NIGHT=name, GITHUB_STEP_SUMMARY="summary") for each in scripts] == codes
+    uploads = jobs["vms"]["steps"][-1]["with"]["path"].replace("${{ env.NIGHT }}", "2-vms").split()
+    assert all(Path(path).exists() for path in uploads)
+    for folder, previous in (("nights/2", "1"), ("nights/vms/2-vms", "1-vms")):
+        result = json.loads(Path(folder, "night.json").read_text())
+        assert (result["previous"], result["changes"]) == (previous, [])
+    home = Path("public/index.html").read_text()
+    assert "VIOLATED: 1 cell: 1 failing" in home
+    assert "HOLDS: 1 cell: 1 passing" in home
 
 
 def test_github_publishes_a_red_night_and_keeps_its_exit_code():
@@ -76,6 +110,7 @@ def test_our_own_night_differs_only_in_its_installation():
     ready = yaml.safe_load((READY / "github.yml").read_text().replace("acked/nightly", ".ci/nightly"))["jobs"]
     ours = yaml.safe_load(OURS.read_text())["jobs"]
     del ready["night"]["steps"][1], ours["night"]["steps"][1]
+    del ready["vms"]["steps"][2], ours["vms"]["steps"][2]
     assert ready == {name: ours[name] for name in ready}
 
 

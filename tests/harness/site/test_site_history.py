@@ -157,3 +157,13 @@ def test_the_page_of_a_night_names_what_is_missing(tmp_path):
 def test_the_suggested_entry_excuses_a_finding_only_in_the_cells_that_showed_it(tmp_path):
     save(tmp_path, 0, run("a", "lost"), run("b"))
     assert "finding: lost\n    cells: [a]\n" in site_of(tmp_path).pages["findings/lost.html"]()
+
+
+def test_a_cell_that_waits_for_its_turn_says_when_it_last_ran_and_is_not_flaky_afterwards(tmp_path):
+    for number, name in enumerate("aba"):
+        save(tmp_path, number, run(name, on=number), cells="abc", rotation=1)
+    site = site_of(tmp_path)
+    assert [site.cells[name].standing for name in "abc"] == ["passing", "waiting", "waiting"]
+    assert "HOLDS: 3 cells: 1 passing, 2 waiting" in site.pages["index.html"]()
+    assert "The cell last ran on 2026-01-02." in site.pages["cells/b.html"]()
+    assert "The cell never ran." in site.pages["batches/n2.html"]()

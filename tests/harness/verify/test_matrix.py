@@ -113,8 +113,8 @@ def test_a_mode_brings_its_textbook_cases() -> None:
             Plan(faults=("powercut",)),
             "--fault powercut: unknown fault; did you mean 'power-cut'? "
             "allowed: none, partition, kill, pause, power-cut, disk-loss, failover, "
-            "cache-loss, clock-jump, disk-detached, flaky, flush-error, kernel-panic, lost-flush, lying-flush, "
-            "slow-disk",
+            "bit-rot, cache-loss, clock-drift, clock-jump, disk-detached, disk-full, flaky, flush-error, "
+            "kernel-panic, lost-flush, lost-write, lying-flush, misdirected-write, slow, slow-disk",
         ),
         (
             Plan(cases=("async-tale",)),

@@ -1,0 +1,36 @@
+# Acked's own night on virtual machines: every mode against every variant of every fault that they support.
+# A run takes about a minute, so the cells take turns.
+name: acked-vms
+budget: 270m
+run_limit: 15m
+keep: {size: 300M}
+matrix:
+  - faults:
+      - none
+      - failover
+      - partition
+      - flaky
+      - kill
+      - pause
+      - slow
+      - power-cut
+      - kernel-panic
+      - disk-loss
+      - disk-detached
+      - slow-disk
+      - flush-error
+      - lying-flush
+      - cache-loss
+      - lost-flush
+      - lost-write
+      - misdirected-write
+      - bit-rot
+      - clock-drift
+      - clock-jump
+    machines: [vagrant]
+    set: {time_limit_s: 12}
+    rotate: true
+  - faults: [disk-full] # the store meets a full disk only when it needs a new file for its log
+    machines: [vagrant]
+    set: {time_limit_s: 12, settings.segment_kb: 16}
+    rotate: true

@@ -1,0 +1,12 @@
+# A first plan for virtual machines. It runs as it is; add your own system under `systems`.
+# A run takes about a minute. The cells that do not fit into the budget wait for the next nights.
+budget: 1h
+run_limit: 15m
+keep: {size: 300M}
+matrix:
+  - faults: [failover, partition, kill:primary, power-cut:all, disk-loss:primary, flush-error]
+    systems: [reference]
+    modes: [async, semi_sync, sync]
+    machines: [vagrant]
+    set: {time_limit_s: 12}
+    rotate: true

@@ -19,8 +19,8 @@ PYTEST := pytest --numprocesses $(WORKERS)
 # Tests start thousands of interpreters. Without bytecode, each would compile Acked again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install verify test test-quick test-long test-newest test-sanitized docs databases grouping mutation schemas \
-	constraints vm clean
+.PHONY: install verify test test-quick test-long test-newest test-sanitized test-vm docs databases grouping mutation \
+	schemas constraints vm clean
 
 install:
 	@.ci/host run
@@ -64,6 +64,11 @@ test-newest: install-test
 test-sanitized: install-test
 	@.ci/sanitized $(PYTEST_ARGS)
 
+# Injectors, planted bugs and the cluster's life on virtual machines (as root).
+test-vm: install-test
+	@.ci/host run
+	@ACKED_VM=1 .ci/vm $(RUN) pytest --verbose --durations=10 tests/vm $(PYTEST_ARGS)
+
 docs: install-docs
 	$(RUN) sphinx --quiet --fail-on-warning docs build/docs
 	@echo "The documentation: build/docs/index.html"
@@ -90,9 +95,8 @@ schemas: install
 constraints:
 	@PYTHON=$${PYTHON:-/usr/bin/python3.11} .ci/host constraints
 
-vm: install-test
-	@.ci/host vm
-	@.ci/vm $(ARGS)
+vm: install
+	@.ci/vm $(RUN) harness verify --machines vagrant $(ARGS)
 
 clean:
 	rm -rf $(VENV) .cache build dist *.egg-info .mypy_cache .pytest_cache .ruff_cache .hypothesis

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from faults.base import BaseFault, able, all_proofs
-from faults.downtime import revive
+from faults.downtime import Downtime, revive
 from harness.api import (
     CountsUse,
     DiskFault,
@@ -20,6 +20,7 @@ from harness.api import (
     Options,
     PowerControl,
     Proof,
+    RepairableDisk,
     WipeableDisk,
     World,
     idle,
@@ -61,6 +62,8 @@ class BrokenDisk(BaseFault):
         self._use: dict[str, int] = {}
         self._seen: set[str] = set()
         self._alone: dict[str, bool] = {}
+        self._downtime = Downtime()
+        self._repairing: set[str] = set()
         self.spared: set[str] = set()
         """The nodes on which the fault surely made no difference."""
 
@@ -121,14 +124,33 @@ class BrokenDisk(BaseFault):
 
     async def _mend(self, world: World, name: str) -> tuple[Proof, ...]:
         alone = await self._withdraw(world, name)
-        if await _is_off(world, name):
+        if await _is_off(world, name) and name not in self._repairing:
             return (Proof(what=f"{name} has no power; its disk was not looked at", shown=True),)
+        repairs = await self._repair(world, name) if alone else ()
         probe = await able(world.machine(name), FaultyDisk).probe_disk()
         sound = not probe.error and not (self._shown_by is not None and self._shown_by(probe))
         proof = Proof(what=f"{name}: {_describe(probe)}", shown=sound)
         if not alone:
             proof = Proof(what=f"{name}: healed; another fault still affects its disk", shown=True)
-        return (proof, *await self.restart(world, name))
+        return (*repairs, proof, *await self.restart(world, name))
+
+    async def _repair(self, world: World, name: str) -> tuple[Proof, ...]:
+        """After a disk error, do what an operator does if the node has stopped or its file system is unusable."""
+        machine = world.machine(name)
+        if Effect.DISK_FAILED not in self.effects or not isinstance(machine, RepairableDisk):
+            return ()
+        fine = name not in self._repairing and await machine.alive()
+        if fine and not (await able(machine, FaultyDisk).probe_disk()).error:
+            return ()
+        self._repairing.add(name)
+        await self._downtime.begin(world, name)
+        said = await machine.repair_disk()
+        self._downtime.down(name)
+        started = await self._downtime.end(world, name)
+        self._repairing.discard(name)
+        return Proof(
+            what=f"{name}: its file system was checked and mounted again: {said}", shown=True
+        ), started
 
     async def _withdraw(self, world: World, name: str) -> bool:
         """End the fault on a node, once; return False if another fault still breaks the disk."""
@@ -138,7 +160,7 @@ class BrokenDisk(BaseFault):
 
 
 class FlushError(BrokenDisk):
-    """Fails the next flush of a file with EIO, once. A node may stop; the heal starts it again."""
+    """Fails the next flush of a file with EIO, once. A node may stop; the heal repairs and restarts it."""
 
     fault = DiskFault.FLUSH_ERROR
     effects = (Effect.DISK_FAILED,)

@@ -50,6 +50,7 @@ from harness.api.disks import (
     DiskFault,
     DiskProbe,
     FaultyDisk,
+    RepairableDisk,
     RottingDisk,
     SealedDisk,
     WipeableDisk,

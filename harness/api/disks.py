@@ -79,6 +79,17 @@ class FaultyDisk(Protocol):
 
 
 @runtime_checkable
+class RepairableDisk(Protocol):
+    """A machine whose file system may turn read-only after a disk error, as ext4 does."""
+
+    async def repair_disk(self) -> str:
+        """Kill all processes, unmount the file system, check it and mount it again. Return what the check said.
+
+        Data that can't be written any more is lost. Call it again after an error.
+        """
+
+
+@runtime_checkable
 class CountsUse(Protocol):
     """A machine that counts the system's writes and flushes."""
 

@@ -7,6 +7,7 @@ callers test with `isinstance`. `Cluster.missing` explains why an ability is una
 import signal
 from asyncio import AbstractEventLoop
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import NamedTuple, Protocol, runtime_checkable
 
@@ -308,7 +309,18 @@ class SlowMachines(Protocol):
     def patience_s(self) -> float:
         """The extra time for the start, each injection, each heal and the recovery.
 
-        The clients also run up to this much longer, until each fault has lasted its full duration.
+        The scenario's time stands still during each injection and each heal, so its steps keep their order.
+        """
+
+
+@runtime_checkable
+class Provisions(Protocol):
+    """A kind of machines that take long to make, so that all runs of a command share them."""
+
+    def provision(self, nodes: int, say: Callable[[str], None]) -> AbstractContextManager[None]:
+        """Make the machines unless they exist, and reserve them. At the end, remove those that this call made.
+
+        `say` receives lines for the user. Raises an AckedError.
         """
 
 

@@ -9,10 +9,11 @@ that installing a package does not change the scenario of a seed.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Protocol, runtime_checkable
 
 from msgspec import Struct
 
+from harness.api.contract import Mode
 from harness.draws import Draws
 
 ONE = ("primary", "primary", "replica", "holder", "slowest")
@@ -88,3 +89,20 @@ class Column(Struct, frozen=True, kw_only=True):
     place: int = 0
     seeded: bool = False
     """The fault has the option `seed`, and each cell draws a value for it."""
+
+
+class DefaultMatrix(Struct, frozen=True, kw_only=True):
+    """What `acked verify` runs unless the user chooses. `why` tells the user why `modes` leaves some out."""
+
+    faults: tuple[str, ...]
+    time_limit_s: float
+    modes: tuple[Mode, ...] = ()
+    why: str = ""
+
+
+@runtime_checkable
+class ChoosesMatrix(Protocol):
+    """A kind of machines on which the whole matrix would take too long."""
+
+    def default_matrix(self) -> DefaultMatrix:
+        """Return the part that runs by default on this host."""

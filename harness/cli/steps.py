@@ -2,13 +2,14 @@
 
 import sys
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from pathlib import Path
 
 import click
 
-from harness import files
+from harness import files, plugins
+from harness.api.machine import Provisions
 from harness.cli.display import print_result, say
 from harness.errors import AckedError, PluginError
 from harness.masking import Mask
@@ -33,6 +34,16 @@ def record_end(folder: Path) -> None:
     """Record in `run.json` that the command ends now."""
     if info := run_folder.info_of(folder):
         files.write_json(folder / "run.json", run_folder.ended(info, datetime.now(UTC)))
+
+
+def provision(needs: Iterable[tuple[str, int]]) -> None:
+    """Make the machines that a command's runs share. `needs` has each run's kind of machines and number of nodes.
+
+    They are removed when the command ends, however it ends. Raises an AckedError.
+    """
+    for name, nodes in dict(sorted(needs)).items():
+        if isinstance(kind := plugins.load("acked.machines", name), Provisions):
+            click.get_current_context().with_resource(kind.provision(nodes, lambda text: say(text, err=True)))
 
 
 def open_run(path: Path, *, trust: bool) -> Recording:

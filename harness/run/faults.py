@@ -1,12 +1,13 @@
 """Executes the fault plan. Each step becomes one episode, which runs in its own task.
 
-Faults can therefore overlap, and a slow injection delays no other fault. Once an injection has begun, the
-schedule always heals the fault, even after an error or an interrupt. A failing fault never stops the run. The
-error is recorded in the episode, which then proves nothing.
+Faults can therefore overlap. A slow injection delays no other fault, except on slow machines (`order`). Once an
+injection has begun, the schedule always heals the fault, even after an error or an interrupt. A failing fault
+never stops the run. The error is recorded in the episode, which then proves nothing.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+import contextlib
+from collections.abc import Awaitable, Callable, Hashable, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -20,6 +21,7 @@ from harness.errors import AckedError, NodeError
 from harness.masking import Mask
 from harness.record.episode_log import EpisodeLog
 from harness.run.interrupts import Interrupted, unless
+from harness.run.order import StepOrder
 from harness.run.targets import ResolvedTargets, Targets
 from harness.scenario.scenario import FaultStep
 from harness.tasks import cancel_and_wait, own_cancellation
@@ -54,23 +56,32 @@ class FaultSchedule:
         self._heal_s = HEAL_S + self.patience_s
         self._steps = dict(enumerate(self.plan, self.first_id))
         self._struck = {id_: asyncio.Event() for id_ in self._steps}
-        self._lasted = {id_: asyncio.Event() for id_ in self._steps}
         self._ending = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
         self._injections: set[asyncio.Task[tuple[Proof, ...]]] = set()
 
     def start(self, start_ns: int) -> None:
         """Start all episodes. The `at_s` of each step counts from `start_ns`."""
+        now_s, moments = (self.clock.now_ns() - start_ns) / 1e9, dict[Hashable, float]()
+        for id_, (step, _) in self._steps.items():
+            moments[id_, "inject"] = step.at_s
+            if step.for_s is not None:
+                moments[id_, "heal"] = step.at_s + step.for_s
+        self._order = StepOrder(moments, now_s=now_s)
         self._tasks = [
             asyncio.create_task(self._whole_episode(id_, step, fault, start_ns))
             for id_, (step, fault) in self._steps.items()
         ]
 
-    async def wait_for_faults(self, *, due_by_s: float, full_duration: bool) -> None:
-        """Wait until each fault that is due has struck or failed. With `full_duration`, wait out its `for_s`."""
+    async def wait_for_faults(self, *, due_by_s: float) -> None:
+        """Wait until each fault that is due has struck or failed."""
         for id_, (step, _) in self._steps.items():
             if step.at_s < due_by_s:
-                await (self._lasted if full_duration else self._struck)[id_].wait()
+                await self._struck[id_].wait()
+
+    async def reach(self, at_s: float) -> None:
+        """Wait until the scenario's time is `at_s`. On slow machines that includes all earlier heals."""
+        await (self._order.reach(at_s) if self.patience_s else self.wait_for_faults(due_by_s=at_s))
 
     async def heal_all(self) -> None:
         """Start no more faults, and heal all active faults concurrently.
@@ -95,11 +106,12 @@ class FaultSchedule:
             await self._episode(id_, step, fault, start_ns)
         finally:
             self._struck[id_].set()
-            self._lasted[id_].set()
+            self._order.end((id_, "inject"))
+            self._order.end((id_, "heal"))
 
     async def _episode(self, id_: int, step: FaultStep, fault: Fault, start_ns: int) -> None:
         due_s = step.at_s - (self.clock.now_ns() - start_ns) / 1e9
-        ended = await self._ends_within(due_s)
+        ended = await self._ends_before(step.at_s, due_s)
         blank = Episode(
             id=id_,
             name=step.bind,
@@ -140,10 +152,8 @@ class FaultSchedule:
             episode = await self._inject(episode, fault)
             if episode.injected_ns is not None:
                 self._struck[id_].set()
-                if step.for_s is None:
-                    self._lasted[id_].set()
-                await self._ends_within(step.for_s)
-                self._lasted[id_].set()
+                self._order.end((id_, "inject"))
+                await self._ends_before(step.at_s + (step.for_s or 0), step.for_s)
                 episode = await self._prove(episode, fault)
         finally:
             await self._heal(episode, fault)
@@ -208,8 +218,12 @@ class FaultSchedule:
                 return
         self.log.record(replace(episode, error="; ".join(filter(None, (episode.error, failure)))))
 
-    async def _ends_within(self, seconds: float | None) -> bool:
-        """Wait up to `seconds` for the end of the run, and return whether the run ended."""
+    async def _ends_before(self, at_s: float, seconds: float | None) -> bool:
+        """Wait for the scenario's time `at_s`, `seconds` from now (None: never). Return whether the run ended."""
+        if self.patience_s and seconds is not None:
+            with contextlib.suppress(Interrupted):
+                await unless(self._ending.wait(), self._order.reach(at_s))
+            return self._ending.is_set()
         try:
             async with asyncio.timeout(seconds):  # `wait_for` rounds virtual time differently in Python 3.11
                 await self._ending.wait()

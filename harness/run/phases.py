@@ -135,7 +135,8 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
     with run.phase("run"):
         schedule = _schedule(run)
         run.schedules.append(schedule)
-        overtime_s = run.patience_s or (LATE_S if scenario.faults and not run.simulated else 0.0)
+        late_s = LATE_S if scenario.faults and not run.simulated else 0.0
+        overtime_s = len(scenario.faults) * run.patience_s or late_s
         paced = by_turns(rate(generator, scenario.rate), int(scenario.quiet_s * 1e9))
         source = time_limit(paced, int((scenario.time_limit_s + overtime_s) * 1e9))
         runner = Runner(paced if run.steering else source, run=run, workers=scenario.clients)
@@ -173,7 +174,7 @@ def _schedule(run: RunContext) -> FaultSchedule:
 async def _stop_after_faults(run: RunContext, runner: Runner, schedule: FaultSchedule) -> None:
     """Stop the clients at the time limit, or later if a fault is overdue."""
     await asyncio.sleep(run.scenario.time_limit_s)
-    await schedule.wait_for_faults(due_by_s=run.scenario.time_limit_s, full_duration=bool(run.patience_s))
+    await schedule.reach(run.scenario.time_limit_s)
     runner.stop()
 
 

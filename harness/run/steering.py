@@ -129,7 +129,7 @@ class Steering:
         self._steps.append(step)
         self._schedules.append(schedule)
         schedule.start(self._started_ns)
-        await schedule.wait_for_faults(due_by_s=float("inf"), full_duration=False)
+        await schedule.wait_for_faults(due_by_s=float("inf"))
         return SteeringReply(episode=run.episodes.episodes[id_])
 
     def _save(self) -> None:

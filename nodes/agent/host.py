@@ -39,8 +39,8 @@ class MachineSpec(TypedDict):
     """The machine that the harness asks for.
 
     `everyone` has all addresses of the cluster and its clients. `clients` is the clients' address as this host
-    sees it. `device` is the block device for the disk; if it is empty, the disk is a file. `ports` are the
-    TCP ports that the system declares.
+    sees it. `device` is the block device for a disk that can fail, or `mapped_disk.LOOP`. If it is empty, the disk
+    is a plain file. `ports` are the TCP ports that the system declares.
     """
 
     name: str

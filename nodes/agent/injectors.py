@@ -89,6 +89,17 @@ class Injectors:
         """Return the fields of a `DiskProbe`."""
         return await self._run(lambda: self._disk.probe(self._machine.root()))
 
+    async def repair_disk(self) -> str:
+        """Restart the machine with a check of its file system, and return the outcome of that."""
+        machine = self._machine
+        if machine.hardware.boot:
+            await machine.processes.kill()
+            await self._run(lambda: self._disk.flush(machine.root()))
+        await machine.cut_power()
+        outcome = await self._run(self._disk.check)
+        await machine.hardware.switch_on()
+        return outcome
+
     async def lost_cache(self) -> dict[str, int]:
         """Return the fields of the `CacheContents` at the last power cut."""
         return self._disk.replayed._asdict()

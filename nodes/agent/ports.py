@@ -9,6 +9,7 @@ import asyncio
 import os
 import socket
 import struct
+import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -17,6 +18,8 @@ from typing import NamedTuple
 from harness.errors import NodeError
 
 _LOOK_EVERY_S = 0.05
+_CPU_SHARE = 0.02
+"""On a slow host the watch looks less often, so that it takes at most this part of a processor."""
 
 # See sock_diag(7). /proc/net/tcp has the same facts, but the kernel walks all connections to write it.
 _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, _LISTENING = 4, 20, 0x301, 1 << 10
@@ -55,8 +58,18 @@ class PortWatch:
         self._on_stranger = on_stranger
         with suppress(NodeError):
             while self._names:
-                await self.check()
-                await asyncio.sleep(_LOOK_EVERY_S)
+                begun_s = time.thread_time()
+                unproved = self._has_unproved()
+                took_s = time.thread_time() - begun_s
+                if unproved:
+                    await self.check()
+                await asyncio.sleep(max(_LOOK_EVERY_S, took_s / _CPU_SHARE))
+
+    def _has_unproved(self) -> bool:
+        """Return whether a listener needs a closer look. This is quick, so it needs no thread."""
+        with suppress(OSError):  # the closer look reports the error
+            return any(each.port in self._names and each.inode not in self._proved for each in _listeners())
+        return True
 
     def _stranger(self) -> str:
         # Two looks must agree, because a server may fork or die during one of them.

@@ -7,6 +7,7 @@ import asyncio
 import errno
 import os
 import shlex
+import subprocess
 import threading
 import time
 from collections import Counter
@@ -21,9 +22,12 @@ from nodes.injectors.memory import MemoryDevice
 from nodes.injectors.write_cache import VolatileCache
 from nodes.injectors.write_log import ReplayCounts
 from nodes.linux import kernel
-from nodes.linux.disk import RELEASE_S, make_ext4, mount_ext4
+from nodes.linux.disk import RELEASE_S, SIZE_BYTES, make_ext4, mount_ext4
 from nodes.linux.extents import BlockDevice
-from nodes.linux.programs import call
+from nodes.linux.programs import call, find, last_line
+
+LOOP = "loop"
+"""In place of a device: a loop device on a file of the host."""
 
 _FILLER = ".acked-filler"
 _PROBE = ".acked-probe"
@@ -49,7 +53,7 @@ class MappedDisk:
 
     def __init__(self, folder: Path, device: str) -> None:
         self.directory = folder / "disk"
-        self._device = device
+        self._device = device = _loop_device(folder / "disk.img") if device == LOOP else device
         self._memory = MemoryDevice(folder / "memory")
         self._cache = VolatileCache(folder, device)
         self.replayed = ReplayCounts(0, 0, 0)
@@ -94,6 +98,19 @@ class MappedDisk:
         """Remove the mapped device. Idempotent."""
         self._reset()
         mapper.remove()
+
+    def flush(self, root: Path) -> None:
+        """Write what an unmount would write. A file system that has failed writes nothing."""
+        with suppress(OSError), kernel.opened(Path(f"{root}{self.directory}"), os.O_DIRECTORY) as fd:
+            kernel.flush_file_system(fd)
+
+    def check(self) -> str:
+        """Check and repair the unmounted file system, and return the outcome; raises NodeError."""
+        argv = [find("e2fsck"), "-f", "-y", str(mapper.PATH)]
+        done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+        if done.returncode not in (0, 1):
+            raise NodeError(f"e2fsck can't repair the disk: {last_line(done.stderr or done.stdout)}")
+        return "e2fsck has corrected errors" if done.returncode else "e2fsck found no error"
 
     def break_disk(self, root: Path, key: str, fault: str, amount: int) -> None:
         """Start a fault; raises NodeError. `root` is the root folder of the running machine."""
@@ -253,6 +270,17 @@ def leftovers() -> list[str]:
     """Return the devices of Acked that still exist."""
     mapped = [mapper.PATH, mapper.path_of(write_cache.BASE)]
     return [str(path) for path in (*mapped, *memory.leftovers()) if path.exists()]
+
+
+def _loop_device(image: Path) -> str:
+    """Return a loop device on `image`, which a power cut may have left. The device ends with its last user."""
+    image.parent.mkdir(parents=True, exist_ok=True)
+    with image.open("ab") as file:
+        file.truncate(SIZE_BYTES)
+    device = call("losetup", "--find", "--show", str(image)).strip()
+    os.open(device, os.O_RDONLY | os.O_CLOEXEC)  # this process is a user until it exits
+    call("losetup", "--detach", device)
+    return device
 
 
 def _await_release() -> None:

@@ -4,6 +4,7 @@ A table has one line for each range: `start length target arguments…`, in sect
 described in the kernel's Documentation/admin-guide/device-mapper.
 """
 
+import os
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
@@ -105,8 +106,8 @@ def sectors_of(device: str) -> int:
 
 
 def create(table: str, name: str = NAME) -> None:
-    """Make a device."""
-    call("dmsetup", "create", name, text=table)
+    """Make a device. With `--verifyudev`, dmsetup makes the device's file itself on a host without udev."""
+    call("dmsetup", "create", "--verifyudev", name, text=table)
 
 
 def has(target: str) -> bool:
@@ -137,7 +138,7 @@ def opened() -> bool:
 def remove(name: str = NAME) -> None:
     """Remove a device, if it exists."""
     if path_of(name).exists():
-        call("dmsetup", "remove", "--retry", name)
+        call("dmsetup", "remove", "--verifyudev", "--retry", name)
 
 
 def sectors_written(device: str) -> int:
@@ -152,7 +153,10 @@ def flushes(device: str) -> int:
 
 def _statistic(device: str, field: int) -> int:
     """Return a field of Documentation/block/stat.rst, counted from 1."""
-    return int(Path("/sys/class/block", Path(device).resolve().name, "stat").read_text().split()[field - 1])
+    number = Path(device).stat().st_rdev
+    return int(
+        Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}/stat").read_text().split()[field - 1]
+    )
 
 
 def journal(device: str) -> Range:

@@ -114,6 +114,8 @@ class AgentChannel:
         on_gone: Callable[[str], None],
     ) -> None:
         self.host = cast(HostService, _Proxy(self._call, ()))
+        self.left_clean = False
+        """Whether `close` has seen the agent heal the host and exit."""
         self._name = name
         self._connect = connect
         self._threads = threads
@@ -160,6 +162,7 @@ class AgentChannel:
             self._connection.transport.send(encode({"over": True}))
             if not await self._connection.ends_within(_END_S):
                 raise NodeError(f"{self._name}: its agent did not exit within {_END_S:g} s")
+            self.left_clean = self._gone is None
         finally:
             await self._disconnect()
 

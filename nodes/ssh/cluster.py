@@ -72,7 +72,7 @@ class SshCluster(HostNetwork):
     async def up(self) -> None:
         """Start the agents, find addresses at which all hosts meet, and boot the machines; raises NodeError."""
         machines, port = self.machines, self._hosts.probe_port
-        await together(machine.channel.open() for machine in machines.values())
+        await together(map(self._open, machines.values()))
         facts = await together(machine.host.facts(port) for machine in machines.values())
         hints = await together(map(_address_hint, self._logins.values()))
         candidates = dict(zip(machines, list_candidates(facts, hints), strict=True))
@@ -93,7 +93,7 @@ class SshCluster(HostNetwork):
 
     async def down(self) -> None:
         try:
-            await together(machine.channel.close() for machine in self.machines.values())
+            await together(map(self._close, self.machines.values()))
         finally:
             self._threads.shutdown(wait=False, cancel_futures=True)
 
@@ -105,6 +105,12 @@ class SshCluster(HostNetwork):
             source, target = target, source
         probe = connects if source == CLIENTS else self._agents[source].reach
         return await probe(self.machines[target].address, self._hosts.probe_port, timeout_s=timeout_s)
+
+    async def _open(self, machine: SshMachine) -> None:
+        await machine.channel.open()
+
+    async def _close(self, machine: SshMachine) -> None:
+        await machine.channel.close()
 
     def _make_machine(self, name: str, make: MakeMachine) -> SshMachine:
         config, login, processes = self._config, self._logins[name], ProcessTable(name, self._config)

@@ -130,7 +130,9 @@ class ReferenceSystem:
         self._addresses = {
             name: (machine.address, self.ports["store"]) for name, machine in cluster.machines.items()
         }
-        await together(_install(self._code(), machine) for machine in cluster.machines.values())
+        if remote := [machine for machine in cluster.machines.values() if isinstance(machine, OwnFiles)]:
+            package = packing.pack(Path(self._code()), ["nodes/reference"], {"nodes/__init__.py": b""})
+            await together(_install(package, machine) for machine in remote)
 
     async def start(self, machine: Machine) -> None:
         python, code = interpreter.command(imports=Imports.GIVEN), self._code()
@@ -321,11 +323,9 @@ class ReferenceClient:
         )
 
 
-async def _install(code: str, machine: Machine) -> None:
+async def _install(package: packing.Package, machine: Machine) -> None:
     """Copy the store's code to a machine that does not share the harness's files."""
-    if not isinstance(machine, OwnFiles):
-        return
-    package = packing.pack(Path(code), ["nodes/reference"], {"nodes/__init__.py": b""})
+    assert isinstance(machine, OwnFiles), "other machines run the code in its place"
     archive = f"{machine.software}/store.zip"
     with Scratch() as folder:
         (folder / "store.zip").write_bytes(package.data)

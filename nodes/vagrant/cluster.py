@@ -5,16 +5,18 @@ from functools import partial
 from harness.api.controls import OwnKernel
 from harness.api.disks import DetachableDisk, FaultyDisk, WriteCache
 from harness.api.machine import CLIENTS, ClusterConfig
-from harness.errors import UsageError
-from harness.tasks import together
+from harness.errors import NodeError, UsageError
 from nodes.ssh.cluster import SshCluster
+from nodes.ssh.machine import SshMachine
 from nodes.vagrant.lifecycle import VirtualMachines
 from nodes.vagrant.machine import VagrantMachine
-from nodes.vagrant.settings import Provider
 
 
 class VagrantCluster(SshCluster):
-    """A run's cluster on virtual machines that exist already (also `SlowMachines`)."""
+    """A run's cluster on virtual machines that exist already (also `SlowMachines`).
+
+    A machine is reset first if the run before did not leave it clean, or if its agent does not start.
+    """
 
     kind = "vagrant"
 
@@ -26,19 +28,25 @@ class VagrantCluster(SshCluster):
         self._vms = vms
         for ability in (FaultyDisk, DetachableDisk, WriteCache, OwnKernel):
             del self.missing[ability.__name__]
-        if vms.settings.provider is Provider.QEMU:
-            self.missing[OwnKernel.__name__] = "this provider keeps no console log: use --provider libvirt"
-
-    async def up(self) -> None:
-        await together(map(self._switch_on, self.machines))  # an earlier run may have left some without power
-        await super().up()
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
         if source != CLIENTS and not await self.machines[source].powered():
             return False
         return await super().reach(source, target, timeout_s=timeout_s)
 
-    async def _switch_on(self, name: str) -> None:
-        if not await self._vms.power.powered(name):
-            await self._vms.power.restore(name)
-            await self._vms.wait_for_login(name)
+    async def _open(self, machine: SshMachine) -> None:
+        spoilt = self._vms.spoilt(machine.name)
+        if not spoilt.exists() and await self._vms.power.powered(machine.name):
+            spoilt.touch()
+            try:
+                return await super()._open(machine)
+            except NodeError:
+                await machine.channel.detach()
+        await self._vms.reset(machine.name)
+        spoilt.touch()
+        return await super()._open(machine)
+
+    async def _close(self, machine: SshMachine) -> None:
+        await super()._close(machine)
+        if machine.channel.left_clean:
+            self._vms.spoilt(machine.name).unlink(missing_ok=True)

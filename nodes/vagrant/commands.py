@@ -3,18 +3,17 @@
 import asyncio
 import subprocess
 import time
-from pathlib import Path
+from typing import Any
 
 import click
 
 from harness.errors import UsageError
+from harness.tasks import together
 from harness.verdict import ExitCode
 from nodes.linux.programs import find
-from nodes.vagrant import command, kvm, settings
+from nodes.vagrant import lifecycle, preparation, settings
 from nodes.vagrant.lifecycle import VirtualMachines
-from nodes.vagrant.settings import Provider, VagrantSettings
-
-_BUILD_S = 3600.0
+from nodes.vagrant.settings import Provider
 
 _VAGRANT = click.option(
     "--vagrant", is_flag=True, required=True, expose_value=False, help="Use Vagrant's virtual machines."
@@ -31,34 +30,36 @@ _VAGRANT = click.option(
     show_default=True,
     help="The hypervisor.",
 )
+@click.option("--box", default="", metavar="BOX", help="A file, a URL or a name. [default: Acked builds one]")
 @click.option(
-    "--box",
-    default="",
-    metavar="BOX",
-    help="A box file with its keys, `built` to build one here, or the name of a public box.",
+    "--package",
+    "packages",
+    multiple=True,
+    metavar="NAME",
+    help="Add a Debian package to the box (repeatable).",
 )
 @click.option(
-    "--memory", "memory_mib", type=click.IntRange(min=192), metavar="MIB", help="Memory per machine."
+    "--memory",
+    "memory_mib",
+    type=click.IntRange(min=192),
+    default=settings.MEMORY_MIB,
+    metavar="MIB",
+    help="Memory per machine.",
 )
-def up(*, nodes: int, provider: str, box: str, memory_mib: int | None) -> int:
-    """Create and start the machines. Existing machines are kept."""
-    settings.project()
+@click.option(
+    "--data-disk/--no-data-disk", default=True, help="Keep the data on a second disk, or on a loop device."
+)
+def up(*, nodes: int, provider: str, **choices: Any) -> int:
+    """Create and start the machines, and keep them until `down`. Existing machines are kept."""
     begun = time.monotonic()
-    emulate = provider == Provider.LIBVIRT and _must_emulate()
-    box_file, key, host_key = _box(box)
-    wanted = VagrantSettings(
-        nodes=nodes,
-        provider=Provider(provider),
-        box=box_file,
-        key=key,
-        host_key=host_key,
-        emulate=emulate,
-        memory_mib=memory_mib or (settings.EMULATED_MEMORY_MIB if emulate else settings.MEMORY_MIB),
-    )
-    existing = settings.load(settings.CLUSTER)
-    if existing is not None and existing != wanted:
-        raise UsageError("a cluster with other settings exists: run `acked cluster down --vagrant` first")
-    asyncio.run(VirtualMachines(wanted, settings.CLUSTER).up(click.echo))
+    with lifecycle.reserved():
+        wanted = preparation.prepare(nodes, click.echo, provider=Provider(provider), **choices)
+        vms = lifecycle.existing()
+        if vms is None or vms.settings.temporary:
+            lifecycle.remove(click.echo)
+        elif vms.settings != wanted:
+            raise UsageError("a cluster with other settings exists: run `acked cluster down --vagrant` first")
+        asyncio.run(VirtualMachines(wanted, settings.cluster_folder()).up(click.echo))
     click.echo(f"{nodes} machines are up after {time.monotonic() - begun:.0f} s")
     return ExitCode.HOLDS
 
@@ -67,7 +68,7 @@ def up(*, nodes: int, provider: str, box: str, memory_mib: int | None) -> int:
 @_VAGRANT
 def status() -> int:
     """Show the state of each machine. The exit code is 2 unless all are running."""
-    machines = _existing()
+    machines = lifecycle.require()
     states = asyncio.run(machines.vagrant.states())
     for name in machines.settings.names:
         click.echo(f"{name:<4} {states.get(name, 'unknown')}")
@@ -81,10 +82,10 @@ def status() -> int:
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def ssh(*, name: str, arguments: tuple[str, ...]) -> int:
     """Log in to a machine, or run a command on it."""
-    machines = _existing()
+    machines = lifecycle.require()
     if name not in machines.settings.names:
         raise UsageError(f"no machine is called {name!r}: there are {', '.join(machines.settings.names)}")
-    argv = [find("ssh"), "-F", str(machines.ssh_config), name, *arguments]
+    argv = [*machines.inside(), find("ssh"), "-F", str(machines.ssh_config), name, *arguments]
     return subprocess.run(argv, check=False).returncode
 
 
@@ -92,9 +93,10 @@ def ssh(*, name: str, arguments: tuple[str, ...]) -> int:
 @_VAGRANT
 def reset() -> int:
     """Revert the machines to their state right after `up`."""
-    machines = _existing()
+    machines = lifecycle.require()
     begun = time.monotonic()
-    asyncio.run(machines.reset())
+    with lifecycle.reserved():
+        asyncio.run(together(map(machines.reset, machines.settings.names)))
     click.echo(f"{machines.settings.nodes} machines were reset in {time.monotonic() - begun:.1f} s")
     return ExitCode.HOLDS
 
@@ -103,33 +105,6 @@ def reset() -> int:
 @_VAGRANT
 def down() -> int:
     """Remove the machines with their disks and networks, if they exist."""
-    existing = settings.load(settings.CLUSTER)
-    if existing is None:
-        click.echo("no cluster exists")
-    else:
-        asyncio.run(VirtualMachines(existing, settings.CLUSTER).down(click.echo))
+    with lifecycle.reserved():
+        click.echo("the machines are removed" if lifecycle.remove(click.echo) else "no cluster exists")
     return ExitCode.HOLDS
-
-
-def _existing() -> VirtualMachines:
-    existing = settings.load(settings.CLUSTER)
-    if existing is None:
-        raise UsageError("no cluster exists: run `acked cluster up --vagrant` first")
-    return VirtualMachines(existing, settings.CLUSTER)
-
-
-def _must_emulate() -> bool:
-    found = kvm.probe()
-    click.echo(found.why)
-    return not found.usable
-
-
-def _box(box: str) -> tuple[str, str, str]:
-    """Return the settings `box`, `key` and `host_key` for the option --box."""
-    if box == "built":
-        build = [str(settings.PROJECT / "box" / "build")]
-        box = asyncio.run(command.check(build, label="vagrant/box/build", silence_s=_BUILD_S)).strip()
-        click.echo(f"box: {box}")
-    if box.endswith(".box"):
-        return settings.of_box_file(Path(box))
-    return box, "", ""

@@ -1,31 +1,94 @@
 """The entry point of the kind `vagrant`."""
 
+import asyncio
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from msgspec.structs import replace
+
+from harness.api.contract import Mode
 from harness.api.machine import Cluster, ClusterConfig
-from harness.errors import UsageError
-from nodes.vagrant import settings
+from harness.api.planning import DefaultMatrix
+from harness.errors import AckedError, UsageError
+from nodes.vagrant import kvm, lifecycle, preparation, settings
 from nodes.vagrant.lifecycle import VirtualMachines
+from nodes.vagrant.vagrant import OnProgress
+
+_FAULTS = (
+    "failover:all-cut-off",
+    "kill:primary",
+    "power-cut:all",
+    "disk-loss:primary",
+    "flush-error:primary",
+)
+_EMULATED_MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
+_TIME_LIMIT_S = 12.0
 
 
 class VagrantMachines:
-    """Runs clusters on the machines of `acked cluster up --vagrant` (`MachineKind` and `SlowMachines`)."""
+    """Runs clusters on virtual machines (`MachineKind`, `SlowMachines`, `Provisions`, `ChoosesMatrix`)."""
 
     @property
     def patience_s(self) -> float:
-        existing = settings.load(settings.CLUSTER)
+        existing = settings.load(settings.cluster_folder())
         return settings.PATIENCE_S if existing is None else existing.patience_s
 
+    def default_matrix(self) -> DefaultMatrix:
+        vms = lifecycle.existing()
+        if vms.settings.emulate if vms else not kvm.probe().usable:
+            why = "Without KVM, only async, semi_sync and sync run by default. --mode chooses others."
+            return DefaultMatrix(faults=_FAULTS, time_limit_s=_TIME_LIMIT_S, modes=_EMULATED_MODES, why=why)
+        return DefaultMatrix(faults=_FAULTS, time_limit_s=_TIME_LIMIT_S)
+
+    @contextmanager
+    def provision(self, nodes: int, say: OnProgress) -> Iterator[None]:
+        with lifecycle.reserved() as outermost:
+            vms = lifecycle.existing()
+            if outermost and (vms is None or vms.settings.temporary):
+                with _temporary(nodes, say):
+                    yield
+            else:
+                _require(nodes)
+                yield
+
     def enter(self) -> None:
-        """Do nothing: this process needs no preparation."""
+        """Move this process into the machines' network, if that is private."""
+        if (vms := lifecycle.existing()) and vms.private:
+            vms.private.enter_network()
 
     def __call__(self, config: ClusterConfig) -> Cluster:
         from nodes.vagrant.cluster import VagrantCluster
 
-        existing = settings.load(settings.CLUSTER)
-        if existing is None:
-            raise UsageError("no virtual machines are up: run `acked cluster up --vagrant` first")
-        if existing.nodes < len(config.names):
-            raise UsageError(f"{len(config.names)} nodes need as many machines, and {existing.nodes} are up")
-        return VagrantCluster(config, VirtualMachines(existing, settings.CLUSTER))
+        return VagrantCluster(config, _require(len(config.names)))
+
+
+def _require(nodes: int) -> VirtualMachines:
+    vms = lifecycle.require()
+    if vms.settings.nodes < nodes:
+        raise UsageError(
+            f"{nodes} nodes need as many machines, and {vms.settings.nodes} are up: "
+            "run `acked cluster down --vagrant` first"
+        )
+    return vms
+
+
+@contextmanager
+def _temporary(nodes: int, say: OnProgress) -> Iterator[None]:
+    """Bring machines up, and remove them at the end. A failure of that must not cost the caller its verdict."""
+    begun = time.monotonic()
+    wanted = replace(preparation.prepare(nodes, say), temporary=True)
+    lifecycle.remove(say)  # what a killed command has left
+    try:
+        say(f"Starting {nodes} virtual machines. Acked removes them when this command ends.")
+        asyncio.run(VirtualMachines(wanted, settings.cluster_folder()).up(lambda _: None))
+        say(f"The machines are up after {time.monotonic() - begun:.0f} s.")
+        yield
+    finally:
+        try:
+            lifecycle.remove(lambda _: None)
+        except AckedError as error:
+            say(f"The virtual machines were not removed: {error}. Run `acked cluster down --vagrant`.")
 
 
 machines = VagrantMachines()

@@ -5,6 +5,7 @@ kernels run a thousand times too slowly. So a guest of 512 bytes runs twice, emu
 if it is faster.
 """
 
+import functools
 import os
 import struct
 import subprocess
@@ -42,11 +43,12 @@ class Kvm(NamedTuple):
     why: str
 
 
+@functools.cache
 def probe() -> Kvm:
-    """Run the test, which takes 1 to 3 s. Raises MissingError without QEMU."""
-    qemu = find(QEMU)
+    """Run the test, which takes 1 to 3 s, once. Raises MissingError without QEMU."""
     if not os.access(DEVICE, os.R_OK | os.W_OK):
         return verdict(accessible=False)
+    qemu = find(QEMU)
     with Scratch() as folder:
         image = folder / "guest"
         image.write_bytes(boot_sector(rounds=_ROUNDS, exits=_EXITS))

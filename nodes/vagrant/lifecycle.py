@@ -1,31 +1,39 @@
 """Creates, resets and removes a cluster of virtual machines."""
 
 import asyncio
+import fcntl
+import os
 import shutil
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 import yaml
 
+from harness import files
 from harness.api.hosts import Host, Hosts
-from harness.errors import NodeError
+from harness.errors import NodeError, UsageError
 from harness.tasks import together
+from nodes.injectors.mapped_disk import LOOP
 from nodes.vagrant import command, settings, ssh_config
+from nodes.vagrant.hypervisor import PrivateHypervisor
 from nodes.vagrant.power import Libvirt, Power
 from nodes.vagrant.settings import Provider, VagrantSettings
 from nodes.vagrant.ssh_config import VagrantHost
 from nodes.vagrant.vagrant import OnProgress, Vagrant
 
+_RESERVED = "ACKED_VAGRANT_RESERVED"
+"""A command that has reserved the machines sets this variable for its children."""
 _BOOT_S = 600.0
-"""An emulated machine boots in a minute, or in several on a busy host."""
+"""An emulated machine may take minutes to boot on a busy host."""
 _PATIENCE_S = 120.0
 """How long an agent waits for the harness, which a busy host may delay."""
 _TRY_S = 60.0
 _PANIC_S = 60.0
 _PANIC = "Kernel panic"
 _POLL_S = 0.05
-_BETWEEN_TRIES_S = 1.0
+_BETWEEN_TRIES_S = 0.5
 _TAIL_LINES = 15
 _NODES_FILE_HEAD = """\
 # Virtual machines of `acked cluster up --vagrant` as plain hosts over SSH:
@@ -64,15 +72,20 @@ class VirtualMachines:
     def __init__(self, config: VagrantSettings, folder: Path) -> None:
         self.settings = config
         self.folder = folder
-        self.vagrant = Vagrant(config, folder)
-        self.power: Power = Libvirt() if config.provider is Provider.LIBVIRT else self.vagrant
+        self.private = PrivateHypervisor(folder / "hypervisor") if config.private else None
+        self.vagrant = Vagrant(config, folder, self.inside)
+        self.power: Power = Libvirt(self.inside) if config.provider is Provider.LIBVIRT else self.vagrant
         self.ssh_config = folder / "ssh-config"
         self.known_hosts = folder / "known_hosts"
+
+    def inside(self) -> Sequence[str]:
+        """Return the start of a command line for a program that must reach the hypervisor or the machines."""
+        return self.private.inside() if self.private else ()
 
     @property
     def hosts(self) -> Hosts:
         """The machines as SSH hosts."""
-        device = settings.DATA_DISK if self.settings.provider is Provider.LIBVIRT else ""
+        device = settings.DATA_DISK if self.settings.data_disk else LOOP
         return Hosts(
             hosts=tuple(
                 Host(host=name, address=settings.address(number), sudo=True, device=device)
@@ -101,6 +114,8 @@ class VirtualMachines:
     async def up(self, on_progress: OnProgress) -> None:
         """Create or start all machines, write their SSH configuration, and take snapshots; raises NodeError."""
         settings.save(self.settings, self.folder)
+        if self.private and not self.private.running():
+            self.private.start(outlive=not self.settings.temporary)
         try:
             await self.vagrant.up(on_progress)
             hosts = await self.vagrant.ssh_hosts()
@@ -114,20 +129,29 @@ class VirtualMachines:
         on_progress("taking snapshots for `acked cluster reset`")
         await together(self.power.snapshot(name) for name in self.settings.names)
 
-    async def reset(self) -> None:
-        """Revert all machines to their snapshots, and set their clocks. Takes seconds."""
-        await together(self.power.revert(name) for name in self.settings.names)
-        await together(map(self.wait_for_login, self.settings.names))
+    async def reset(self, name: str) -> None:
+        """Revert a machine to its snapshot, and set its clock. Takes seconds."""
+        await self.power.revert(name)
+        await self.wait_for_login(name)
+        self.spoilt(name).unlink(missing_ok=True)
+
+    def spoilt(self, name: str) -> Path:
+        """Return the file that exists from the start of a run until that run has left the machine clean."""
+        return self.folder / f"{name}.spoilt"
 
     async def down(self, on_progress: OnProgress) -> None:
         """Remove all machines and the cluster's folder."""
-        await self.vagrant.destroy(on_progress)
-        await asyncio.to_thread(shutil.rmtree, self.folder)
+        if self.private:
+            self.private.stop()
+        else:
+            await self.vagrant.destroy(on_progress)
+        with files.storing(self.folder):
+            shutil.rmtree(self.folder)
 
     async def wait_for_login(self, name: str) -> None:
         """Wait until a machine accepts logins, and set its clock to that of this host."""
         deadline = time.monotonic() + _BOOT_S
-        ssh = ["ssh", "-F", str(self.ssh_config), "-o", "BatchMode=yes", name]
+        ssh = [*self.inside(), "ssh", "-F", str(self.ssh_config), "-o", "BatchMode=yes", name]
         while True:
             try:
                 set_clock = f"sudo date --utc --set=@{time.time():.3f}"
@@ -162,3 +186,51 @@ class VirtualMachines:
             if tail := self.console(name).tail():
                 lines += [f"the console of {name} ends:", *(f"  {line}" for line in tail)]
         return NodeError("\n".join(lines))
+
+
+def existing() -> VirtualMachines | None:
+    """Return the user's cluster, or None. Machines whose private hypervisor has ended do not exist."""
+    vms = _recorded()
+    return None if vms is None or (vms.private and not vms.private.running()) else vms
+
+
+def require() -> VirtualMachines:
+    """Return the user's cluster; raises UsageError if there is none."""
+    if (vms := existing()) is None:
+        raise UsageError("no virtual machines are up: run `acked cluster up --vagrant` first")
+    return vms
+
+
+def remove(on_progress: OnProgress) -> bool:
+    """Remove the user's cluster, or what is left of it. Return whether there was one. Raises NodeError."""
+    if (vms := _recorded()) is not None:
+        asyncio.run(vms.down(on_progress))
+    return vms is not None
+
+
+@contextmanager
+def reserved() -> Iterator[bool]:
+    """Keep other commands from the cluster; raises UsageError if one has it. Yield False if a parent has it."""
+    path = settings.cache() / "cluster.lock"
+    if os.environ.get(_RESERVED) == str(path):
+        yield False
+        return
+    with files.storing(path):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        lock = path.open("w")
+    with lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise UsageError("another command uses the virtual machines: wait until it has ended") from error
+        os.environ[_RESERVED] = str(path)
+        try:
+            yield True
+        finally:
+            del os.environ[_RESERVED]
+
+
+def _recorded() -> VirtualMachines | None:
+    folder = settings.cluster_folder()
+    config = settings.load(folder)
+    return None if config is None else VirtualMachines(config, folder)

@@ -14,19 +14,18 @@ from nodes.ssh.network import HostNetwork
 from nodes.vagrant.lifecycle import VirtualMachines
 
 _PANIC_S = 5.0
-_NEED_A_DEVICE = ("FaultyDisk", "DetachableDisk", "WriteCache", "SealedDisk")
 _DETACHED, _CACHED = "detached", "write cache"
 """The faults that `nodes.injectors.mapped_disk` has in addition to `DiskFault`."""
 
 
 class VagrantMachine(SshMachine):
-    """A virtual machine (also `FaultyDisk`, `DetachableDisk`, `WriteCache`, `SealedDisk` and `OwnKernel`).
+    """A virtual machine (also `OwnKernel`, and all abilities of `harness.api.disks` but `CountsUse`).
 
     The hypervisor cuts the power, which ends the agent and all faults of the disk and the clocks. Until the power
     is back, this class answers in place of the agent.
     """
 
-    seal = "a second disk of the virtual machine, made for the cluster and blank when a run begins"
+    seal = "a disk of the virtual machine, made for the cluster and blank when a run begins"
 
     def __init__(self, *arguments: Any, vms: VirtualMachines, network: HostNetwork) -> None:
         super().__init__(*arguments)
@@ -40,10 +39,7 @@ class VagrantMachine(SshMachine):
 
     async def create(self, spec: MachineSpec, *, blank: bool = True) -> MachineFacts:
         self._spec = spec
-        facts = await super().create(spec, blank=blank)
-        if not spec["device"]:
-            facts["missing"] |= dict.fromkeys(_NEED_A_DEVICE, "it has no data disk: use --provider libvirt")
-        return facts
+        return await super().create(spec, blank=blank)
 
     async def cut_power(self) -> None:
         if self._off:
@@ -137,6 +133,10 @@ class VagrantMachine(SshMachine):
 
     async def probe_disk(self) -> DiskProbe:
         return DiskProbe(**await self._injectors.probe_disk())
+
+    async def repair_disk(self) -> str:
+        self._require_power()
+        return await self._injectors.repair_disk()
 
     async def detach_disk(self) -> str:
         await self._injectors.break_disk(_DETACHED, _DETACHED, 0)

@@ -4,9 +4,11 @@ Acked calls libvirt directly, which takes a fraction of a second. Other provider
 (`nodes.vagrant.vagrant`), which takes seconds.
 """
 
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from nodes.vagrant import command
+from nodes.vagrant.hypervisor import URI
 
 FRESH = "acked-fresh"
 """The name of the snapshot that is taken after `up`."""
@@ -34,7 +36,10 @@ class Power(Protocol):
 
 
 class Libvirt:
-    """`Power` by virsh."""
+    """`Power` by virsh. `inside` returns the start of its command line."""
+
+    def __init__(self, inside: Callable[[], Sequence[str]]) -> None:
+        self._inside = inside
 
     async def cut(self, name: str) -> None:
         if await self.powered(name):
@@ -57,7 +62,7 @@ class Libvirt:
         await self._virsh("snapshot-revert", name, FRESH, "--running", "--force")
 
     async def _virsh(self, verb: str, name: str, *arguments: str) -> str:
-        argv = ["virsh", "--quiet", "--connect", "qemu:///system", verb, f"acked_{name}", *arguments]
+        argv = [*self._inside(), "virsh", "--quiet", "--connect", URI, verb, f"acked_{name}", *arguments]
         return await command.check(
             argv, label=f"{name}: virsh {verb}", silence_s=_CALL_S, env={"LC_ALL": "C"}
         )

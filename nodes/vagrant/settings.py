@@ -1,33 +1,28 @@
 """The settings of a cluster of virtual machines, and where they are stored."""
 
 import enum
+import os
 from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 from msgspec import Struct
 
-import nodes
-from harness.errors import DamagedError, MissingError, UsageError
+from harness import files
+from harness.errors import DamagedError
 
-CHECKOUT = Path(nodes.__file__).resolve().parents[1]
-PROJECT = CHECKOUT / "vagrant"
-"""The folder of the Vagrantfile."""
-CLUSTER = CHECKOUT / ".cache" / "cluster"
-"""The folder of the current cluster. A checkout has one cluster at a time."""
+PROJECT = Path(__file__).with_name("project").resolve()
+"""The folder of the Vagrantfile. In a checkout it is a link to `vagrant`, and a wheel has a copy."""
 
 CONSOLES = "consoles"
 DATA_DISK = "/dev/disk/by-id/virtio-acked-data"
 """The second disk of a libvirt machine, which holds only the system's data."""
 
 MEMORY_MIB = 384
-EMULATED_MEMORY_MIB = 256
-"""Less than MEMORY_MIB, because the emulator also needs memory for translated code."""
-
 
 PATIENCE_S = 60.0
 EMULATED_PATIENCE_S = 240.0
-"""An emulated machine boots in a minute, or in several on a busy host."""
+"""An emulated machine may take minutes to boot on a busy host."""
 
 
 class Provider(enum.StrEnum):
@@ -35,23 +30,25 @@ class Provider(enum.StrEnum):
 
     LIBVIRT = "libvirt"
     VIRTUALBOX = "virtualbox"
-    QEMU = "qemu"
 
 
 class VagrantSettings(Struct, frozen=True, kw_only=True):
     """The settings with which a cluster was created. Every later Vagrant command needs the same settings.
 
-    `box` is a box file, the name of a public box, or empty for the Vagrantfile's default. For a box file, `key`
-    is the file of the login key, and `host_key` is the file of the machines' public host key.
+    `box` is an absolute path, a URL or a name. `host_key` is the file of the machines' public host key, if the box
+    came with one. `private` machines have a `PrivateHypervisor`. `temporary` machines belong to the command that
+    brought them up.
     """
 
     nodes: int
     provider: Provider
-    box: str = ""
-    key: str = ""
+    box: str
     host_key: str = ""
     emulate: bool = False
     memory_mib: int = MEMORY_MIB
+    data_disk: bool = False
+    private: bool = False
+    temporary: bool = False
 
     @property
     def patience_s(self) -> float:
@@ -65,19 +62,29 @@ class VagrantSettings(Struct, frozen=True, kw_only=True):
 
     def environment(self, folder: Path) -> Mapping[str, str]:
         """Return the environment variables for Vagrant. `folder` is the cluster's folder."""
-        variables = {
+        return {
             "VAGRANT_CWD": str(PROJECT),
             "VAGRANT_DOTFILE_PATH": str(folder / "vagrant"),
             "VAGRANT_DEFAULT_PROVIDER": str(self.provider),
             "VAGRANT_CHECKPOINT_DISABLE": "1",  # do not check for updates
             "VAGRANT_NO_COLOR": "1",
             "ACKED_NODES": str(self.nodes),
+            "ACKED_BOX": self.box,
             "ACKED_MEMORY_MIB": str(self.memory_mib),
-            "ACKED_EMULATE": "1" if self.emulate else "",
+            "ACKED_EMULATE": str(int(self.emulate)),
+            "ACKED_DATA_DISK": str(int(self.data_disk)),
             "ACKED_CONSOLES": str(folder / CONSOLES),
         }
-        optional = {"ACKED_BOX": self.box, "ACKED_KEY": self.key}
-        return variables | {name: value for name, value in optional.items() if value}
+
+
+def cache() -> Path:
+    """Return the user's folder for boxes and for the cluster."""
+    return Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache", "acked").expanduser().resolve()
+
+
+def cluster_folder() -> Path:
+    """Return the folder of the cluster. A user has one cluster at a time."""
+    return cache() / "cluster"
 
 
 def address(number: int) -> str:
@@ -85,30 +92,14 @@ def address(number: int) -> str:
     return f"192.168.56.{10 + number}"
 
 
-def of_box_file(box: Path) -> tuple[str, str, str]:
-    """Return the paths of a box file and of the two keys beside it; raises UsageError if one is missing."""
-    found = [box.resolve().with_suffix(suffix) for suffix in (".box", ".key", ".host")]
-    for path in found:
-        if not path.is_file():
-            raise UsageError(f"{path} is missing: vagrant/box/build makes a box with its keys beside it")
-    box, key, host_key = found
-    return str(box), str(key), str(host_key)
-
-
-def project() -> Path:
-    """Return the folder of the Vagrantfile; raises MissingError outside a checkout."""
-    if not (PROJECT / "Vagrantfile").is_file():
-        raise MissingError(
-            f"{PROJECT / 'Vagrantfile'} is missing: clusters of virtual machines need a checkout of Acked "
-            "(git clone, then make verify or pip install -e .)"
-        )
-    return PROJECT
-
-
 def save(settings: VagrantSettings, folder: Path) -> None:
-    """Store the settings in the cluster's folder."""
-    (folder / CONSOLES).mkdir(parents=True, exist_ok=True)
-    _file(folder).write_bytes(msgspec.json.format(msgspec.json.encode(settings)))
+    """Store the settings in the cluster's folder; raises FolderError or UsageError."""
+    with files.storing(folder):
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        new = _file(folder).with_suffix(".new")
+        new.write_bytes(msgspec.json.format(msgspec.json.encode(settings)))
+        new.replace(_file(folder))
+        (folder / CONSOLES).mkdir(exist_ok=True)
 
 
 def load(folder: Path) -> VagrantSettings | None:

@@ -7,7 +7,7 @@ from harness.errors import NodeError
 from nodes.vagrant import command, machine_readable, ssh_config
 from nodes.vagrant.machine_readable import Message
 from nodes.vagrant.power import FRESH
-from nodes.vagrant.settings import VagrantSettings, project
+from nodes.vagrant.settings import VagrantSettings
 from nodes.vagrant.ssh_config import VagrantHost
 
 SILENCE_S = 1000.0
@@ -20,7 +20,8 @@ OnProgress = Callable[[str], None]
 class Vagrant:
     """Vagrant for the cluster in `folder`; also a `Power` for any provider. Raises MissingError and NodeError."""
 
-    def __init__(self, settings: VagrantSettings, folder: Path) -> None:
+    def __init__(self, settings: VagrantSettings, folder: Path, inside: Callable[[], Sequence[str]]) -> None:
+        self._inside = inside
         self._environment = settings.environment(folder)
 
     async def up(self, on_progress: OnProgress) -> None:
@@ -69,8 +70,7 @@ class Vagrant:
                 if (text := machine_readable.progress(message)) is not None:
                     on_progress(text)
 
-        project()
-        argv = ["vagrant", *arguments, "--machine-readable"]
+        argv = [*self._inside(), "vagrant", *arguments, "--machine-readable"]
         status, stdout, stderr = await command.run(
             argv, silence_s=SILENCE_S, env=self._environment, on_line=read
         )
@@ -81,6 +81,5 @@ class Vagrant:
         return messages
 
     async def _output(self, *arguments: str) -> str:
-        project()
-        argv = ["vagrant", *arguments]
-        return await command.check(argv, label=" ".join(argv), silence_s=SILENCE_S, env=self._environment)
+        argv, label = [*self._inside(), "vagrant", *arguments], f"vagrant {' '.join(arguments)}"
+        return await command.check(argv, label=label, silence_s=SILENCE_S, env=self._environment)

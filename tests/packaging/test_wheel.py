@@ -16,6 +16,7 @@ DATA = (
     "nodes/systems/track_record",
     "harness/report/templates",
     "harness/scenario",
+    "nodes/vagrant/project",
 )
 
 

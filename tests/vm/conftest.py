@@ -1,38 +1,49 @@
-"""Tests on virtual machines: `make vm` brings these up and sets ACKED_VM; without it there are no such tests."""
+"""Tests on virtual machines. Only `make test-vm` collects them: it sets ACKED_VM."""
 
 import asyncio
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from harness.api.machine import ClusterConfig
-from nodes.vagrant import settings
-from nodes.vagrant.cluster import VagrantCluster
+from nodes.linux import kernel
+from nodes.vagrant import lifecycle, preparation, settings
+from nodes.vagrant.kind import machines
 from nodes.vagrant.lifecycle import VirtualMachines
 
 collect_ignore_glob = [] if os.environ.get("ACKED_VM") else ["test_*.py"]
 
 
-@pytest.fixture(scope="session")
-def runner() -> Iterator[asyncio.Runner]:
-    """The event loop of all these tests: connections to the machines live as long."""
-    with asyncio.Runner() as runner:
-        yield runner
+@pytest.fixture(scope="session", autouse=True)
+def own_cache(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Keep the tests from the user's cluster. They share only the boxes."""
+    boxes, cache = settings.cache() / "boxes", tmp_path_factory.mktemp("cache")
+    boxes.mkdir(parents=True, exist_ok=True)
+    (cache / "acked").mkdir()
+    (cache / "acked" / "boxes").symlink_to(boxes)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_CACHE_HOME", str(cache))
+        yield
 
 
 @pytest.fixture(scope="session")
-def cluster(runner: asyncio.Runner, tmp_path_factory: pytest.TempPathFactory) -> Iterator[VagrantCluster]:
-    there = settings.load(settings.CLUSTER)
-    assert there is not None, "acked cluster up --vagrant comes first"
+def bring_up() -> Callable[..., AbstractContextManager[VirtualMachines]]:
+    """Bring machines up, and move this process into their network. They end with it at the latest."""
 
-    async def up(folder: Path) -> VagrantCluster:
-        config = ClusterConfig(names=there.names[:2], folder=folder)
-        made = VagrantCluster(config, VirtualMachines(there, settings.CLUSTER))
-        await made.up()
-        return made
+    @contextmanager
+    def up(nodes: int, *, data_disk: bool = True) -> Iterator[VirtualMachines]:
+        wanted = replace(preparation.prepare(nodes, print, data_disk=data_disk), temporary=True)
+        vms = VirtualMachines(wanted, settings.cluster_folder())
+        with lifecycle.reserved(), kernel.opened(Path("/proc/self/ns/net")) as host:
+            try:
+                asyncio.run(vms.up(print))
+                machines.enter()
+                yield vms
+            finally:
+                kernel.setns(host, kernel.CLONE_NEWNET)
+                lifecycle.remove(print)
 
-    made = runner.run(up(tmp_path_factory.mktemp("run")))
-    yield made
-    runner.run(made.down())
+    return up

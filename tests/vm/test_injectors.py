@@ -2,21 +2,53 @@
 
 import asyncio
 import itertools
+import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 
 from harness.api.disks import DiskFault
-from harness.api.machine import CLIENTS
+from harness.api.machine import CLIENTS, ClusterConfig
 from harness.api.network import PacketFaults
 from nodes.vagrant.cluster import VagrantCluster
+from nodes.vagrant.lifecycle import VirtualMachines
 from nodes.vagrant.machine import VagrantMachine
 
 MS = 1_000_000
 SECOND = 1_000_000_000
 
 Say = Callable[[str], str]
+
+
+@pytest.fixture(scope="module", params=["second disk", "loop device"])
+def vms(request: pytest.FixtureRequest, bring_up: Any) -> Iterator[VirtualMachines]:
+    with bring_up(2, data_disk=request.param == "second disk") as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def runner(vms: VirtualMachines) -> Iterator[asyncio.Runner]:
+    """The event loop of the connections to the machines. Its threads stay in the machines' network."""
+    with asyncio.Runner() as runner:
+        yield runner
+
+
+@pytest.fixture(scope="module")
+def cluster(
+    vms: VirtualMachines, runner: asyncio.Runner, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[VagrantCluster]:
+    async def up() -> VagrantCluster:
+        made = VagrantCluster(ClusterConfig(names=("n1", "n2"), folder=tmp_path_factory.mktemp("run")), vms)
+        await made.up()
+        return made
+
+    made = runner.run(up())
+    yield made
+    runner.run(made.down())
+    left = "test -e /var/lib/acked || sudo losetup --list | grep -q ."
+    assert subprocess.run(["ssh", "-F", vms.ssh_config, "n1", left], check=False).returncode == 1
 
 
 @pytest.fixture
@@ -93,6 +125,24 @@ def test_one_flush_fails_and_the_file_system_lives_on(
     assert durable(say, blocks=1) == "c"
     runner.run(machine.mend_disk("k"))
     assert runner.run(machine.probe_disk()).error == ""
+
+
+def test_a_file_system_that_turned_read_only_is_repaired(
+    machine: VagrantMachine, runner: asyncio.Runner, say: Say
+) -> None:
+    say(f"{write('a', block=0)}; sync .; mount -o remount,abort .")
+    assert "Read-only" in runner.run(machine.probe_disk()).error
+    assert "e2fsck" in runner.run(machine.repair_disk())
+    assert runner.run(machine.probe_disk()).error == ""
+    assert durable(say, blocks=1) == "a"
+
+
+def test_a_repair_keeps_what_can_still_be_written(
+    machine: VagrantMachine, runner: asyncio.Runner, say: Say
+) -> None:
+    say(write("a", block=0, flush=False))
+    runner.run(machine.repair_disk())
+    assert durable(say, blocks=1) == "a"
 
 
 def test_what_a_lying_disk_kept_is_durable_once_it_confesses(

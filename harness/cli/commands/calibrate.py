@@ -73,6 +73,7 @@ def command(
         pins = {(each.system, version) for each in scenarios if (version := each.settings.get("version"))}
         for system, version in sorted(pins):
             display.say(plugins.load("acked.commands", "install")(system, version, third_party=third_party))
+    steps.provision((case.scenario.machines, case.scenario.nodes) for case in cases if case.scenario)
     folder = steps.new_folder(results, "calibrate", 0)
     state = Calibration(cases, resume or folder / "calibration.jsonl", repeat=repeat)
     with display:

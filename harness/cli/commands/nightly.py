@@ -120,6 +120,10 @@ def command(
                 assembly.machine_kind(cell.scenario, named)
             require_host((cell.scenario.machines for cell in plan.cells_of(*part)), results)
             folder, shard = _open(root, plan, name, part)
+            if not shard.finished:
+                steps.provision(
+                    (cell.scenario.machines, cell.scenario.nodes) for cell in plan.cells_of(*part)
+                )
         night = _Tonight(plan, folder, Display(stderr=as_json))
         if shard and not shard.finished:
             night.work(shard, hosts.arguments if hosts else ())

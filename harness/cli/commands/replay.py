@@ -72,6 +72,7 @@ def command(
             raise UsageError(f"{path}: a server's settings can run commands, so this replay needs --trust")
         assembly.machine_kind(scenario)
         require_host([machines], results)
+        steps.provision([(machines, scenario.nodes)])
     elif times is not None:
         raise UsageError("--times: a simulated run always repeats exactly; choose other --machines")
     folder = steps.new_folder(results, f"replay-{scenario.name}", scenario.seed)

@@ -74,6 +74,7 @@ def command(
     assembly.refuse_folder(kind, folder or results)
     if repeat > 1:
         require_host([scenario.machines], folder or results)
+    steps.provision([(scenario.machines, scenario.nodes)])
     folder = steps.new_folder(results, scenario.name, scenario.seed, exactly=folder)
     if changes or any(name not in text for name in files_named(scenario)):
         text = scenario_file.dump(scenario)  # the saved copy needs the overrides, and absolute paths

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from harness import files, plugins
 from harness.api.contract import Mode
+from harness.api.planning import ChoosesMatrix
 from harness.cli import host_options, live, options, steps
 from harness.cli.cells import CellProgress
 from harness.cli.display import Coloured, Display, print_json
@@ -47,7 +48,11 @@ _DURATION = options.Finite(min=1)
 @click.option("--system", default="reference", help="The system to test: a name, or ./mine.py:MySystem")
 @click.option("--nodes", type=click.IntRange(3, 99), default=3, help="Number of nodes in each cluster.")
 @click.option(
-    "--time-limit", "time_limit_s", type=_DURATION, default=4.0, metavar="S", help="Seconds per cell."
+    "--time-limit",
+    "time_limit_s",
+    type=_DURATION,
+    metavar="S",
+    help="Seconds per cell. [default: 4; VMs: 12]",
 )
 @click.option("--seed", type=options.SEED, default=1, help="Each cell's seed derives from this one.")
 @options.jobs
@@ -70,7 +75,7 @@ def command(
 ) -> int:
     began = time.monotonic()
     what["machines"] = what["machines"] or (host_options.KIND if hosts else "local",)
-    plan = _plan(**what)
+    plan, outline = _plan(**what)
     try:
         cells = verification.plan_cells(plan)
     except PluginError as error:
@@ -79,9 +84,11 @@ def command(
         jobs = host_options.one_at_a_time(jobs)
     jobs = jobs or max(2, options.cpus())
     _check_machines(plan, cells, hosts, results)
-    folder = steps.new_folder(results, "verify", plan.seed)
     display = Display(stderr=as_json)
-    display.say(f"{plural(len(cells), 'cell')}, {jobs} at a time, seed {plan.seed}")
+    for line in (f"{plural(len(cells), 'cell')}, {jobs} at a time, seed {plan.seed}", *outline):
+        display.say(line)
+    steps.provision((cell.scenario.machines, cell.scenario.nodes) for cell in cells)
+    folder = steps.new_folder(results, "verify", plan.seed)
     interrupts, watcher = steps.catch_signals(), CellProgress(display)
     worker = verification.with_hosts(cells, hosts.arguments) if hosts else verification.worker
     with display:
@@ -122,17 +129,38 @@ def command(
     )
 
 
-def _plan(*, scenarios: Sequence[Path], modes: Sequence[str], system: str, **others: Any) -> Plan:
-    """Return the plan that the options ask for, without repeated names."""
+def _plan(
+    *, scenarios: Sequence[Path], modes: Sequence[str], system: str, time_limit_s: float | None, **others: Any
+) -> tuple[Plan, Sequence[str]]:
+    """Return the plan that the options ask for, without repeated names, and lines on what its machines chose."""
     matrix.refuse_unknown("mode", modes, tuple(Mode))
     for name in ("faults", "cases", "machines"):
         others[name] = tuple(dict.fromkeys(others[name]))
-    return Plan(
-        modes=tuple(dict.fromkeys(map(Mode, modes))),
-        scenarios=tuple(scenario_file.load(file) for file in scenarios),
-        system=plugins.rooted(system, Path()),
-        **others,
+    plan, outline = _narrowed(
+        Plan(
+            modes=tuple(dict.fromkeys(map(Mode, modes))),
+            scenarios=tuple(scenario_file.load(file) for file in scenarios),
+            system=plugins.rooted(system, Path()),
+            **others,
+        )
     )
+    return replace(plan, time_limit_s=time_limit_s or plan.time_limit_s), outline
+
+
+def _narrowed(plan: Plan) -> tuple[Plan, Sequence[str]]:
+    """Let a slow kind of machines choose what the user has left open."""
+    installed = [name for name in plan.machines if name in plugins.installed("acked.machines")]
+    kinds = (plugins.load("acked.machines", name) for name in installed)
+    kind = next((each for each in kinds if isinstance(each, ChoosesMatrix)), None)
+    if kind is None or ((plan.cases or plan.scenarios) and not plan.modes and not plan.faults):
+        return plan, ()
+    default = kind.default_matrix()
+    faults = plan.faults or tuple(each.partition(":")[0] if plan.full else each for each in default.faults)
+    modes = plan.modes or default.modes or tuple(Mode)
+    outline = [f"  modes: {', '.join(modes)}", f"  faults: {', '.join(faults)}"]
+    if default.why and not plan.modes:
+        outline.append(default.why)
+    return replace(plan, modes=modes, faults=faults, time_limit_s=default.time_limit_s), outline
 
 
 def _check_machines(plan: Plan, cells: Sequence[Cell], hosts: HostOptions | None, results: Path) -> None:

@@ -31,7 +31,9 @@ def step(at_s: float = 0.0, target: str | None = "n1", **more: object) -> FaultS
 class Stage:
     """A schedule on a running fake cluster."""
 
-    def __init__(self, plan: list[tuple[FaultStep, KillFault]], spool: Spool, folder: Path) -> None:
+    def __init__(
+        self, plan: list[tuple[FaultStep, KillFault]], spool: Spool, folder: Path, patience_s: float = 0.0
+    ) -> None:
         self.system = FakeSystem()
         self.cluster = FakeCluster(ClusterConfig(names=self.system.nodes, folder=folder))
         self.system.machines = self.cluster.machines
@@ -47,6 +49,7 @@ class Stage:
             clock=self.clock,
             log=self.log,
             seed=7,
+            patience_s=patience_s,
         )
 
     async def until(self, condition: Callable[[], bool], reason: str) -> None:
@@ -57,13 +60,17 @@ class Stage:
 
 
 def act(
-    plan: list[tuple[FaultStep, KillFault]], folder: Path, play: Callable[[Stage], Awaitable[None]]
+    plan: list[tuple[FaultStep, KillFault]],
+    folder: Path,
+    play: Callable[[Stage], Awaitable[None]],
+    *,
+    patience_s: float = 0.0,
 ) -> tuple[Episode, ...]:
     """Play and return the episodes, which must be on disk as they are in memory."""
 
     async def main() -> tuple[Episode, ...]:
         with Spool() as spool:
-            stage = Stage(plan, spool, folder)
+            stage = Stage(plan, spool, folder, patience_s)
             stage.schedule.start(stage.clock.now_ns())
             async with asyncio.timeout(30):
                 await play(stage)
@@ -386,22 +393,36 @@ def test_damage_of_the_file_is_named(tmp_path: Path) -> None:
         episode_log.read(tmp_path / "none")
 
 
-def test_faults_have_lasted_once_they_were_in_force_for_as_long_as_they_should(tmp_path: Path) -> None:
-    for_now, to_the_end, fails, too_late = KillFault(), KillFault(), KillFault(), KillFault()
+class Sluggish(KillFault):
+    """Takes longer to strike and to heal than the whole scenario lasts."""
+
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        await asyncio.sleep(0.3)
+        return await super().inject(world, targets)
+
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        await asyncio.sleep(0.3)
+        return await super().heal(world, targets)
+
+
+def test_slow_machines_keep_the_order_and_the_pauses_of_a_scenario(tmp_path: Path) -> None:
+    fails, too_late = KillFault(), KillFault()
     fails.fail["inject"] = NodeError("no")
     plan = [
-        (step(0.0, for_s=0.3), for_now),
-        (step(0.0, target="n2"), to_the_end),
-        (step(0.0, target="n3"), fails),
+        (step(0.0, for_s=0.1), Sluggish()),
+        (step(0.0, target="n2", for_s=0.02), fails),
+        (step(0.05, target="n3", for_s=0.01), Sluggish()),
+        (step(0.15, target="n2"), KillFault()),
         (step(60.0), too_late),
     ]
 
     async def play(stage: Stage) -> None:
-        begun_ns = stage.clock.now_ns()
-        await stage.schedule.wait_for_faults(due_by_s=1.0, full_duration=True)
-        assert stage.clock.now_ns() - begun_ns >= 290_000_000
-        assert for_now.injected and to_the_end.injected and not too_late.injected
-        assert not to_the_end.heals
+        await stage.schedule.reach(0.2)
         await stage.schedule.heal_all()
 
-    act(plan, tmp_path, play)
+    outer, beside, inner, last, _ = act(plan, tmp_path, play, patience_s=5.0)
+    assert beside.from_ns < outer.injected_ns, "steps of the same moment start together"
+    assert inner.from_ns - outer.injected_ns >= 45_000_000
+    assert inner.until_ns < outer.healing_ns
+    assert last.from_ns - outer.until_ns >= 45_000_000
+    assert last.injected_ns and not too_late.injected

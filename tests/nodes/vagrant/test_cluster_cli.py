@@ -6,15 +6,15 @@ import pytest
 
 from harness.cli import command_line
 from harness.verdict import ExitCode
-from nodes.vagrant import kvm, settings
+from nodes.vagrant import preparation, settings
 from nodes.vagrant.settings import Provider, VagrantSettings
 
 
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Where the cluster of these tests would be kept."""
-    monkeypatch.setattr(settings, "CLUSTER", tmp_path / "cluster")
-    return tmp_path / "cluster"
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    return tmp_path / "acked" / "cluster"
 
 
 def refused(capsys: pytest.CaptureFixture[str], *args: str) -> str:
@@ -42,23 +42,44 @@ def test_nothing_is_brought_down_where_nothing_is(folder: Path, capsys: pytest.C
 
 
 def test_a_machine_that_is_not_there_is_named(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    settings.save(VagrantSettings(nodes=3, provider=Provider.LIBVIRT), folder)
+    settings.save(VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box"), folder)
     assert "'n4': there are n1, n2, n3" in refused(capsys, "ssh", "--vagrant", "n4")
 
 
 def test_a_cluster_with_other_settings_is_not_touched(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(kvm, "probe", lambda: kvm.verdict(accessible=False))
-    settings.save(VagrantSettings(nodes=5, provider=Provider.LIBVIRT), folder)
+    wanted = VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box")
+    monkeypatch.setattr(preparation, "prepare", lambda *_, **__: wanted)
+    settings.save(VagrantSettings(nodes=5, provider=Provider.LIBVIRT, box="a/box"), folder)
     assert "acked cluster down --vagrant" in refused(capsys, "up", "--vagrant")
 
 
-def test_a_box_without_its_keys_is_refused(
+@pytest.mark.parametrize(
+    ("options", "why"),
+    [
+        (("--provider", "virtualbox"), "needs --box: a file, a URL or a name"),
+        (("--box", "gone.box"), "there is no such file"),
+        (("--box", "a/box", "--package", "postgresql"), "leave out --box"),
+    ],
+)
+def test_a_wrong_choice_of_a_box_is_refused(
+    options: tuple[str, ...], why: str, folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert why in refused(capsys, "up", "--vagrant", *options)
+    assert not folder.exists()
+
+
+def test_verify_prints_its_plan_before_it_starts_machines(
     folder: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    box = tmp_path / "a.box"
-    box.touch()
-    told = refused(capsys, "up", "--vagrant", "--provider", "virtualbox", "--box", str(box))
-    assert "a.key is missing" in told
-    assert not folder.exists()
+    settings.save(VagrantSettings(nodes=1, provider=Provider.LIBVIRT, box="a/box", emulate=True), folder)
+
+    def plan(*options: str) -> str:
+        argv = ["verify", "--machines", "vagrant", "--results", str(tmp_path / "runs"), *options]
+        assert command_line.main(argv) == ExitCode.USAGE, "one machine is too few"
+        return capsys.readouterr().out
+
+    assert all(part in plan() for part in ("15 cells", "Without KVM", "power-cut:all", "flush-error:primary"))
+    assert "5 cells" in plan("--mode", "quorum") and "Without KVM" not in plan("--mode", "quorum")
+    assert "3 cells" in plan("--fault", "pause")

@@ -13,7 +13,7 @@ from nodes.vagrant.settings import Provider, VagrantSettings
 
 
 def test_a_run_over_ssh_reaches_them_as_one_of_their_own_kind_does(tmp_path: Path) -> None:
-    vms = VirtualMachines(VagrantSettings(nodes=3, provider=Provider.LIBVIRT), tmp_path)
+    vms = VirtualMachines(VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box"), tmp_path)
     hosts = vms.hosts
     file = tmp_path / "nodes.yaml"
     file.write_text(vms.nodes_file())

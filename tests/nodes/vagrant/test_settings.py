@@ -4,17 +4,17 @@ from pathlib import Path
 
 import pytest
 
-from harness.errors import DamagedError, UsageError
+from harness.errors import DamagedError
 from nodes.vagrant import settings
 from nodes.vagrant.lifecycle import ConsoleLog, VirtualMachines
 from nodes.vagrant.settings import Provider, VagrantSettings
 
-PLAIN = VagrantSettings(nodes=3, provider=Provider.LIBVIRT)
+PLAIN = VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box")
 
 
 def test_settings_are_what_they_were_when_they_are_read_again(tmp_path: Path) -> None:
     made = VagrantSettings(
-        nodes=5, provider=Provider.QEMU, box="/a.box", key="/a.key", host_key="/a.host", memory_mib=500
+        nodes=5, provider=Provider.VIRTUALBOX, box="/a.box", host_key="/a.host", memory_mib=500
     )
     settings.save(made, tmp_path / "cluster")
     assert settings.load(tmp_path / "cluster") == made
@@ -31,37 +31,20 @@ def test_damaged_settings_are_told_with_their_file(tmp_path: Path) -> None:
 
 
 def test_vagrant_is_told_all_of_them(tmp_path: Path) -> None:
-    made = VagrantSettings(
-        nodes=5, provider=Provider.VIRTUALBOX, box="/a.box", key="/a.key", emulate=True, memory_mib=200
-    )
+    made = VagrantSettings(nodes=5, provider=Provider.VIRTUALBOX, box="/a.box", emulate=True, memory_mib=200)
     told = made.environment(tmp_path)
     assert told["ACKED_NODES"] == "5"
     assert told["ACKED_BOX"] == "/a.box"
-    assert told["ACKED_KEY"] == "/a.key"
+    assert told["ACKED_DATA_DISK"] == "0"
     assert told["ACKED_EMULATE"] == "1"
     assert told["ACKED_MEMORY_MIB"] == "200"
     assert told["VAGRANT_DEFAULT_PROVIDER"] == "virtualbox"
 
 
-def test_without_a_box_the_vagrantfile_chooses(tmp_path: Path) -> None:
-    told = PLAIN.environment(tmp_path)
-    assert "ACKED_BOX" not in told
-    assert "ACKED_KEY" not in told
-    assert told["ACKED_EMULATE"] != "1"
-
-
-def test_a_box_file_comes_with_its_keys(tmp_path: Path) -> None:
-    box = tmp_path / "a.box"
-    for suffix in (".box", ".key", ".host"):
-        box.with_suffix(suffix).touch()
-    assert settings.of_box_file(box) == tuple(str(tmp_path / name) for name in ("a.box", "a.key", "a.host"))
-    box.with_suffix(".key").unlink()
-    with pytest.raises(UsageError, match=r"a\.key is missing"):
-        settings.of_box_file(box)
-
-
 def console(folder: Path, name: str) -> ConsoleLog:
-    return VirtualMachines(VagrantSettings(nodes=2, provider=Provider.LIBVIRT), folder).console(name)
+    return VirtualMachines(VagrantSettings(nodes=2, provider=Provider.LIBVIRT, box="a/box"), folder).console(
+        name
+    )
 
 
 def test_the_last_lines_of_a_console_are_told_without_blank_ones(tmp_path: Path) -> None:

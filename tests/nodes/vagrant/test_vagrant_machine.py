@@ -51,13 +51,6 @@ def machine() -> VagrantMachine:
     return VagrantMachine(config, Channel(), ProcessTable("n1", config), "python3", vms=vms, network=network)
 
 
-@pytest.mark.parametrize("device", ["/dev/vdb", ""])
-def test_only_a_disk_of_its_own_is_sealed_and_can_fail(machine: VagrantMachine, device: str) -> None:
-    missing = asyncio.run(machine.create({**SPEC, "device": device}))["missing"]
-    lacks = {"FaultyDisk", "DetachableDisk", "WriteCache", "SealedDisk"}
-    assert missing.keys() == (set() if device else lacks)
-
-
 def test_a_machine_that_could_not_boot_is_booted_again_over_one_connection(machine: VagrantMachine) -> None:
     async def outage() -> None:
         await machine.create(SPEC)

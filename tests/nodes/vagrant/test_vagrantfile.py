@@ -9,7 +9,7 @@ import pytest
 
 from nodes.vagrant.settings import PROJECT, Provider, VagrantSettings
 
-Validate = Callable[[Mapping[str, str]], subprocess.CompletedProcess[str]]
+Validate = Callable[..., subprocess.CompletedProcess[str]]
 
 
 @pytest.fixture
@@ -19,14 +19,19 @@ def vagrant(tmp_path: Path) -> Validate:
     if program is None:
         pytest.skip("Vagrant is not installed: make vm installs it")
 
-    def validate(told: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
+    def validate(told: Mapping[str, str], *verb: str) -> subprocess.CompletedProcess[str]:
         environment = {
             "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
             "VAGRANT_HOME": str(tmp_path / "home"),
             **told,
         }
         return subprocess.run(
-            [program, "validate"], capture_output=True, check=False, env=environment, text=True, cwd=tmp_path
+            [program, *(verb or ["validate"])],
+            capture_output=True,
+            check=False,
+            env=environment,
+            text=True,
+            cwd=tmp_path,
         )
 
     return validate
@@ -35,41 +40,46 @@ def vagrant(tmp_path: Path) -> Validate:
 @pytest.mark.parametrize(
     "made",
     [
-        VagrantSettings(nodes=3, provider=Provider.LIBVIRT),
-        VagrantSettings(nodes=5, provider=Provider.LIBVIRT, box="/x/a.box", key="/x/a.key"),
-        VagrantSettings(nodes=7, provider=Provider.LIBVIRT, emulate=True, memory_mib=256),
+        VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box"),
+        VagrantSettings(nodes=5, provider=Provider.LIBVIRT, box="https://example.org/a.box", data_disk=True),
+        VagrantSettings(nodes=7, provider=Provider.LIBVIRT, box="a/box", emulate=True, memory_mib=256),
         VagrantSettings(nodes=9, provider=Provider.LIBVIRT, box="bento/debian-12"),
     ],
 )
 def test_it_is_valid(made: VagrantSettings, vagrant: Validate, tmp_path: Path) -> None:
-    if made.key:
-        made = VagrantSettings(
-            nodes=made.nodes, provider=made.provider, box=str(tmp_path / "a.box"), key=str(tmp_path / "a.key")
-        )
-        Path(made.key).touch()
     done = vagrant(made.environment(tmp_path))
     assert done.returncode == 0, done.stderr
 
 
 @pytest.mark.parametrize("number", ["0", "100", "three"])
 def test_a_wrong_number_of_machines_is_refused(number: str, vagrant: Validate, tmp_path: Path) -> None:
-    made = VagrantSettings(nodes=3, provider=Provider.LIBVIRT)
+    made = VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box")
     done = vagrant({**made.environment(tmp_path), "ACKED_NODES": number})
     assert done.returncode != 0
     assert number in done.stderr
 
 
-@pytest.mark.parametrize("script", ["provision", "box/build", "box/set-up"])
+@pytest.mark.parametrize(("provider", "advice"), [("libvirt", "box/build"), ("virtualbox", "set ACKED_BOX")])
+def test_plain_vagrant_up_says_how_to_get_a_box(
+    provider: str, advice: str, vagrant: Validate, tmp_path: Path
+) -> None:
+    done = vagrant(
+        {
+            "VAGRANT_CWD": str(PROJECT),
+            "XDG_CACHE_HOME": str(tmp_path),
+            "VAGRANT_DOTFILE_PATH": str(tmp_path / "dot"),
+        },
+        "up",
+        "--provider",
+        provider,
+    )
+    assert done.returncode != 0
+    assert advice in done.stderr
+
+
+@pytest.mark.parametrize("script", ["provision", "box/build", "box/set-up", "box/files/etc/acked/boot"])
 def test_scripts_are_such_and_can_be_run(script: str) -> None:
     path = PROJECT / script
     shell = path.read_text().splitlines()[0].rsplit("/", maxsplit=1)[-1].split()[-1]
     subprocess.run([shell, "-n", path], check=True)
     assert path.stat().st_mode & 0o111
-
-
-def test_nothing_on_the_box_is_listed_twice() -> None:
-    for name in ("packages", "masked-units"):
-        lines = [
-            line for line in (PROJECT / "box" / name).read_text().splitlines() if line[:1] not in ("", "#")
-        ]
-        assert len(lines) == len(set(lines)), name

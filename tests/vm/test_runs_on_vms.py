@@ -1,0 +1,62 @@
+"""Whole runs on three virtual machines: planted bugs are found, and the correct store is not accused."""
+
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from nodes.vagrant.lifecycle import VirtualMachines
+from nodes.vagrant.settings import PROJECT
+
+RUN_S = 1800.0
+
+
+@pytest.fixture(scope="module", autouse=True)
+def vms(bring_up: Any) -> Iterator[VirtualMachines]:
+    with bring_up(3) as made:
+        yield made
+
+
+def acked(*arguments: object, cwd: Path) -> dict[str, Any]:
+    argv = [sys.executable, "-m", "harness", *map(str, arguments), "--json"]
+    done = subprocess.run(argv, capture_output=True, check=False, text=True, timeout=RUN_S, cwd=cwd)
+    print(done.stderr)
+    return json.loads(done.stdout)
+
+
+@pytest.mark.parametrize("file", sorted(PROJECT.glob("planted/*.yaml")), ids=lambda file: file.stem)
+def test_a_planted_bug_is_found(tmp_path: Path, file: Path) -> None:
+    assert acked("run", file, "--machines", "vagrant", cwd=tmp_path)["verdict"] == "violated"
+
+
+@pytest.mark.parametrize(
+    "fault", ["kernel-panic", "disk-detached", "cache-loss", "lying-flush", "clock-jump"]
+)
+def test_the_store_holds_under_the_faults_of_virtual_machines(tmp_path: Path, fault: str) -> None:
+    cell = ("--mode", "quorum", "--fault", f"{fault}:primary", "--time-limit", "6")
+    result = acked("verify", "--machines", "vagrant", *cell, cwd=tmp_path)
+    assert [(each["verdict"], each["flaky"]) for each in result["cells"]] == [("holds", False)]
+
+
+def test_one_scenario_holds_on_all_kinds_of_machines(tmp_path: Path, vms: VirtualMachines) -> None:
+    kinds = [f"--machines={kind}" for kind in ("sim", "local", "ssh", "vagrant")]
+    options = ("--jobs=1", *kinds, "--nodes-file", vms.folder / "nodes.yaml")
+    result = acked("verify", PROJECT / "side-by-side.yaml", *options, cwd=tmp_path)
+    assert [each["verdict"] for each in result["cells"]] == ["holds"] * 4
+
+
+def test_spoilt_machines_are_reset_before_the_next_run(tmp_path: Path, vms: VirtualMachines) -> None:
+    def ssh(name: str, script: str) -> int:
+        return subprocess.run(["ssh", "-F", vms.ssh_config, name, script], check=False).returncode
+
+    assert ssh("n1", "sudo rm /usr/bin/python3") == 0
+    assert ssh("n2", "touch litter") == ssh("n3", "touch litter") == 0
+    vms.spoilt("n2").touch()  # as a killed run leaves it
+    (tmp_path / "calm.yaml").write_text("{mode: sync, machines: vagrant, time_limit_s: 2}")
+    assert acked("run", "calm.yaml", cwd=tmp_path)["verdict"] == "holds"
+    assert [ssh(name, "test -e litter") for name in ("n2", "n3")] == [1, 0], "only a spoilt machine is reset"
+    assert not any(vms.spoilt(name).exists() for name in vms.settings.names)

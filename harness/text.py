@@ -16,6 +16,9 @@ _UNSEEN = re.compile(
 
 _PADDING = re.compile(r"(\W|_)\1{7,}")
 
+_NAME = re.compile(r"(?!(?:nil|none|true|false|nan|inf)\Z)[^\W\d][\w./:-]*", re.IGNORECASE)
+"""A text that looks like no other kind of value."""
+
 
 def plural(count: int, noun: str) -> str:
     """Return a number with its noun: "1 write", "2 writes"."""
@@ -35,6 +38,11 @@ def lost_of(lost: int, acknowledged: int) -> str:
 def tallied(counts: Mapping[str, int]) -> str:
     """Return names with their counts: "read (2), write (1,000)"."""
     return ", ".join(f"{name} ({count:,})" for name, count in counts.items())
+
+
+def quoted(text: str) -> str:
+    """Return a client's text in quotes, so that "17" differs from 17. A plain name needs none."""
+    return str(text) if _NAME.fullmatch(text) else f'"{text}"'
 
 
 def escaped(text: str) -> str:

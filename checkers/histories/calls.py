@@ -36,7 +36,7 @@ OPERATION_NAMES: Mapping[str, Mapping[str, str]] = {
     "mutex": {"acquire": "acquire", "release": "release"},
     "reentrant-mutex": {"acquire": "acquire", "release": "release"},
     "counter": _COUNTER | dict.fromkeys(("decrement", "dec", "sub"), "decrement"),
-    "set": _READS | {"add": "add", "remove": "remove", "contains": "contains"},
+    "set": _READS | {"add": "add", "broadcast": "add", "remove": "remove", "contains": "contains"},
     "fifo-queue": {"enqueue": "enqueue", "dequeue": "dequeue"},
     "unordered-queue": {"enqueue": "enqueue", "dequeue": "dequeue"},
     "list-append": {"append": "append"} | _READS,

@@ -7,6 +7,10 @@ decrements.
 
 The bounds are exact for one read. Two reads may each be possible but contradict each other. Only the
 linearizability checker finds that, with its model `counter`.
+
+A history with reads that are marked as final says that the counter is only eventually consistent. Then only those
+reads must include the acknowledged changes. Any other read may lack any change. Such bounds are wide, so the
+checker also asks whether some choice of the optional changes adds up to the value.
 """
 
 from collections.abc import Hashable, Iterator, Mapping
@@ -15,13 +19,14 @@ from typing import Any
 
 import numpy as np
 from msgspec import Struct
+from msgspec.structs import replace
 
 from checkers.arrays import Ints, Mask
 from checkers.histories.calls import MalformedOperationError
 from checkers.histories.initial import START_OPTION, InitialValues
 from checkers.histories.objects import by_object, objects
 from checkers.histories.recognized import access
-from checkers.histories.text import describe, first_case, with_examples
+from checkers.histories.text import EXAMPLES, describe, first_case, shown, with_examples
 from checkers.linearizability.columns import identity
 from harness.api import (
     BareHistory,
@@ -34,6 +39,7 @@ from harness.api import (
     result_of,
     undecided,
 )
+from harness.api.checker import LINEARIZABLE
 from harness.history.columns.values import Kind, frozen
 from harness.history.history import FAIL, OK, History
 from harness.text import plural
@@ -41,6 +47,9 @@ from harness.text import plural
 UP = ("add", "increment", "inc")
 DOWN = ("decrement", "dec", "sub")
 READS = ("read", "get")
+
+EFFORT = 2**34
+"""How many bits the search for sums may touch for one counter. Beyond that, only the bounds count."""
 
 
 class _Amounts(Struct, frozen=True, kw_only=True):
@@ -54,12 +63,18 @@ class _Amounts(Struct, frozen=True, kw_only=True):
 
 
 class _Bounds(Struct, frozen=True):
-    """The answered reads of one counter, with the bounds of each."""
+    """The answered reads of one counter, with the bounds of each.
 
+    A `current` read must include all acknowledged changes. A `wrong` read shows an impossible value.
+    """
+
+    name: Any
     rows: Ints
     read: Ints
     least: Ints
     most: Ints
+    current: Mask
+    wrong: Mask
 
 
 class CounterBounds:
@@ -67,6 +82,7 @@ class CounterBounds:
 
     name = "counter"
     accepts = (BareHistory,)
+    levels = LINEARIZABLE
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         Options(options, START_OPTION)
@@ -76,14 +92,16 @@ class CounterBounds:
         history = evidence.history
         if not history.called(*UP, *DOWN).any():
             return False
-        shown = access(history).shown
-        return bool(shown) and shown <= {Kind.INT, Kind.MAP}
+        kinds = access(history).shown
+        return bool(kinds) and kinds <= {Kind.INT, Kind.MAP}
 
     def knows(self, evidence: BareHistory) -> tuple[str, ...]:
         return (*UP, *DOWN, *READS)
 
     def check(self, evidence: BareHistory) -> CheckResult:
         history = evidence.history
+        if evidence.request.consistency in LINEARIZABLE:
+            history = replace(history, final=None)
         try:
             found = self._bounds(history)
         except MalformedOperationError as error:
@@ -93,10 +111,18 @@ class CounterBounds:
         findings = _findings(history, found, self._by_failed(history, wrong) if wrong else set())
         if not reads:
             findings = [doubt("no counter was read")]
+        scope = f"{plural(reads, 'read')} of {plural(len(found), 'counter')}"
+        if history.final is not None:
+            final = sum(int(bounds.current.sum()) for bounds in found)
+            scope += f", judged by {plural(final, 'final read')} (the others may be stale)"
+            unread = [bounds.name for bounds in found if not bounds.current.any()]
+            if unread and not findings:
+                of = "" if unread == [None] else f" of {', '.join(map(shown, unread[:EXAMPLES]))}"
+                findings = [doubt(f"no final read{of} was answered")]
         widest = max((int((bounds.most - bounds.least).max(initial=0)) for bounds in found), default=0)
         return result_of(
             self.name,
-            f"{plural(reads, 'read')} of {plural(len(found), 'counter')}: {len(wrong)} impossible",
+            f"{scope}: {len(wrong)} impossible",
             findings,
             figures={"reads": reads, "counters": len(found), "impossible": len(wrong), "widest": widest},
             anomalies=("impossible-read",) if wrong else (),
@@ -126,7 +152,13 @@ class CounterBounds:
             # `may` includes `must`, so each bound takes one sign from each.
             in_up, in_down = must.until(call[reads] - 1)
             up, low = may.until(returned[reads])
-            yield _Bounds(found.rows[reads], found.number[reads], start + in_up + low, start + in_down + up)
+            rows, read = found.rows[reads], found.number[reads]
+            current = np.ones(len(rows), np.bool_) if history.final is None else history.final[rows]
+            least, most = start + in_up * current + low, start + in_down * current + up
+            wrong = (read < least) | (read > most)
+            if history.final is not None:
+                wrong |= _no_sum(history, found.rows[changes], found.number[changes], rows, read - least)
+            yield _Bounds(found.names[code], rows, read, least, most, current, wrong)
 
     def _began(self, name: Any) -> int:
         start = self._start.of(name)
@@ -150,13 +182,40 @@ class _Sums:
         return self._up[count], self._down[count]
 
 
-def _wrong(bounds: _Bounds) -> Mask:
-    return (bounds.read < bounds.least) | (bounds.read > bounds.most)
+def _no_sum(history: History, changes: Ints, numbers: Ints, reads: Ints, excess: Ints) -> Mask:
+    """Select the reads whose `excess` over their lower bound is no sum of their optional changes.
+
+    The lower bound includes the optional decrements, so leaving one out adds its size. `changes` and `reads` are
+    rows of the history.
+    """
+    assert history.final is not None
+    by_call = np.argsort(history.call_ns[changes], kind="stable")
+    final, changes, sizes = history.final[reads], changes[by_call], np.abs(numbers[by_call])
+    wrong = np.zeros(len(reads), np.bool_)
+    if (len(changes) + len(reads) + 1024) * (sizes.sum(dtype=float) + 1024) * (1 + final.sum()) > EFFORT:
+        return wrong
+    begun = np.searchsorted(history.call_ns[changes], history.return_ns[reads], "right")
+    stale, sums, used = np.flatnonzero(~final), 1, 0
+    for at in stale[np.argsort(begun[stale])].tolist():
+        sums, used = _with(sums, sizes[used : begun[at]]), begun[at]
+        wrong[at] = not sums >> max(0, int(excess[at])) & 1
+    for at in np.flatnonzero(final).tolist():
+        some = changes[: begun[at]]
+        optional = (history.outcome[some] != OK) | (history.return_ns[some] >= history.call_ns[reads[at]])
+        wrong[at] = not _with(1, sizes[: begun[at]][optional]) >> max(0, int(excess[at])) & 1
+    return wrong
+
+
+def _with(sums: int, sizes: Ints) -> int:
+    """Return the possible sums after further optional changes. Bit n says that n is a possible sum."""
+    for size in sizes.tolist():
+        sums |= sums << size
+    return sums
 
 
 def _impossible(found: list[_Bounds]) -> set[int]:
     """Return the rows of the reads that can't be right."""
-    return {row for bounds in found for row in bounds.rows[_wrong(bounds)].tolist()}
+    return {row for bounds in found for row in bounds.rows[bounds.wrong].tolist()}
 
 
 def _findings(history: History, found: list[_Bounds], by_failed: set[int]) -> list[Finding]:
@@ -165,20 +224,24 @@ def _findings(history: History, found: list[_Bounds], by_failed: set[int]) -> li
         for bounds in found
         for each in zip(
             *(
-                column[_wrong(bounds)].tolist()
+                column[bounds.wrong].tolist()
                 for column in (bounds.rows, bounds.read, bounds.least, bounds.most)
             ),
             strict=True,
         )
     ]
+    no_sum = "no choice of the changes until then adds up to that"
     examples = (
-        f"{describe(history, row)}; expected {least} to {most}"
+        f"{describe(history, row)}; "
+        + (no_sum if least <= read <= most else f"expected {least} to {most}")
         + ", unless failed operations took effect" * (row in by_failed)
-        for row, _, least, most in wrong
+        for row, read, least, most in wrong
     )
     cases = (
         (
-            f"read {read}, although the changes until then allowed only {least}"
+            f"read {read}, although {no_sum}"
+            if least <= read <= most
+            else f"read {read}, although the changes until then allowed only {least}"
             + f" to {most}" * (most > least),
             [row],
         )
@@ -236,11 +299,11 @@ def _by_name(history: History, rows: Ints) -> _Amounts:
             code = names.setdefault(identity(frozen(name)), len(names))
             spelled += [name] * (code == len(spelled))
             parts.append((row, code, number, operation.f in READS))
-    shown = {(row, code) for row, code, _, is_read in parts if is_read}
+    named = {(row, code) for row, code, _, is_read in parts if is_read}
     reads = ((row, op) for row, op in zip(rows.tolist(), operations, strict=True) if op.f in READS)
     whole = [row for row, read in reads if all(arg is None for arg in read.args)]
     # If a read of all counters leaves one out, that counter is 0.
-    parts += [(row, code, 0, True) for row in whole for code in names.values() if (row, code) not in shown]
+    parts += [(row, code, 0, True) for row in whole for code in names.values() if (row, code) not in named]
     rows, counters, numbers, is_read = np.array(parts, np.int64).reshape(-1, 4).T
     return _Amounts(names=spelled, rows=rows, counter=counters, number=numbers, is_read=is_read > 0)
 
@@ -248,8 +311,8 @@ def _by_name(history: History, rows: Ints) -> _Amounts:
 def _named(operation: Operation) -> Iterator[tuple[Any, Any]]:
     """Yield each counter's name with the amount added or read. The amount is None if it is malformed."""
     if operation.f in READS:
-        shown = operation.value if isinstance(operation.value, dict) else {None: operation.value}
-        yield from ((name, 0 if value is None else value) for name, value in shown.items())
+        values = operation.value if isinstance(operation.value, dict) else {None: operation.value}
+        yield from ((name, 0 if value is None else value) for name, value in values.items())
         return
     sign = -1 if operation.f in DOWN else 1
     match operation.args:

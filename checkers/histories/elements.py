@@ -116,9 +116,14 @@ def index_sets(history: History, adds: tuple[str, ...], reads: tuple[str, ...]) 
     found = objects(history, rows)
     is_add = history.called(*adds)[rows]
     kinds = history.values.kinds_at(found.result)
-    is_read = ~is_add & (history.outcome[rows] == OK) & np.isin(kinds, _COLLECTIONS)
+    answered = ~is_add & (history.outcome[rows] == OK)
+    is_read = answered & np.isin(kinds, _COLLECTIONS)
+    if is_read.any():  # among collections, nil is the empty one
+        is_read |= answered & (kinds == Kind.NIL)
     starts = history.values.payload[found.result[is_read]] if is_read.any() else np.zeros(0, np.int64)
     sizes = history.values.size[found.result[is_read]].astype(np.int64) if is_read.any() else starts
+    sizes[kinds[is_read] == Kind.NIL] = 0
+    starts = np.where(sizes > 0, starts, 0)
     added = found.first[is_add]
     identities = _identities(history, added, starts, sizes)
     return SetIndex(

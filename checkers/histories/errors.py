@@ -9,7 +9,7 @@ import re
 import numpy as np
 from msgspec import Struct
 
-from checkers.histories.text import EXAMPLES, describe, shown, with_examples
+from checkers.histories.text import EXAMPLES, describe, shortened, with_examples
 from harness.api import BareHistory, CheckResult, Verdict, result_of
 from harness.history.columns.identity import paired
 from harness.history.history import OUTCOMES, History
@@ -41,7 +41,9 @@ class Errors:
     def check(self, evidence: BareHistory) -> CheckResult:
         history = evidence.history
         groups = _grouped(history)
-        examples = (f"{group.count} × {group.f}, {group.outcome}: {shown(group.error)}" for group in groups)
+        examples = (
+            f"{group.count} × {group.f}, {group.outcome}: {shortened(group.error)}" for group in groups
+        )
         total = sum(group.count for group in groups)
         findings = with_examples(Verdict.HOLDS, plural(total, "error"), examples, len(groups))
         kinds = [

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from checkers.histories.objects import NO_CELL, Keyed, keyed, objects
 from checkers.linearizability.columns import freeze
-from checkers.linearizability.models.formatting import spelled
+from checkers.linearizability.models.formatting import option_key, spelled
 from harness.api import Operation, Outcome, SettingError
 from harness.history.history import History, joined
 
@@ -26,12 +26,12 @@ class InitialValues:
 
     def of(self, key: Any) -> Any:
         """Return the initial value of a key's object, or None if the option gives none."""
-        given = self.given.get(spelled(freeze(key))) if isinstance(self.given, Mapping) else self.given
+        given = self.given.get(option_key(freeze(key))) if isinstance(self.given, Mapping) else self.given
         return freeze(given)
 
     def refuse_others(self, keys: Iterable[Any]) -> None:
         """Raise SettingError if the option names a key that is not among these."""
-        known = [spelled(freeze(key)) for key in keys]
+        known = [option_key(freeze(key)) for key in keys]
         if isinstance(self.given, Mapping) and (others := [key for key in self.given if key not in known]):
             message = f"the history has no object {others[0]!r}"
             raise SettingError(f"{self._field}.{others[0]}", message, tuple(known[:20]))

@@ -32,6 +32,7 @@ from checkers.linearizability.findings import ExtraLines, findings, linearizatio
 from checkers.linearizability.model import Starting
 from checkers.linearizability.models.formatting import shown
 from checkers.linearizability.models.scalars import Mutex, ReentrantMutex
+from checkers.linearizability.objects import EXPLAIN_S
 from harness.api import (
     BareHistory,
     CheckResult,
@@ -72,18 +73,20 @@ class Linearizable:
     accepts = (BareHistory, RecordedRun)
     position = 11
     levels = LINEARIZABLE
-    history_options = ("failed_cas", "orders", "start")
+    history_options = ("explain_s", "failed_cas", "orders", "start")
 
     def __init__(self, options: Mapping[str, Any] = {}) -> None:
         read = Options(
             options,
             {
+                "explain_s": "the CPU time in which to find the fewest operations that prove the violations",
                 "failed_cas": "a compare-and-set that failed without an error proves that the value differed",
                 "orders": "also certify a pass, with an order of each object's operations",
                 **START_OPTION,
             },
         )
         self._failed_cas = read.flag("failed_cas", False)
+        self._explain_s = read.number("explain_s", EXPLAIN_S, above=0, below=86_400)
         self._orders = read.flag("orders", False)
         self._start = InitialValues(self.name, options)
 
@@ -184,7 +187,7 @@ class Linearizable:
         name, size = parts[0][0].name, sum(len(calls) for _, calls in parts)
         if not size:
             return undecided(self.name, f"there is no operation of a {name}")
-        results = _results(parts, request)
+        results = _results(parts, request, self._explain_s / len(parts))
         count = sum(len(result.objects) for result in results)
         begun = "" if self._start.given is None else f", begun as {shown(freeze(self._start.given))}"
         scope = f"{name}{begun}: {plural(size, 'operation')} on {plural(count, 'object')},"
@@ -227,7 +230,7 @@ def _origins(history: History, doubted: Callable[[], CallTable], window: Window)
         return ()
 
 
-def _results(parts: Sequence[Part], request: Request) -> list[ObjectResults]:
+def _results(parts: Sequence[Part], request: Request, explain_s: float) -> list[ObjectResults]:
     """Check all objects; each part gets its share of the time that is left."""
     budget, results = Budget(time_limit_s=request.time_limit_s), list[ObjectResults]()
     for place, (model, calls) in enumerate(parts):
@@ -239,6 +242,7 @@ def _results(parts: Sequence[Part], request: Request) -> list[ObjectResults]:
             memory_limit_mb=request.memory_limit_mb,
             jobs=request.jobs,
             confined=request.own_model is not None,
+            explain_s=explain_s,
         )
         results.append(result)
     return results

@@ -12,7 +12,7 @@ from checkers.arrays import Mask
 from checkers.histories.text import describe
 from checkers.linearizability import ABSENT, Call, CallTable, Window
 from checkers.linearizability.columns import identity, value_code
-from checkers.linearizability.models.formatting import shown, spelled
+from checkers.linearizability.models.formatting import option_key, shown
 from checkers.linearizability.models.registers import accesses
 from harness.history.history import FAIL, History
 
@@ -41,7 +41,7 @@ def origins(history: History, calls: CallTable, window: Window) -> Iterator[str]
             by = describe(history, int(np.flatnonzero(history.id == calls.id[row])[0]))
             yield f"{shown(value)} was written only by a failed operation: {by}"
         elif window.start is None:
-            start = "start" if window.key is None else f"start.{spelled(window.key)}"
+            start = "start" if window.key is None else f"start.{option_key(window.key)}"
             option = f"--set linearizable.{start}"
             yield f"nobody wrote {shown(value)}; if it was there before the test, use {option}"
 

@@ -11,7 +11,7 @@ from harness.history.columns.values import Kind, Values, spanned
 from harness.history.history import OK, History
 
 READS = ("read", "get")
-WRITES = ("write", "put", "insert", "append", "add")
+WRITES = ("write", "put", "insert", "append", "add", "broadcast")
 
 _COLLECTIONS = (Kind.LIST, Kind.SET)
 

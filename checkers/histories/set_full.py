@@ -12,11 +12,15 @@ has shown it. Each element ends up as:
 
 Lost, duplicated and unexpected elements are violations. With the option `linearizable`, so are stale ones.
 
+Reads at the end often overlap, so any of them may have been the last. If each of them misses a known element, then
+an element is lost in every order. These reads are *disagreeing*, which is a violation, too. If only some reads
+that are marked as final miss a known element, the history is inconclusive: their nodes may still catch up.
+
 Jepsen's set-full checker differs in three ways. It lets duplicates pass. It ignores elements that nobody added.
 And it reports a loss even if the missing read overlaps a read that shows the element.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -31,10 +35,10 @@ from harness.api import BareHistory, CheckResult, Finding, Options, Verdict, dou
 from harness.api.checker import LINEARIZABLE
 from harness.text import plural, share_of
 
-ADDS = ("add", "insert", "write")
+ADDS = ("add", "insert", "write", "broadcast")
 READS = ("read", "get", "peek")
 
-_ANOMALIES = ("lost", "duplicated", "unexpected", "stale")
+_ANOMALIES = ("lost", "duplicated", "unexpected", "disagreeing", "stale")
 
 
 NOT_YET = -1
@@ -47,6 +51,7 @@ class _Observed(Struct, frozen=True, kw_only=True):
     For reads that show the element: the latest call, the latest return and the earliest return. For reads that
     miss it: the latest call and its row. `repeated` maps an element that a read shows twice to (row, count). If
     the element was also added that often, it is in `again` instead. `unexpected` holds (row, count, reason).
+    `behind` maps the row of each last or final read that misses a known element to one such element.
     """
 
     shown_call_ns: Ints
@@ -57,6 +62,7 @@ class _Observed(Struct, frozen=True, kw_only=True):
     repeated: dict[int, tuple[int, int]]
     again: dict[int, tuple[int, int]]
     unexpected: list[tuple[int, int, str]]
+    behind: dict[int, int]
     reads: int
 
 
@@ -70,6 +76,8 @@ class _Fates(Struct, frozen=True, kw_only=True):
     never_read: Mask
     until_stable_ns: Ints
     until_lost_ns: Ints
+    disagreeing: list[int]
+    """The rows of a set's last reads, if each misses an element and no element is lost for certain."""
 
 
 class SetFull:
@@ -100,11 +108,18 @@ class SetFull:
         history = evidence.history
         linearizable = self._linearizable or evidence.request.consistency in LINEARIZABLE
         index = index_sets(self._start.prepend(history, "add", (*ADDS, *READS)), ADDS, READS)
-        seen = _observe(index)
-        fates = _fates(index.elements, seen)
+        last, final = _last_reads(index), _final_reads(index)
+        seen = _observe(index, {*index.rows[last].tolist(), *final})
+        fates = _fates(index, seen, last)
         findings = tuple(_findings(index, seen, fates, linearizable=linearizable))
+        if not findings and (late := [row for row in final if row in seen.behind]):
+            title = f"{plural(len(late), 'final read')} missed an element that another read shows"
+            examples = (_example(index, fates, seen.behind[row], row) for row in late)
+            findings = tuple(with_examples(Verdict.INCONCLUSIVE, title, examples, len(late)))
         if not findings and not fates.stable.any():
             findings = (doubt("no acknowledged element was read later"),)
+        if not findings and history.final is not None and not final:
+            findings = (doubt("no final read was answered"),)
         figures = _figures(index.elements, seen, fates)
         violated = [found for found in findings if found.verdict is Verdict.VIOLATED]
         return result_of(
@@ -119,7 +134,25 @@ class SetFull:
         )
 
 
-def _fates(elements: Elements, seen: _Observed) -> _Fates:
+def _last_reads(index: SetIndex) -> Mask:
+    """Select the reads that may have been the last of their set: no other began after their return."""
+    history, latest_ns = index.history, np.full(len(index.elements.names), NOT_YET, np.int64)
+    np.maximum.at(latest_ns, index.sets, history.call_ns[index.rows])
+    return history.return_ns[index.rows] >= latest_ns[index.sets]
+
+
+def _final_reads(index: SetIndex) -> list[int]:
+    """Return the rows of the reads that are marked as final, unless the same client read the set again."""
+    history = index.history
+    if history.final is None:
+        return []
+    readers = zip(history.process[index.rows].tolist(), index.sets.tolist(), strict=True)
+    latest = dict(zip(readers, index.rows.tolist(), strict=True))
+    return sorted(row for row in latest.values() if history.final[row])
+
+
+def _fates(index: SetIndex, seen: _Observed, last: Mask) -> _Fates:
+    elements = index.elements
     known = np.minimum(elements.acknowledged_ns, seen.first_shown_ns)
     shown = seen.shown_call_ns > NOT_YET
     missed = seen.missed_call_ns > known  # the read began after the element was known
@@ -129,6 +162,8 @@ def _fates(elements: Elements, seen: _Observed) -> _Fates:
     # `known` is NEVER where neither mask holds; those entries are unused.
     until_stable = np.where(stale, seen.missed_call_ns, known) - known
     until_lost = np.where(lost & shown, np.maximum(seen.shown_call_ns, known), known) - known
+    complete = index.sets[last & ~np.isin(index.rows, list(seen.behind))]
+    losing = np.searchsorted(elements.bounds, np.flatnonzero(lost), "right") - 1
     return _Fates(
         known_ns=known,
         stable=stable,
@@ -137,6 +172,7 @@ def _fates(elements: Elements, seen: _Observed) -> _Fates:
         never_read=(known < NEVER) & ~lost & ~stable,
         until_stable_ns=until_stable,
         until_lost_ns=until_lost,
+        disagreeing=index.rows[last & ~np.isin(index.sets, np.concatenate((complete, losing)))].tolist(),
     )
 
 
@@ -156,6 +192,12 @@ def _findings(index: SetIndex, seen: _Observed, fates: _Fates, *, linearizable: 
         cases = (_case(index, fates, number, int(seen.missed_row[number])) for number in numbers)
         diagnosis = first_case(history, clause, headline, cases, adds[mask])
         yield from with_examples(Verdict.VIOLATED, title, examples, len(numbers), diagnosis)
+    rows = fates.disagreeing
+    title = f"an element was lost, whichever of {plural(len(rows), 'overlapping read')} was the last"
+    examples = (_example(index, fates, seen.behind[row], row) for row in rows)
+    cases = (_case(index, fates, seen.behind[row], row) for row in rows)
+    diagnosis = first_case(history, "disagreeing", title, cases, rows)
+    yield from with_examples(Verdict.VIOLATED, title, examples, len(rows), diagnosis)
     for verdict, repeats, what in (
         (Verdict.VIOLATED, seen.repeated, "duplicated"),
         (Verdict.INCONCLUSIVE, seen.again, "shown as often as added: wrong for a set, right for a list"),
@@ -218,6 +260,7 @@ def _figures(elements: Elements, seen: _Observed, fates: _Fates) -> Mapping[str,
         "recovered": int((fates.stable & ~acknowledged).sum()),
         "duplicated": len(seen.repeated),
         "unexpected": sum(count for _, count, _ in seen.unexpected),
+        "disagreeing": len(fates.disagreeing),
         "stable_s": quantiles_s(fates.until_stable_ns[fates.stable]),
         "lost_s": quantiles_s(fates.until_lost_ns[fates.lost]),
     }
@@ -229,22 +272,28 @@ def _summary(figures: Mapping[str, Any]) -> str:
         for name in ("acknowledged", "stable", "stale", "lost", "never_read", "duplicated", "unexpected")
         if figures[name] or name in ("acknowledged", "stable", "lost")
     )
+    if figures["disagreeing"]:
+        counts = (
+            f"{figures['acknowledged']} acknowledged, and {figures['disagreeing']} last reads each miss some"
+        )
     return f"{plural(figures['added'], 'element')}, {plural(figures['reads'], 'read')}: {counts}"
 
 
 def _certificate(index: SetIndex, seen: _Observed, fates: _Fates) -> Mapping[str, Any]:
     """Return the lost elements, each with its add and the read that misses it, by the operations' ids."""
     ids, elements = index.history.id, index.elements
+
+    def missing(number: int, row: int) -> Mapping[str, Any]:
+        return {
+            "element": index.value(number),
+            "add": int(ids[elements.add[number]]),
+            "missing_in": int(ids[row]),
+        }
+
     return {
         "kind": "set-full",
-        "lost": [
-            {
-                "element": index.value(number),
-                "add": int(ids[elements.add[number]]),
-                "missing_in": int(ids[seen.missed_row[number]]),
-            }
-            for number in np.flatnonzero(fates.lost).tolist()
-        ],
+        "lost": [missing(number, seen.missed_row[number]) for number in np.flatnonzero(fates.lost).tolist()],
+        "disagreeing": [missing(seen.behind[row], row) for row in fates.disagreeing],
         "duplicated": [
             {"element": index.value(number), "read": int(ids[row]), "times": times}
             for number, (row, times) in seen.repeated.items()
@@ -253,7 +302,8 @@ def _certificate(index: SetIndex, seen: _Observed, fates: _Fates) -> Mapping[str
     }
 
 
-def _observe(index: SetIndex) -> _Observed:
+def _observe(index: SetIndex, ending: Container[int]) -> _Observed:
+    """Go through all reads. `ending` has the rows of the last and the final ones."""
     elements = index.elements
     count = len(elements)
     found = _Observed(
@@ -265,11 +315,18 @@ def _observe(index: SetIndex) -> _Observed:
         repeated={},
         again={},
         unexpected=[],
+        behind={},
         reads=len(index.rows),
     )
     present = np.zeros(count, np.bool_)
     for read in index.reads():
         _observe_read(found, elements, read, present)
+        if read.row in ending:
+            first, last = elements.bounds[read.set : read.set + 2].tolist()
+            known_ns = np.minimum(elements.acknowledged_ns[first:last], found.first_shown_ns[first:last])
+            missed = (found.missed_row[first:last] == read.row) & (known_ns < read.call_ns)
+            if missed.any():
+                found.behind[read.row] = first + int(missed.argmax())
     return found
 
 

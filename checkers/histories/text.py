@@ -12,6 +12,7 @@ from checkers.evidence.text import at
 from harness.api import Diagnosis, Finding, StoryStep, Verdict, decisive
 from harness.api.diagnosis import in_order
 from harness.history.history import OUTCOMES, History
+from harness.text import quoted
 
 EXAMPLES = 5
 """The number of examples in one finding."""
@@ -25,7 +26,11 @@ _MANY = 64
 
 def shown(value: Any) -> str:
     """Return a value as text, shortened if it is long."""
-    text = value if isinstance(value, str) else repr(value)
+    return shortened(quoted(value) if isinstance(value, str) else repr(value))
+
+
+def shortened(text: str) -> str:
+    """Return a text, without its end if it is long."""
     return text if len(text) <= _LONG else f"{text[: _LONG - 1]}…"
 
 

@@ -47,11 +47,11 @@ class Budget:
         self.stop = bytearray(1)
         self._now_s = now_s
         self._spends = 0
-        self._until_s = None if time_limit_s is None else now_s() + time_limit_s
+        self._deadlines = {} if time_limit_s is None else {now_s: now_s() + time_limit_s}
 
     def left_s(self) -> float | None:
         """Return how many seconds are left, None when there is no limit."""
-        return None if self._until_s is None else max(0.0, self._until_s - self._now_s())
+        return min((max(0.0, until_s - now_s()) for now_s, until_s in self._deadlines.items()), default=None)
 
     def held_bytes(self) -> int | None:
         """Return the memory limit of one search, or None without a limit."""
@@ -67,15 +67,24 @@ class Budget:
         part = copy.copy(self)
         if limit_s is not None:
             until_s = self._now_s() + limit_s
-            part._until_s = until_s if self._until_s is None else min(until_s, self._until_s)
+            part._deadlines = self._deadlines | {
+                self._now_s: min(until_s, self._deadlines.get(self._now_s, until_s))
+            }
+        return part
+
+    def on_cpu(self) -> "Budget":
+        """Return a copy whose further limits count this thread's CPU time, which a busy host does not use up."""
+        part = copy.copy(self)
+        part._now_s = time.thread_time
         return part
 
     def spend(self, held_bytes: int) -> None:
         """Raise OverBudget if the time is up, the search holds too much memory, or `stop` is set."""
         if self.stop[0]:
             raise self.over("stop")
-        if self._until_s is not None and self._now_s() >= self._until_s:
-            raise self.over("time")
+        for now_s, until_s in self._deadlines.items():
+            if now_s() >= until_s:
+                raise self.over("time")
         most = self.held_bytes()
         self._spends += 1
         scarce = (

@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from checkers.linearizability.certificate import Linearization, Window
-from checkers.linearizability.models.formatting import either
+from checkers.linearizability.models.formatting import either, spelled
 from checkers.linearizability.objects import ObjectResults
 from harness.api import Diagnosis, StoryStep, decisive
 from harness.api.checker import Finding
@@ -76,7 +76,7 @@ def _diagnosis(failing: Sequence[Window], place: int, objects: int) -> Diagnosis
     share = (
         f"the {noun}" if objects == 1 else share_of(count, objects, noun if count == objects else "object")
     )
-    where = "" if window.key is None else f" on {window.key}"
+    where = "" if window.key is None else f" on {spelled(window.key)}"
     if len(others) == 1:
         why = f"fits into no order with operation {others[0].id} ({others[0].text})"
     elif others:
@@ -118,6 +118,6 @@ def _finding(window: Window, more: Iterable[str]) -> Finding:
         lines.append(f"operation {each.id} of process {each.process}: {each.text}")
         lines.extend((f"  {each.story}",) if each.story else ())
     lines.extend(more)
-    where = "" if window.key is None else f" on {window.key}"
+    where = "" if window.key is None else f" on {spelled(window.key)}"
     title = f"no order of {plural(len(window.required), 'operation')}{where} is possible"
     return Finding(verdict=Verdict.VIOLATED, title=title, lines=tuple(lines))

@@ -1,7 +1,8 @@
 """Checks a history object by object, in parallel and within a budget."""
 
 import signal
-from collections.abc import Hashable, Iterator
+import time
+from collections.abc import Callable, Hashable, Iterator
 from typing import Any
 
 import numpy as np
@@ -20,7 +21,7 @@ from checkers.linearizability.problem import SearchResult
 from checkers.linearizability.program import is_register
 from checkers.linearizability.scheduling import Turn, Work, alone, processes, shared, threads
 from checkers.linearizability.story import explain
-from checkers.linearizability.window import narrow, refuted
+from checkers.linearizability.window import Contradiction, narrow, refuted, until
 from harness import memory
 from harness.verdict import Verdict, merge
 
@@ -29,8 +30,14 @@ Rows = NDArray[np.intp]
 ROOM_MB = 100
 """With less free memory the check uses one job, because a pool whose threads can't start would hang."""
 
-WINDOW_LIMIT_S = 20.0
-"""The time limit for shrinking the window of a violation."""
+EXPLAIN_S = 1.0
+"""The CPU time for shrinking and explaining all windows of a check."""
+
+LEAST_EXPLAIN_S = 0.05
+"""Each window may take this much CPU time, even if earlier windows took all of `EXPLAIN_S`."""
+
+WAITING = 20
+"""A window may take this many times its CPU time in real time. That limits a model whose steps wait."""
 
 ATTEMPTS = ((16, 64), (128, 256), (1024, 1024))
 """For each attempt: how many configurations it follows, and how many operations back a window may begin."""
@@ -105,6 +112,31 @@ class _Task(Struct, frozen=True, kw_only=True):
         return ObjectResult(key=self.key, verdict=verdict, rows=self.rows, **proof)
 
 
+_Explain = Callable[[Contradiction, int | None], Window]
+"""Turns a failing window into a record. The arguments are those of `narrow`."""
+
+
+class _Explanations:
+    """Shares the time for windows. Each gets half of what is left, or as long as deciding its object took."""
+
+    def __init__(self, total_s: float) -> None:
+        self._total_s = self._left_s = total_s
+
+    def within(self, budget: Budget) -> _Explain:
+        """Return the function for an object whose search begins now."""
+        began_s = time.thread_time()
+
+        def explained(window: Contradiction, stuck: int | None) -> Window:
+            decided_s = time.thread_time()
+            limit_s = max(self._left_s / 2, decided_s - began_s, LEAST_EXPLAIN_S)
+            limits = budget.within(WAITING * max(limit_s, self._total_s)).on_cpu().within(limit_s)
+            found = explain(narrow(window, stuck, limits.within(0.8 * limit_s)), limits)
+            self._left_s -= time.thread_time() - decided_s
+            return found
+
+        return explained
+
+
 def check(
     calls: CallTable,
     model: Model,
@@ -113,12 +145,15 @@ def check(
     memory_limit_mb: float | None = None,
     jobs: int = 1,
     confined: bool = False,
+    explain_s: float = EXPLAIN_S,
 ) -> ObjectResults:
     """Check every object of a history against a model, `jobs` objects at a time.
 
     An object that exceeds a limit is inconclusive. All objects share the time limit fairly. The memory limit
     applies to an estimate of what the searches hold; in worker processes the kernel enforces it too. A `confined`
     model runs only in processes that are killed at the time limit, so its methods may safely hang.
+
+    The windows of all violations take about `explain_s` of CPU time, or as long as their verdicts took.
 
     An empty history holds. The caller must decide whether such a history proves anything.
     """
@@ -129,9 +164,11 @@ def check(
     if left_mb is not None and left_mb < ROOM_MB:
         jobs = min(jobs, 1)
 
+    explanations = _Explanations(explain_s)
+
     def work(turn: Turn) -> ObjectResult | None:
         share = budget.within(turn.share_s)
-        return _checked(tasks[turn.index], share.within(turn.search_s), share)
+        return _checked(tasks[turn.index], share.within(turn.search_s), explanations.within(share))
 
     budget.searches = max(1, jobs)
     pool = alone(work)
@@ -204,18 +241,15 @@ def _grouped(group: NDArray[Any]) -> list[Rows]:
     return np.split(rows, np.flatnonzero(np.diff(group)) + 1)
 
 
-def _checked(task: _Task, budget: Budget, share: Budget) -> ObjectResult | None:
-    """Return the verdict on an object, or None if `budget` runs out of time.
-
-    `share` is the budget for a window.
-    """
+def _checked(task: _Task, budget: Budget, explained: _Explain) -> ObjectResult | None:
+    """Return the verdict on an object, or None if `budget` runs out of time."""
     try:
         calls = task.calls if len(task.rows) == len(task.calls) else task.calls.take(task.rows)
         if is_register(task.model):
             renamed = zones.beginning_as_nil(calls, task.model.init())
             ruled = zones.rule(renamed)
             if ruled.outcome is zones.ZoneOutcome.VIOLATED:
-                return _refuted(task, calls.take(np.array(ruled.suspects, dtype=np.intp)), budget, share)
+                return _refuted(task, calls.take(np.array(ruled.suspects, dtype=np.intp)), budget, explained)
             places = ruled.places
             if places is not None and len(places.unplaced):
                 places = repair.repair(renamed, places, budget)
@@ -224,11 +258,11 @@ def _checked(task: _Task, budget: Budget, share: Budget) -> ObjectResult | None:
         if queues.is_queue(task.model):
             found = queues.rule(calls, ordered=task.model.name == FifoQueue.name)
             if found.suspects is not None:
-                return _refuted(task, calls.take(np.array(found.suspects, dtype=np.intp)), budget, share)
+                return _refuted(task, calls.take(np.array(found.suspects, dtype=np.intp)), budget, explained)
             if found.order is not None:
                 order = task.rows[np.array(found.order, dtype=np.intp)]
                 return task.result(Verdict.HOLDS, order=order)
-        return _searched(task, calls, budget, share)
+        return _searched(task, calls, budget, explained)
     except OverBudget as over:
         return None if over.limit == "time" else _undecided(task, over.reason)
     except MemoryError:
@@ -239,16 +273,16 @@ def _undecided(task: _Task, reason: str) -> ObjectResult:
     return task.result(Verdict.INCONCLUSIVE, reason=reason)
 
 
-def _refuted(task: _Task, suspects: CallTable, budget: Budget, share: Budget) -> ObjectResult:
+def _refuted(task: _Task, suspects: CallTable, budget: Budget, explained: _Explain) -> ObjectResult:
     """Return the violation that the suspects prove by themselves."""
     calls = suspects.take(np.argsort(suspects.call_ns, kind="stable"))
     found = engine.answer(task.model, calls, calls.return_ns, budget)
     assert found.stuck is not None, "the fast path and the search agree"
-    window = _window(task.model, calls, calls.return_ns, found.stuck, share, closed=True)
+    window = explained(until(task.model, calls, calls.return_ns, found.stuck), None)
     return task.result(Verdict.VIOLATED, window=window, steps=found.steps)
 
 
-def _searched(task: _Task, calls: CallTable, budget: Budget, share: Budget) -> ObjectResult:
+def _searched(task: _Task, calls: CallTable, budget: Budget, explained: _Explain) -> ObjectResult:
     rows = np.argsort(calls.call_ns, kind="stable")
     in_time = calls.take(rows)
     by_ns = in_time.return_ns
@@ -261,18 +295,23 @@ def _searched(task: _Task, calls: CallTable, budget: Budget, share: Budget) -> O
     if decision.incomplete:
         kept, by_ns = settle(task.model, in_time)
         rows, in_time, by_ns = rows[kept], in_time.take(kept), by_ns[kept]
-        decision = _decide(task.model, in_time, by_ns, budget)
+        decision, proof = _decide(task.model, in_time, by_ns, budget)
+        if proof is not None:
+            return task.result(Verdict.VIOLATED, window=explained(proof, None), steps=decision.steps)
     if decision.order is not None:
         placed = task.rows[rows[decision.order]]
         return task.result(Verdict.HOLDS, order=placed, steps=decision.steps)
     assert decision.stuck is not None
     # Each read of a growing object shows its whole past, so a later entry would not shrink the window.
-    window = _window(task.model, in_time, by_ns, decision.stuck, share, closed=_grows(task.model, in_time))
+    stuck = None if _grows(task.model, in_time) else decision.stuck
+    window = explained(until(task.model, in_time, by_ns, decision.stuck), stuck)
     return task.result(Verdict.VIOLATED, window=window, steps=decision.steps)
 
 
-def _decide(model: Model, calls: CallTable, return_ns: Ints, budget: Budget) -> SearchResult:
-    """Return an exact answer like `engine.answer`, but try cheap methods first. Raises OverBudget.
+def _decide(
+    model: Model, calls: CallTable, return_ns: Ints, budget: Budget
+) -> tuple[SearchResult, Contradiction | None]:
+    """Return an exact answer like `engine.answer`, and the window if one proved it. Raises OverBudget.
 
     Many concurrent clients or unknown outcomes leave too many configurations to follow. But an order, if one
     exists, is usually among the most promising configurations. If those get stuck, a short window before that
@@ -280,30 +319,24 @@ def _decide(model: Model, calls: CallTable, return_ns: Ints, budget: Budget) -> 
     """
     guessed = guess(model, calls, return_ns)
     if guessed is not None:
-        return SearchResult(order=guessed, steps=len(guessed))
+        return SearchResult(order=guessed, steps=len(guessed)), None
     steps = 0
     for width, back in ATTEMPTS:
         found = engine.answer(model, calls, return_ns, budget, width=width)
         steps += found.steps
         if not found.incomplete:
-            return found
+            return found, None
         assert found.stuck is not None
         left_s = budget.left_s()
         limits = budget.within(REFUTATION_S if left_s is None else REFUTATION_SHARE * left_s)
         try:
-            if refuted(model, calls, return_ns, found.stuck, limits, back=back) is not None:
-                return SearchResult(order=None, stuck=found.stuck, steps=steps)
+            proof = refuted(until(model, calls, return_ns, found.stuck), found.stuck, limits, back=back)
+            if proof is not None:
+                return SearchResult(order=None, stuck=found.stuck, steps=steps), proof
         except OverBudget:
             continue  # the next attempt follows more configurations
-    return engine.answer(model, calls, return_ns, budget)
+    return engine.answer(model, calls, return_ns, budget), None
 
 
 def _grows(model: Model, calls: CallTable) -> bool:
     return isinstance(model, GrowOnly) and model.grows(map(calls.call, range(len(calls))))
-
-
-def _window(
-    model: Model, calls: CallTable, by_ns: Ints, stuck: int, budget: Budget, *, closed: bool
-) -> Window:
-    limits = budget.within(WINDOW_LIMIT_S)
-    return explain(narrow(model, calls, by_ns, stuck, limits, closed=closed), limits)

@@ -4,9 +4,13 @@ A window begins at an instant, its *entry*, with every state that the object may
 that is pending at the entry may have taken effect already, or may do so inside the window. If the later operations
 still have no order, the earlier history is irrelevant. This module finds the latest such entry. Then it makes
 every operation optional that the contradiction does not need.
+
+Each of these steps asks a search whether a smaller window still fails. A few such searches are far harder than the
+verdict was. So each gets only a share of the time, and the window stays as it is if the search does not finish.
 """
 
 from collections.abc import Callable, Hashable
+from contextlib import suppress
 from itertools import chain
 
 import numpy as np
@@ -26,41 +30,43 @@ from checkers.linearizability.program import program
 ENTRIES = 16
 """The maximum number of states at an entry."""
 
+SEARCH_SHARE = 0.125
+"""The share of the remaining time that one search may take while a window shrinks."""
 
-def narrow(
-    model: Model, calls: CallTable, return_ns: Ints, stuck: int, budget: Budget, *, closed: bool = False
-) -> "Contradiction":
-    """Return an irreducible window that ends at the return of `stuck`. The rows must be sorted by call time.
 
-    `closed` calls are a contradiction by themselves, so their window starts at the beginning. If the budget runs
-    out, the window is still a valid proof, but is not minimal.
+def narrow(window: "Contradiction", stuck: int | None, budget: Budget) -> "Contradiction":
+    """Return an irreducible part of a failing window that ends at the return of `stuck`.
+
+    Without `stuck`, the window keeps its entry. If the budget runs out, the result is still a valid proof, but is
+    not minimal.
     """
-    window = _until(model, calls, return_ns, stuck)
-    try:
-        if not closed:
-            window = _latest_entry(window, stuck, budget)
-        window = _needed(window, budget)
-    except (OverBudget, MemoryError):
-        pass
-    return window
+    window = replace(window, search_share=SEARCH_SHARE)
+    if stuck is not None:
+        with suppress(OverBudget, MemoryError):
+            window = _latest_entry(window, stuck, _share(budget, 0.5))
+    return _needed(window, budget)
 
 
-def refuted(
-    model: Model, calls: CallTable, return_ns: Ints, stuck: int, budget: Budget, *, back: int
-) -> "Contradiction | None":
+def refuted(window: "Contradiction", stuck: int, budget: Budget, *, back: int) -> "Contradiction | None":
     """Return a window of at most `back` rows before `stuck` that proves the violation by itself, or None.
 
-    This is much cheaper than searching the whole earlier history. Raises OverBudget.
+    This is much cheaper than searching the whole earlier history. May raise OverBudget.
     """
-    return _self_contained(_until(model, calls, return_ns, stuck), stuck, budget, back=back)
+    return _self_contained(window, stuck, budget, back=back)
 
 
-def _until(model: Model, calls: CallTable, return_ns: Ints, stuck: int) -> "Contradiction":
-    """Return the window from the beginning to the return of an operation."""
+def until(model: Model, calls: CallTable, return_ns: Ints, stuck: int) -> "Contradiction":
+    """Return the window from the beginning to the return of `stuck`. The rows must be sorted by call time."""
     end_ns = int(return_ns[stuck])
     involved = calls.call_ns <= end_ns
     required = involved & (return_ns <= end_ns)
     return Contradiction(model, calls, return_ns, required, involved & ~required, (model.init(),), None)
+
+
+def _share(budget: Budget, share: float) -> Budget:
+    """Return a share of the time that is left."""
+    left_s = budget.left_s()
+    return budget.within(None if left_s is None else share * left_s)
 
 
 def _latest_entry(window: "Contradiction", stuck: int, budget: Budget) -> "Contradiction":
@@ -72,7 +78,8 @@ def _latest_entry(window: "Contradiction", stuck: int, budget: Budget) -> "Contr
         before = np.flatnonzero(calls.call_ns < entry_ns)
         past = _with_probe(calls, before, entry_ns)
         past_ns = np.append(np.where(return_ns[before] < entry_ns, return_ns[before], NEVER), entry_ns)
-        states = engine.answer(FromState(model, model.init()), past, past_ns, budget, ends=ENTRIES + 1).states
+        limits = _share(budget, window.search_share)
+        states = engine.answer(FromState(model, model.init()), past, past_ns, limits, ends=ENTRIES + 1).states
         return None if len(states) > ENTRIES else part.since(entry_ns, tuple(sorted(states, key=str)))
 
     found = _self_contained(window, stuck, budget, back=len(calls))
@@ -179,8 +186,11 @@ def _latest(
     """
 
     def tried(place: int) -> "Contradiction | None":
-        part = entry(window, int(rows[place]))
-        return part if part is not None and part.order(budget).order is None else None
+        if budget.left_s() != 0:
+            with suppress(OverBudget):
+                part = entry(window, int(rows[place]))
+                return part if part is not None and part.fails(budget) else None
+        return None
 
     last, back = len(rows) - 1, 0
     if last < 0:
@@ -212,9 +222,9 @@ def _needed(window: "Contradiction", budget: Budget) -> "Contradiction":
     size = len(rows)
     while size:
         start = 0
-        while start < len(rows):
+        while start < len(rows) and budget.left_s() != 0 and not budget.stop[0]:
             fewer = np.delete(rows, slice(start, start + size))
-            if len(fewer) and window.requiring(fewer).order(budget).order is None:
+            if len(fewer) and window.requiring(fewer).fails(budget):
                 rows = fewer
             else:
                 start += size
@@ -226,7 +236,7 @@ class Contradiction(Struct, frozen=True):
     """A window during shrinking: `required` rows, `possible` rows, and entry `states`; see `Window`.
 
     The rows are sorted by call time. If set, the row `first` determines the entry state, and returned before any
-    required row was called.
+    required row was called. `fails` may take `search_share` of the time that is left.
     """
 
     model: Model
@@ -238,6 +248,7 @@ class Contradiction(Struct, frozen=True):
     from_ns: int | None
     any_state: bool = False
     first: int | None = None
+    search_share: float = 1.0
 
     def since(self, entry_ns: int, states: tuple[Hashable, ...]) -> "Contradiction":
         """Return the window with a later entry and its states."""
@@ -292,6 +303,13 @@ class Contradiction(Struct, frozen=True):
             if found.order is not None:
                 return replace(found, order=rows[found.order].astype(np.int32))
         return found
+
+    def fails(self, budget: Budget) -> bool:
+        """Return whether a search proves in time that the window has no order."""
+        try:
+            return self.order(_share(budget, self.search_share)).order is None
+        except (OverBudget, MemoryError):
+            return False
 
     def until_ns(self) -> int:
         """Return when the last of the required operations returned."""

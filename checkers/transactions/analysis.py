@@ -12,6 +12,7 @@ from checkers.transactions.dependencies import Edge, GraphBuilder
 from checkers.transactions.lookup import ABSENT, search
 from checkers.transactions.versions import Versions
 from harness.history.columns.values import Ints
+from harness.text import quoted
 
 SHOWN = 12
 """How many elements of a list are printed. A longer list loses its start."""
@@ -25,7 +26,7 @@ class MicroOperation:
         self.index, self.row = int(index), int(versions.owner[index])
         self.is_read = bool(self._txns.f[index] == READ)
         self.txn = f"T{self._txns.id[self.row]}"
-        self.key = str(self._txns.keys[int(self._txns.key[index])])
+        self.key = _spelled(self._txns.keys[int(self._txns.key[index])])
         is_list = versions.lists and self.is_read
         self.value = self._list(self._txns.shown(index)) if is_list else self._join(self._txns.value[[index]])
         self.read = f"{self.txn} read {self.key} as {self.value}"
@@ -60,9 +61,11 @@ class MicroOperation:
         return f"[{'… ' if len(codes) > SHOWN else ''}{self._join(codes[-SHOWN:])}{' …' if more else ''}]"
 
     def _join(self, codes: Ints) -> str:
-        return ", ".join(
-            "nil" if value is None else str(value) for value in map(self._txns.name, codes.tolist())
-        )
+        return ", ".join(_spelled(self._txns.name(code)) for code in codes.tolist())
+
+
+def _spelled(value: object) -> str:
+    return "nil" if value is None else quoted(value) if isinstance(value, str) else str(value)
 
 
 class Cases(Struct, frozen=True):

@@ -56,17 +56,25 @@ class Registers(Versions):
         self.distrusted = mask(len(txns.keys), txns.key[self.ambiguous])
 
     @cached_property
+    def reads_of_others(self) -> Ints:
+        """The reads of trusted keys that returned a version which another transaction installed.
+
+        Each makes its transaction depend on the writer, even if the transaction had used the key before.
+        """
+        reads = self.trusted(self.reads[self.is_write(self.shown[self.reads])])
+        writer = self.shown[reads]
+        installed = self.is_last[writer] & ~self.failed(writer) & (self.owner[writer] != self.owner[reads])
+        found: Ints = reads[installed]
+        return found
+
+    @cached_property
     def access(self) -> Accesses:
         """The externally visible reads and writes."""
         groups = self.groups
         heads = np.flatnonzero(groups.first == np.arange(len(groups.first)))
         micro, write = groups.micro[heads], groups.last_write[heads]
         row, key, shown = self.owner[micro], self.txns.key[micro], self.shown[micro]
-        written = np.flatnonzero(self.is_write(shown))
-        writer = shown[written]
-        shown[
-            written[~self.is_last[writer] | self.failed(writer) | (self.owner[writer] == row[written])]
-        ] = -1
+        shown[self.is_write(shown) & ~mask(len(self.owner), self.reads_of_others)[micro]] = -1
         kept = self.happened[row] & ~self.distrusted[key] & ((shown >= 0) | (write >= 0))
         return Accesses(row[kept], key[kept], micro[kept], shown[kept], write[kept])
 

@@ -54,8 +54,8 @@ class RegisterAnalysis:
             access.row[access.shown >= 0],
             access.shown[access.shown >= 0],
         )
-        written = registers.is_write(shown)
-        graph.add(Edge.WR, owner[shown[written]], readers[written])
+        reads = registers.reads_of_others
+        graph.add(Edge.WR, owner[registers.shown[reads]], owner[reads])
         for kind, (earlier, later, _, _) in self._order.pairs.items():
             sources = (kind, owner[writes], writes), (_FROM_READER[kind], readers, shown)
             graph.fan(sources, earlier, owner[later], len(owner) + len(registers.txns.keys))
@@ -64,7 +64,7 @@ class RegisterAnalysis:
         """Explain an edge by searching all accesses and all pairs of versions."""
         registers, owner, access = self.versions, self.versions.owner, self.versions.access
         if kind is Edge.WR:
-            reads = access.read[(access.row == after) & registers.is_write(access.shown)]
+            reads = registers.reads_of_others[owner[registers.reads_of_others] == after]
             index = reads[owner[registers.shown[reads]] == before][0]
             return read_from(self._op(registers.shown[index]), self._op(index))
         own = access.row == before

@@ -101,6 +101,8 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
     error: "NDArray[np.int32]"
     values: "Values"
     logged: LogPositions | None = None
+    final: "Mask | None" = None
+    """The rows that are marked as final, or None without such marks. A part of a marked history keeps the mask."""
     return_order: "Ints | None" = None
     """The rows that returned, in the order in which they were recorded. Without it, `return_ns` decides."""
     timed: bool = True
@@ -127,6 +129,7 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
         args, arity = cells.add_spans([op.args for op in ops])
         return_ns = integers([op.return_ns for op in ops])
         by_return = np.lexsort((order, return_ns))
+        final = np.array([op.final for op in ops], np.bool_)
         return History(
             id=integers([op.id for op in ops]),
             process=integers([op.process for op in ops]),
@@ -146,6 +149,7 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
                 integers([op.offset for op in ops]),
                 np.array([op.degraded for op in ops], np.bool_),
             ).or_none(),
+            final=final if final.any() else None,
             return_order=by_return[return_ns[by_return] >= 0],
         )
 
@@ -167,9 +171,9 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
         return [
             Operation(
                 id=id_, process=process, f=f, args=args, node=node, call_ns=call, return_ns=end, outcome=outcome,
-                value=value, epoch=epoch, offset=offset, degraded=degraded, error=error,
+                value=value, epoch=epoch, offset=offset, degraded=degraded, error=error, final=final,
             )
-            for id_, process, f, args, node, call, end, outcome, value, epoch, offset, degraded, error
+            for id_, process, f, args, node, call, end, outcome, value, epoch, offset, degraded, error, final
             in zip(*self.fields(rows).values(), strict=True)
         ]  # fmt: skip
 
@@ -197,6 +201,7 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
             "offset": numbers(logged.offset) if logged else [None] * len(rows),
             "degraded": logged.degraded[rows].tolist() if logged else [False] * len(rows),
             "error": strings(self.error),
+            "final": [False] * len(rows) if self.final is None else self.final[rows].tolist(),
         }
 
     def called(self, *names: str) -> "Mask":
@@ -220,7 +225,11 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
     def take(self, rows: "Ints") -> "History":
         """Return a history of the given rows, in the given order. It shares `names` and `values`."""
         columns = {name: getattr(self, name)[rows] for name in _COLUMNS}
-        return replace(self, **columns, logged=self.logged and self.logged.take(rows), return_order=None)
+        logged, final = (
+            self.logged and self.logged.take(rows),
+            None if self.final is None else self.final[rows],
+        )
+        return replace(self, **columns, logged=logged, final=final, return_order=None)
 
     def until(self, time_ns: int) -> "History":
         """Return the calls before `time_ns`. An operation that succeeded only then or later becomes INFO."""
@@ -253,7 +262,10 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
 
 
 def joined(first: History, second: History) -> History:
-    """Return the rows of `first` followed by the rows of `second`, without log positions. O(n)."""
+    """Return the rows of `first` followed by the rows of `second`, without log positions. O(n).
+
+    Only the rows of `second` keep their marks as final.
+    """
     import numpy as np
 
     from harness.history.columns.building import Concatenation
@@ -274,5 +286,8 @@ def joined(first: History, second: History) -> History:
         )
 
     parts = reindexed(first), reindexed(second)
-    columns = {name: np.concatenate([getattr(part, name) for part in parts]) for name in _COLUMNS}
+    columns: dict[str, Any] = {
+        name: np.concatenate([getattr(part, name) for part in parts]) for name in _COLUMNS
+    }
+    columns["final"] = None if second.final is None else np.pad(second.final, (len(first), 0))
     return replace(second, **columns, names=names, values=cells.build(), logged=None, return_order=None)

@@ -2,17 +2,17 @@
 
 - An operation that the checker does not know may have changed anything from its call on. So only an earlier
   violation counts. Without one the verdict is inconclusive, and names the unknown operations.
-- A pass is inconclusive if nothing was read, or if no operation was acknowledged after the first fault began.
+- A pass is inconclusive if nothing was read, if no write was acknowledged, or if no operation was acknowledged
+  after the first fault began.
 """
 
 from collections.abc import Callable, Collection, Mapping
 
 import numpy as np
 from msgspec.structs import replace
-from numpy.typing import NDArray
 
 from harness.api.checker import BareHistory, CheckResult, doubt, undecided
-from harness.history.columns.values import Kind, spanned
+from harness.history.columns.values import Ints, Kind, Mask, spanned
 from harness.history.history import CHUNK, FAIL, OK, History
 from harness.text import plural, tallied
 from harness.verdict import Verdict
@@ -24,10 +24,16 @@ HARMLESS = frozenset(
 """Operations that change no object. A checker may ignore them."""
 
 BLIND = frozenset(
-    {"write", "w", "put", "insert", "append", "add", "remove", "enqueue", "transfer"}
+    {"write", "w", "put", "insert", "append", "add", "remove", "enqueue", "transfer", "broadcast"}
     | {"increment", "inc", "decrement", "dec", "sub"}
 )
 """Writes whose acknowledgement shows nothing of the object's state."""
+
+READS = HARMLESS | {"read", "r", "get"}
+"""Operations and micro-operations that write nothing."""
+
+CONDITIONAL = ("cas", "acquire", "release")
+"""Writes that the system refuses by answering false."""
 
 
 def unknown(history: History, knows: Collection[str] | None) -> Mapping[str, int]:
@@ -60,8 +66,10 @@ def judged(
     acknowledged = history.outcome == OK
     if knows is not None:
         acknowledged &= history.called(*knows)
-    if not _answered(history, np.flatnonzero(acknowledged)):
+    if not _any_other(history, acknowledged, BLIND):
         return _undecided(found, "nothing was read, so the history proves nothing")
+    if not _any_other(history, acknowledged & ~_without_effect(history), READS):
+        return _undecided(found, "no write was acknowledged, so the history proves nothing")
     if history.fault_ns is not None and not (acknowledged & (history.return_ns >= history.fault_ns)).any():
         return _undecided(found, "no operation was acknowledged after the first fault began")
     return found
@@ -71,14 +79,22 @@ def _undecided(found: CheckResult, why: str) -> CheckResult:
     return replace(found, verdict=Verdict.INCONCLUSIVE, findings=(*found.findings, doubt(why)))
 
 
-def _answered(history: History, rows: NDArray[np.int64]) -> bool:
-    """Return whether any of these acknowledged operations shows an object's state."""
-    rows = rows[~history.called(*BLIND)[rows]]
-    return any(_may_read(history, rows[first : first + CHUNK]) for first in range(0, len(rows), CHUNK))
+def _without_effect(history: History) -> Mask:
+    """Select the refused writes. If clients fill a queue, also select its dequeues: an enqueue has to succeed."""
+    refused: Mask = history.called(*CONDITIONAL) & (history.values.kinds_at(history.value) == Kind.FALSE)
+    return refused | history.called("dequeue", "drain") if "enqueue" in history.names else refused
 
 
-def _may_read(history: History, rows: NDArray[np.int64]) -> bool:
-    """Return whether any of these operations is more than a transaction of blind writes."""
+def _any_other(history: History, among: Mask, usual: Collection[str]) -> bool:
+    """Return whether a selected operation does anything but the `usual`, by itself or in a transaction."""
+    rows = np.flatnonzero(among & ~history.called(*usual))
+    return any(_any_other_part(history, rows[at : at + CHUNK], usual) for at in range(0, len(rows), CHUNK))
+
+
+def _any_other_part(history: History, rows: Ints, usual: Collection[str]) -> bool:
+    """Return whether any of these operations is more than a transaction of `usual` micro-operations."""
+    if history.called(*BLIND)[rows].any():  # a list that is written is a value, not a transaction
+        return True
     values = history.values
     called = np.where(history.arity[rows] > 0, history.args[rows], -1)
     listed = called[values.kinds_at(called) == Kind.LIST]
@@ -90,4 +106,4 @@ def _may_read(history: History, rows: NDArray[np.int64]) -> bool:
     names = values.payload[parts]
     if not np.isin(values.kind[names], (Kind.TEXT, Kind.KEYWORD)).all():
         return True
-    return not all(values.texts[text] in BLIND for text in np.unique(values.payload[names]).tolist())
+    return not all(values.texts[text] in usual for text in np.unique(values.payload[names]).tolist())

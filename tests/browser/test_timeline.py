@@ -217,7 +217,7 @@ def test_a_jepsen_history_shows_its_nemesis_and_hostile_text_stays_text(tmp_path
     expect(page.locator(".tl-node")).to_have_text([f"{shown}down (kill)cut off", "n2cut off"])
     expect(page.locator(".tl-fault .tl-name")).to_have_text(["kill", "partition"])
     page.press(".tl-stage", "n")
-    expect(page.locator(".tl-tip")).to_contain_text(f"add {shown}")
+    expect(page.locator(".tl-tip")).to_contain_text(f'add "{shown}"')
     expect(page.locator(".tl-count-lost")).to_have_text("1")
     assert "\u202e" not in page.content()
     assert page.locator("img").count() == 0

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from checkers.linearizability.model import UNKNOWN, Call
+from harness.text import quoted
 
 LONGEST = 60
 """The maximum length of a formatted value."""
@@ -50,4 +51,9 @@ def spelled(value: Any) -> str:
         return f"[{' '.join(map(spelled, value))}]"
     if isinstance(value, frozenset):
         return f"{{{' '.join(sorted(map(spelled, value)))}}}"
-    return str(value)
+    return quoted(value) if isinstance(value, str) else str(value)
+
+
+def option_key(key: Any) -> str:
+    """Return a key as the user writes it in an option, where nothing is quoted."""
+    return key if isinstance(key, str) else spelled(key)

@@ -105,9 +105,9 @@ class MultiRegister:
         if done is None:
             return described(call)
         if call.f != "txn":
-            text = ", ".join(f"{name}={shown(value)}" for _, name, value in in_order(done))
+            text = ", ".join(f"{shown(name)}={shown(value)}" for _, name, value in in_order(done))
             return f"{call.f} {text}{'' if call.known else ' ?'}" if text else described(call)
-        text = ", ".join(f"{f} {name}={shown(value)}" for f, name, value in done)
+        text = ", ".join(f"{f} {shown(name)}={shown(value)}" for f, name, value in done)
         return f"{text}{'' if call.known else ' ?'}"
 
 

@@ -53,6 +53,7 @@ class ParsedEvent(Struct, gc=False, rename={"join_key": "id", "call_ns": "call",
     offset: Whole | None = None
     degraded: bool = False
     error: str | None = None
+    final: bool = False
 
 
 class _EventColumns(Struct, frozen=True):
@@ -62,6 +63,7 @@ class _EventColumns(Struct, frozen=True):
     time_ns: Ints
     f: NDArray[np.uint16]
     node: NDArray[np.int32]
+    final: Mask
 
 
 class CallEvents(_EventColumns, frozen=True):
@@ -113,6 +115,7 @@ def events_of(events: Sequence[ParsedEvent], is_call: Sequence[bool]) -> Events:
             "time_ns": integers(column(some, time)),
             "f": np.array(list(map(codes.__getitem__, f)), np.uint16),
             "node": cells.texts(column(some, "node")),
+            "final": np.array(column(some, "final"), np.bool_),
         }
 
     args, arity = cells.add_spans(column(calls, "args"))

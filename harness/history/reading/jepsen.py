@@ -5,6 +5,7 @@
 An operation has one map for its invocation and one for its completion, and the process links the two. The value
 of the invocation becomes the argument, preceded by `:key` if there is one. The value of an `ok` completion
 becomes the result. A missing `:f` means a transaction, as in Elle's files. A missing process means process 0.
+`:final? true` in either map marks the operation as final.
 
 A process that is not a number, such as `:nemesis`, is not a client. Its maps are counted and kept apart.
 """
@@ -115,7 +116,7 @@ class MapCollector:
         if not (time_ns is None or isinstance(time_ns, int)):
             raise ValueError(f"time must be a number of nanoseconds, not {_shown(time_ns)}")
         key = process if abs(process) < WIDE else WIDE + process % _SPREAD
-        event = ParsedEvent(key, key, f)
+        event = ParsedEvent(key, key, f, final=op.get("final?") is True)
         if isinstance(node, str):
             event.node = node
         if type_ == INVOKE:

@@ -120,6 +120,7 @@ def _with_calls_for(calls: CallEvents, returns: ReturnEvents, orphans: Ints) -> 
         arity=np.concatenate(((value >= 0).astype(np.uint16), calls.arity)),
         time_ns=np.concatenate((np.full(count, earliest), calls.time_ns)),
         node=np.concatenate((np.full(count, NONE, np.int32), calls.node)),
+        final=np.pad(calls.final, (count, 0)),
         order=np.concatenate((np.zeros(count, np.int64), calls.order)),
     )
 
@@ -153,7 +154,7 @@ def _history(events: Events, matched: Ints, ids: Ints) -> History:
         found[matched] = column
         return found
 
-    node = of_return(returns.node, NONE)
+    node, final = of_return(returns.node, NONE), calls.final | of_return(returns.final, False)
     epoch, offset = of_return(returns.epoch, NONE), of_return(returns.offset, NONE)
     return History(
         id=ids,
@@ -170,6 +171,7 @@ def _history(events: Events, matched: Ints, ids: Ints) -> History:
         error=of_return(returns.error, NONE),
         values=events.values,
         logged=LogPositions(epoch, offset, of_return(returns.degraded, False)).or_none(),
+        final=final if final.any() else None,
         timed=timed,
         fault_ns=fault_ns,
         nemesis=nemesis,

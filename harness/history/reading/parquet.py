@@ -24,9 +24,9 @@ ORIGIN = b"acked.origin"
 COLUMNS = {
     "id": "int", "process": "int", "f": "text", "call_ns": "int", "return_ns": "int", "outcome": "text",
     "args": "json", "value": "json", "node": "text", "error": "text", "epoch": "int", "offset": "int",
-    "degraded": "bool",
+    "degraded": "bool", "final": "bool",
 }  # fmt: skip
-"""The columns of a file, and their types."""
+"""The columns of a file, and their types. A file may lack `final`."""
 
 CHUNK = 1 << 16
 """How many rows of JSON are decoded at a time."""
@@ -48,7 +48,7 @@ def read(path: Path) -> History:
     arrow = pyarrow()
     try:
         found = arrow.parquet.read_table(path)
-        missing = [name for name in COLUMNS if name not in found.column_names]
+        missing = [name for name in COLUMNS if name not in (*found.column_names, "final")]
     except (arrow.ArrowException, OSError, *_DAMAGE) as error:
         raise DamagedError(f"{path}: can't be read: {' '.join(str(error).split())}") from error
     if missing:
@@ -80,6 +80,7 @@ def _history(table: Any) -> History:
     values.add(cells.build())  # first, so that the indices in `node` and `error` stay valid
     args, arity, value = decode_json(table, values)
     degraded = np.asarray(table["degraded"].to_numpy(), np.bool_)
+    final = np.asarray(table["final"].to_numpy() if "final" in table.column_names else (), np.bool_)
     origin = (table.schema.metadata or {}).get(ORIGIN)
     return History(
         id=integers("id"),
@@ -96,6 +97,7 @@ def _history(table: Any) -> History:
         error=error,
         values=values.build(),
         logged=LogPositions(integers("epoch"), integers("offset"), degraded).or_none(),
+        final=final if final.any() else None,
         origin=None if origin is None else msgspec.json.decode(origin, type=Origin),
     )
 

@@ -25,11 +25,11 @@ else:
 
 OWN = (
     "id", "process", "f", "args", "call", "return", "outcome", "value", "node", "epoch", "offset", "degraded",
-    "error",
+    "error", "final",
 )  # fmt: skip
 """The fields of Acked's own lines."""
 
-JEPSEN = ("type", "process", "f", "value", "key", "time", "node", "error")
+JEPSEN = ("type", "process", "f", "value", "key", "time", "node", "error", "final?")
 """The fields of Jepsen's operation maps."""
 
 
@@ -130,12 +130,13 @@ def _own_events(found: ScannedMaps) -> Events:
     ids, f = fields["id"].numbers(), fields["f"].texts()
     called, returned = fields["call"].numbers(Kind.NIL), fields["return"].numbers(Kind.NIL)
     outcome = _codes(fields["outcome"].texts(), texts, CODES)
-    args, degraded = fields["args"], fields["degraded"].kind
+    args, degraded, final = fields["args"], fields["degraded"].kind, fields["final"].kind
     is_call = f >= 0
     _expect(ids >= 0)
     _expect(np.where(is_call, called >= 0, (returned >= 0) & (outcome >= 0)))
     _expect(_among(args.kind, Kind.LIST, ABSENT))
-    _expect(_among(degraded, Kind.TRUE, Kind.FALSE, ABSENT))
+    for flag in (degraded, final):
+        _expect(_among(flag, Kind.TRUE, Kind.FALSE, ABSENT))
     calls, returns = np.flatnonzero(is_call), np.flatnonzero(~is_call)
     names, codes = _names(texts, f[calls])
     node = fields["node"].texts()
@@ -149,6 +150,7 @@ def _own_events(found: ScannedMaps) -> Events:
             arity=arity.astype(np.uint16),
             time_ns=called[calls],
             node=node[calls],
+            final=final[calls] == Kind.TRUE,
             order=calls,
         ),
         returns=ReturnEvents(
@@ -162,6 +164,7 @@ def _own_events(found: ScannedMaps) -> Events:
             epoch=fields["epoch"].numbers(Kind.NIL)[returns],
             offset=fields["offset"].numbers(Kind.NIL)[returns],
             degraded=degraded[returns] == Kind.TRUE,
+            final=final[returns] == Kind.TRUE,
             order=returns,
         ),
         names=names,
@@ -185,7 +188,7 @@ def _jepsen_events(found: ScannedMaps) -> Events:
     node = np.where(_among(fields["node"].kind, *_TEXTUAL), fields["node"].payload, NONE).astype(np.int32)
     error, time_ns = fields["error"].texts(is_return & (type_ != OK)), fields["time"].numbers(Kind.NIL)
     value = np.where(is_call | (is_return & (type_ == OK)), fields["value"].payload, NONE)
-    order = np.cumsum(client) - 1
+    order, final = np.cumsum(client) - 1, fields["final?"].kind == Kind.TRUE
     calls, returns = np.flatnonzero(is_call), np.flatnonzero(is_return)
     # An operation without a name is a transaction. That name gets the index after the last text.
     names, codes = _names((*texts, TRANSACTION), np.where(f < 0, len(texts), f), client)
@@ -199,6 +202,7 @@ def _jepsen_events(found: ScannedMaps) -> Events:
             arity=(value[calls] >= 0).astype(np.uint16),
             time_ns=time_ns[calls],
             node=node[calls],
+            final=final[calls],
             order=order[calls],
         ),
         returns=ReturnEvents(
@@ -212,6 +216,7 @@ def _jepsen_events(found: ScannedMaps) -> Events:
             epoch=nothing,
             offset=nothing,
             degraded=np.zeros(len(returns), np.bool_),
+            final=final[returns],
             order=order[returns],
         ),
         names=names,

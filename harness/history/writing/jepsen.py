@@ -48,6 +48,8 @@ def _map(operation: Operation, kind: str, value: Any) -> dict[str, Any]:
     found = {"type": Keyword(kind), "process": operation.process, "f": _keyword(name), "value": value}
     if operation.node is not None:
         found["node"] = operation.node
+    if operation.final:
+        found["final?"] = True
     return found
 
 

@@ -87,7 +87,9 @@ def _own_lines(history: History) -> Iterator[Header | CallLine | ReturnLine]:
     for kind, op in _events(history):
         if kind == CALL:
             args = tuple(map(plain, op.args))
-            yield CallLine(id=op.id, process=op.process, f=op.f, args=args, node=op.node, call=op.call_ns)
+            yield CallLine(
+                id=op.id, process=op.process, f=op.f, args=args, node=op.node, call=op.call_ns, final=op.final
+            )
         else:
             yield ReturnLine(
                 id=op.id,

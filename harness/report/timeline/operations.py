@@ -15,6 +15,7 @@ from harness.history.columns.values import Ints, Kind, Values
 from harness.history.history import FAIL, INFO, OK, History
 from harness.history.reading import edn
 from harness.report.timeline.tracks import shown
+from harness.text import quoted
 
 LAYERS = {"ok": "acknowledged", "lost": "acknowledged and lost", "info": "unknown", "fail": "failed"}
 """The outcomes in the order in which the bars stack them."""
@@ -162,7 +163,8 @@ def _cell(values: Values, cell: int, depth: int) -> str:
     if kind == Kind.NIL:
         return "nil"
     if Kind.TEXT <= kind <= Kind.WIDE:
-        return shown(values.texts[payload], 32)
+        text = shown(values.texts[payload], 32)
+        return text if kind == Kind.WIDE else quoted(text)
     if kind < Kind.LIST:
         return edn.write(values.get(cell))
     inner = _cells(values, payload, values.size.item(cell), depth - 1) if depth else "…"

@@ -79,22 +79,24 @@ def edn(text: str) -> str:
 
     `0 write 1` is a call of process 0 and its acknowledgement, `0 read nil = 1` one with another answer. `!` ends
     what failed, `?` what is unknown. `0 ( write 1` only begins, `0 ) write 1` ends; `nemesis kill` is no client.
+    `0 final read nil = 1` is marked as final.
     """
     return "".join(
-        f"{{:type :{type_}, :process {process}, :f :{f}, :value {value}, :time {at}}}\n"
-        for at, (type_, process, f, value) in enumerate(_events(text), start=1)
+        f"{{:type :{type_}, :process {process}, :f :{f}, :value {value}, :time {at}{mark}}}\n"
+        for at, (type_, process, f, value, mark) in enumerate(_events(text), start=1)
     )
 
 
-def _events(text: str) -> Iterator[tuple[str, str, str, str]]:
+def _events(text: str) -> Iterator[tuple[str, str, str, str, str]]:
     for line in text.split("; "):
-        told = OPERATION.fullmatch(line)
+        mark = ", :final? true" * (" final " in line)
+        told = OPERATION.fullmatch(line.replace(" final ", " "))
         assert told, line
         process, part, f, value, answer, end = told.group("process", "part", "f", "value", "answer", "end")
         if process == "nemesis":
-            yield "info", ":nemesis", f, value or "nil"
+            yield "info", ":nemesis", f, value or "nil", mark
             continue
         if part != ") ":
-            yield "invoke", process, f, value or "nil"
+            yield "invoke", process, f, value or "nil", mark
         if part != "( ":
-            yield {" !": "fail", " ?": "info"}.get(end, "ok"), process, f, answer or value or "nil"
+            yield {" !": "fail", " ?": "info"}.get(end, "ok"), process, f, answer or value or "nil", mark

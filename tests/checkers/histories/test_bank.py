@@ -8,6 +8,7 @@ from harness.api.checker import BareHistory
 from harness.verdict import Verdict
 
 BANK = Bank({})
+TRANSFER = op("transfer", {"from": 0, "to": 1, "amount": 3}, at=(0, 1))
 
 
 def reads(*balances):
@@ -15,8 +16,7 @@ def reads(*balances):
 
 
 def test_a_constant_total_holds():
-    transfer = op("transfer", {"from": 0, "to": 1, "amount": 3}, at=(0, 1))
-    assert check(BANK, transfer, *reads({0: 5, 1: 5}, {0: 2, 1: 8})).verdict is Verdict.HOLDS
+    assert check(BANK, TRANSFER, *reads({0: 5, 1: 5}, {0: 2, 1: 8})).verdict is Verdict.HOLDS
 
 
 @pytest.mark.parametrize(
@@ -40,11 +40,14 @@ def test_what_is_wrong_is_told(wrong, anomaly):
 def test_a_total_that_is_given_is_the_right_one():
     result = check(Bank({"total": 100}), *reads({0: 5, 1: 5}))
     assert (result.verdict, result.anomalies) == (Verdict.VIOLATED, ("wrong-total",))
-    assert check(Bank({"total": 10}), *reads({0: 5, 1: 5})).verdict is Verdict.HOLDS
+    assert check(Bank({"total": 10}), TRANSFER, *reads({0: 5, 1: 5})).verdict is Verdict.HOLDS
 
 
 def test_accounts_may_be_overdrawn_where_that_is_said():
-    assert check(Bank({"negative": True}), *reads({0: 11, 1: -1}, {0: 5, 1: 5})).verdict is Verdict.HOLDS
+    assert (
+        check(Bank({"negative": True}), TRANSFER, *reads({0: 11, 1: -1}, {0: 5, 1: 5})).verdict
+        is Verdict.HOLDS
+    )
 
 
 def test_one_read_proves_nothing_without_a_total():
@@ -54,7 +57,7 @@ def test_one_read_proves_nothing_without_a_total():
 
 def test_reads_of_unknown_outcome_are_not_judged():
     odd = op("read", at=(50, 60), value={0: 1}, outcome=INFO)
-    assert check(BANK, *reads({0: 5, 1: 5}, {0: 5, 1: 5}), odd).verdict is Verdict.HOLDS
+    assert check(BANK, TRANSFER, *reads({0: 5, 1: 5}, {0: 5, 1: 5}), odd).verdict is Verdict.HOLDS
 
 
 def test_it_is_for_banks():

@@ -1,6 +1,9 @@
+from itertools import combinations
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from small import FAIL, INFO, OK, check, op, outcomes, spans, table, titles
 
 from checkers.histories.counter import CounterBounds
@@ -34,6 +37,7 @@ def test_outcomes_widen_the_bounds_or_not(outcome, possible):
             COUNTER,
             op("increment", "k", 1, at=(0, 1), outcome=outcome),
             op("get", "k", at=(2, 3), value=value),
+            op("increment", "k", 1, at=(4, 5)),
         )
         assert (result.verdict is Verdict.HOLDS) == (value in possible)
 
@@ -174,3 +178,33 @@ def impossible(operations):
 @given(histories())
 def test_the_bounds_are_those_of_the_definition(operations):
     assert check(COUNTER, *operations).figures["impossible"] == impossible(operations)
+
+
+def test_a_counter_that_is_judged_by_its_final_reads_says_so():
+    final = replace(op("read", at=(4, 5), value=3), final=True)
+    history = (op("add", 3, at=(0, 1)), op("read", at=(2, 3), value=0), final)
+    result = check(COUNTER, *history)
+    assert result.verdict is Verdict.HOLDS
+    assert "judged by 1 final read (the others may be stale)" in result.summary
+    assert check(COUNTER, *history, consistency="linearizable").verdict is Verdict.VIOLATED
+    unanswered = check(COUNTER, *history[:2], replace(final, outcome=INFO))
+    assert titles(unanswered, Verdict.INCONCLUSIVE) == ["no final read was answered"]
+
+
+@given(histories(), st.integers(-4, 4), spans())
+def test_with_a_final_read_each_read_is_a_sum_of_changes(operations, value, at):
+    operations = [*operations, replace(op("read", at=at, value=value), final=True)]
+    changes = [each for each in operations if each.f != "read" and each.outcome is not FAIL]
+
+    def possible(read):
+        must, may = 0, []
+        for each in changes:
+            delta = each.args[0] * (-1 if each.f == "decrement" else 1)
+            if read.final and each.outcome is OK and each.return_ns < read.call_ns:
+                must += delta
+            elif each.call_ns <= read.return_ns:
+                may.append(delta)
+        return read.value in {must + sum(some) for size in range(6) for some in combinations(may, size)}
+
+    reads = [each for each in operations if each.f == "read" and each.outcome is OK]
+    assert check(COUNTER, *operations).figures["impossible"] == sum(not possible(each) for each in reads)

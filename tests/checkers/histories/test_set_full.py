@@ -1,4 +1,5 @@
 from collections import Counter
+from itertools import combinations, permutations
 
 import pytest
 from hypothesis import given
@@ -33,6 +34,7 @@ def test_what_is_missing_in_the_end_is_lost():
     assert result.certificate == {
         "kind": "set-full",
         "lost": [{"element": 2, "add": 1, "missing_in": 3}],
+        "disagreeing": [],
         "duplicated": [],
         "unexpected": [],
     }
@@ -221,6 +223,33 @@ def test_the_counts_are_those_of_the_definitions(operations):
     assert {
         name: figures[name] for name in ("lost", "stable", "stale", "never_read", "duplicated", "unexpected")
     } == {name: meant[name] for name in ("lost", "stable", "stale", "never_read", "duplicated", "unexpected")}
+
+
+def test_overlapping_last_reads_that_each_miss_an_element_are_named_with_it():
+    adds = (op("add", 1, at=(0, 1)), op("add", 2, at=(0, 1)))
+    result = check(SET, *adds, op("read", at=(2, 5), value=[1]), op("read", at=(3, 6), value=[2]))
+    assert result.anomalies == ("disagreeing",)
+    assert titles(result) == ["an element was lost, whichever of 2 overlapping reads was the last"]
+    assert result.certificate["disagreeing"] == [
+        {"element": 2, "add": 1, "missing_in": 2},
+        {"element": 1, "add": 0, "missing_in": 3},
+    ]
+
+
+@given(st.lists(st.tuples(spans(), st.sets(st.integers(1, 3))), min_size=1, max_size=4))
+def test_a_set_is_violated_exactly_if_every_order_of_its_reads_ends_without_an_element(drawn):
+    reads = [
+        op("read", at=(at[0] + 2, at[1] + 2), value=sorted(value))
+        for at, value in drawn
+        if isinstance(at, tuple)
+    ]
+    ends = [
+        order[-1].value
+        for order in permutations(reads)
+        if order and not any(later.return_ns < first.call_ns for first, later in combinations(order, 2))
+    ]
+    result = check(SET, *(op("add", element, at=(0, 1)) for element in (1, 2, 3)), *reads)
+    assert (result.verdict is Verdict.VIOLATED) == (bool(ends) and [1, 2, 3] not in ends)
 
 
 @given(histories(), st.integers(1, 1000), st.permutations(range(9)))

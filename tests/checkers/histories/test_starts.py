@@ -97,7 +97,7 @@ def test_whatever_a_register_begins_as(start):
     seen = op("read", at=(0, 1), value=start)
     begun = Linearizable({"start": start})
     for model in ("register", "cas-register"):
-        assert check(begun, seen, model=model).verdict is Verdict.HOLDS
+        assert check(begun, seen, op("write", 7, at=(2, 3)), model=model).verdict is Verdict.HOLDS
         assert check(Linearizable({}), seen, model=model).verdict is Verdict.VIOLATED
         assert check(begun, op("read", at=(0, 1)), model=model).verdict is Verdict.VIOLATED
 
@@ -156,7 +156,8 @@ READS = [
 
 @pytest.mark.parametrize("model,start,read", READS)
 def test_every_model_begins_by_key(model, start, read):
-    assert check(Linearizable({"start": start}), read, model=model).verdict is Verdict.HOLDS
+    begun = Linearizable({"start": start})
+    assert begun.check(BareHistory(table(read), Request(model=model))).verdict is Verdict.HOLDS
     assert check(Linearizable({}), read, model=model).verdict is Verdict.VIOLATED
 
 
@@ -195,7 +196,7 @@ def test_other_keys_begin_as_usual(judged):
         ("unordered-queue", "[1, 2]", "0 dequeue nil = 2; 0 dequeue nil = 1", 0),
         ("kv-append", "ab", '0 append "c"; 0 get nil = "abc"', 0),
         ("kv-append", "ab", '0 append "c"; 0 get nil = "c"', 1),
-        ("multi-register", "{x: 1}", "0 read nil = {:x 1 :y nil}", 0),
+        ("multi-register", "{x: 1}", "0 read nil = {:x 1 :y nil}; 0 write {:y 2}", 0),
         ("multi-register", "{x: 1}", "0 read nil = {:x 1 :y 1}", 1),
     ],
 )

@@ -59,7 +59,7 @@ class FailoverCommand(BaseFault):
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         limit = f"within {self._within_s:g} s" if self._tasks[1].done() else "before the episode ended"
-        seen = self._changed or f"no other server took writes {limit}"
+        seen = self._changed or f"no other server took writes {limit} (a restart is no failover)"
         return (Proof(what=f"{seen}; {self._outcome}", shown=self._changed is not None),)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:

@@ -2,7 +2,8 @@
 
 A failover counts if all of this is true:
 
-- The former primary acknowledged writes shortly before a fault took it down or cut it off.
+- The former primary acknowledged writes shortly before a fault took it down, or cut it off from its
+  successor or its clients. It may live on.
 - Another node took over before the former primary was back in its role.
 - The new primary acknowledged a write, and the final reads continue its history.
 
@@ -19,7 +20,7 @@ from msgspec import Struct
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.incidents import FOREVER, active_episodes
 from checkers.evidence.text import at
-from harness.api import Cause, Effect, Elected, Episode, RecordedRun, Role
+from harness.api import CLIENTS, Cause, Effect, Elected, Episode, RecordedRun, Role
 from harness.api.observer import StatusSample
 
 SHORTLY_NS = 1_000_000_000
@@ -191,8 +192,10 @@ def _may_stop(episode: Episode) -> bool:
 
 
 def _took_away(episode: Episode, former: str, term: _Term, tolerance_ns: int) -> bool:
-    """Return whether an episode kept the former primary down, or apart from its successor, as its role ended."""
+    """Return whether an episode kept the former primary down or cut off as its role ended."""
     since_ns = term.at_ns if term.vacant_ns is None else term.vacant_ns
+    if term.vacant_ns is not None and episode.has_effect(Effect.NETWORK_CUT):
+        since_ns -= SHORTLY_NS  # a primary that is cut off claims its role until it hears of the election
     healing_ns = FOREVER if episode.healing_ns is None else episode.healing_ns
     if episode.from_ns - tolerance_ns > term.at_ns or healing_ns + tolerance_ns < since_ns or not episode.bit:
         return False
@@ -203,7 +206,8 @@ def _took_away(episode: Episode, former: str, term: _Term, tolerance_ns: int) ->
     if term.election is not None and former in term.election.heard:
         return False
     if links := [set(link) for proof in episode.injected for link in proof.cut]:
-        return {former, term.node} in links
+        deserted = {former, CLIENTS} in links and {term.node, CLIENTS} not in links
+        return deserted or {former, term.node} in links
     return former in episode.targets and episode.has_effect(Effect.NETWORK_CUT, Effect.PARTLY_KILLED)
 
 

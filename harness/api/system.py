@@ -218,4 +218,7 @@ class Identifies(Protocol):
     """A connection shows which server is behind an endpoint, so a failover there can be proved."""
 
     async def identity(self, node: str) -> str:
-        """Return a text that changes with the server; raises NodeError while no server takes writes."""
+        """Return a text that changes with the server, and not when the same server restarts.
+
+        Raises NodeError while no server takes writes.
+        """

@@ -1,5 +1,7 @@
 """Reads the JSON and JSON Lines files in a run's folder."""
 
+import contextlib
+import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
@@ -49,3 +51,11 @@ def read(
                     on_damage(message)
     except OSError as error:
         raise DamagedError(f"{path}: {error.strerror or error}") from error
+
+
+def is_torn(path: Path) -> bool:
+    """Return whether a file ends with an incomplete line, which `read` skips. An unreadable file does not."""
+    with contextlib.suppress(OSError), path.open("rb") as file:
+        file.seek(-1, os.SEEK_END)
+        return file.read() != b"\n"
+    return False

@@ -1,7 +1,7 @@
-"""Measures a run: the number of writes, their latency, and the recovery time."""
+"""Measures a run: the number of writes, their latency, the outages, and the recovery time."""
 
 from array import array
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
@@ -10,7 +10,7 @@ from harness.api.episode import Episode
 from harness.api.workload import Workload
 from harness.history.history import History
 from harness.history.operation import Outcome
-from harness.record.result import Latency, Stretch
+from harness.record.result import Latency, Outage, Stretch
 from harness.record.run_state import RunState
 
 if TYPE_CHECKING:
@@ -25,12 +25,7 @@ OUTAGE_GAPS = 10
 
 
 class Figures(Struct, frozen=True, kw_only=True):
-    """The writes by outcome. Only `by_clients` and `latency` exclude the harness's own writes.
-
-    `rto` covers the first outage that a fault caused while the clients were calling. It is the time in seconds
-    from the start of the fault to the end of the outage. The cause is the last overlapping fault that began no
-    later than `OUTAGE_NS` into the outage.
-    """
+    """The writes by outcome. Only `by_clients` and `latency` exclude the harness's own writes."""
 
     acknowledged: int
     failed: int
@@ -38,6 +33,7 @@ class Figures(Struct, frozen=True, kw_only=True):
     by_clients: int
     latency: Latency
     rto: float | None
+    outages: tuple[Outage, ...]
     stretches: tuple[Stretch, ...]
 
 
@@ -84,6 +80,17 @@ def measure(
             round_trip_s=round_trip_s,
         )
 
+    def waited(begin_ns: int, by_ns: int) -> bool:
+        """Return whether a client called a write by `by_ns`, and had no acknowledgement of it at `begin_ns`."""
+        in_vain = np.asarray(unanswered)
+        slow = (called <= by_ns) & (returned > begin_ns)
+        return bool(slow.any() or ((in_vain >= begin_ns) & (in_vain <= by_ns)).any())
+
+    acks_ns = np.sort(np.concatenate((returned, np.asarray(own_returns))))
+    faults = [
+        each for each in episodes if each.injected_ns is not None and not each.idle and not each.compared
+    ]
+    outages = tuple(_outages(acks_ns, last_call_ns, faults, waited))
     return Figures(
         acknowledged=counts[Outcome.OK],
         failed=counts[Outcome.FAIL],
@@ -91,7 +98,8 @@ def measure(
         stretches=tuple(stretch(*span) for span in _spans(episodes, state)),
         by_clients=len(returns),
         latency=_latency(returned - called),
-        rto=_rto(np.sort(np.concatenate((returned, np.asarray(own_returns)))), last_call_ns, episodes),
+        rto=_rto(outages, faults),
+        outages=outages,
     )
 
 
@@ -118,29 +126,40 @@ def _latency(spans_ns: "NDArray[np.int64]") -> Latency:
     return Latency(p50=float(p50), p99=float(p99))
 
 
-def _rto(acks_ns: "NDArray[np.int64]", last_call_ns: int, episodes: Sequence[Episode]) -> float | None:
+def _outages(
+    acks_ns: "NDArray[np.int64]",
+    last_call_ns: int,
+    faults: Sequence[Episode],
+    waited: Callable[[int, int], bool],
+) -> Iterator[Outage]:
+    """Yield the long gaps between acknowledgements, and the gap after the last acknowledgement.
+
+    If a fault struck as a gap began, the outage starts with that fault. Any other gap may be a pause of the
+    workload, so it counts only if a write `waited` in it.
+    """
     import numpy as np
 
-    if len(acks_ns) < 2:
-        return None
     gaps = np.diff(acks_ns)
-    shortest = max(OUTAGE_NS, OUTAGE_GAPS * float(np.median(gaps)))
-    tried = np.minimum(acks_ns[1:], last_call_ns) - acks_ns[:-1]
-    for index in np.flatnonzero((gaps >= shortest) & (tried >= shortest)):
-        begin, end = int(acks_ns[index]), int(acks_ns[index + 1])
-        cause = _cause(episodes, begin, end)
-        if cause is not None:
-            return (end - cause.from_ns) / 1e9
-    return None
+    shortest = max(OUTAGE_NS, OUTAGE_GAPS * int(np.median(gaps)) if len(gaps) else 0)
+    ends_ns = np.append(acks_ns[1:], last_call_ns)
+    for index in np.flatnonzero(np.minimum(ends_ns, last_call_ns) - acks_ns >= shortest):
+        begin, end, ended = int(acks_ns[index]), int(ends_ns[index]), bool(index < len(gaps))
+        active = [
+            each for each in faults if each.from_ns < end and (each.until_ns is None or each.until_ns > begin)
+        ]
+        struck = [each.from_ns for each in active if abs(each.from_ns - begin) <= OUTAGE_NS]
+        if (struck and ended) or waited(begin, end - shortest):
+            from_ns = max(struck, default=begin)
+            names = (f"{each.fault} of {', '.join(each.targets)}".removesuffix(" of ") for each in active)
+            yield Outage(
+                from_ns=from_ns,
+                seconds=(end - from_ns) / 1e9,
+                faults=tuple(dict.fromkeys(names)),
+                ended=ended,
+            )
 
 
-def _cause(episodes: Sequence[Episode], begin_ns: int, end_ns: int) -> Episode | None:
-    overlapping = [
-        episode
-        for episode in episodes
-        if episode.injected_ns is not None
-        and not episode.idle
-        and episode.from_ns <= min(begin_ns + OUTAGE_NS, end_ns)
-        and (episode.until_ns is None or episode.until_ns > begin_ns)
-    ]
-    return max(overlapping, key=lambda episode: episode.from_ns, default=None)
+def _rto(outages: Sequence[Outage], faults: Sequence[Episode]) -> float | None:
+    """An outage after a heal counts, because a system may depose its primary only then."""
+    since = [each for each in outages if each.faults or any(f.from_ns <= each.from_ns for f in faults)]
+    return max((each.seconds for each in since), default=None) if all(each.ended for each in since) else None

@@ -150,6 +150,7 @@ def _conclude(
         failed=measured.failed,
         unknown=measured.unknown,
         rto=measured.rto,
+        outages=measured.outages,
         latency=measured.latency,
         stretches=measured.stretches,
         episodes=tuple(run.episodes),

@@ -1,7 +1,7 @@
 """The file of known findings, which lives in the user's repository.
 
 known:
-  - {finding: KEY, cells: "*.redis.*", issue: DB-123, reason: Redis replicates asynchronously.}
+  - {finding: KEY, cells: "*.redis.*", loses: true, issue: DB-123, reason: Redis replicates asynchronously.}
 """
 
 from collections.abc import Iterable
@@ -26,22 +26,26 @@ class KnownFinding(Struct, frozen=True, kw_only=True):
     """A finding that does not fail a night.
 
     `finding` is the key of a cause, or its beginning up to a slash. `cells` holds patterns of names.
+    Different bugs can share a key, so the entry excuses lost writes only if it says that the finding `loses` them.
     """
 
     finding: str
     issue: str
     reason: str
     cells: tuple[str, ...] = ("*",)
+    loses: bool = False
 
     def covers(self, cell: str) -> bool:
         """Return whether the entry applies to a cell."""
         return any(fnmatchcase(cell, pattern) for pattern in self.cells)
 
 
-def entry_for(known: Iterable[KnownFinding], key: str, cell: str) -> KnownFinding | None:
-    """Return the entry that makes a finding known in a cell, if there is one."""
+def entry_for(
+    known: Iterable[KnownFinding], key: str, cell: str, *, loses: bool = False
+) -> KnownFinding | None:
+    """Return the entry that makes a finding known in a cell, if there is one. `loses` says that it lost writes."""
     matching = (entry for entry in known if f"{key}/".startswith(f"{entry.finding}/"))
-    return next((entry for entry in matching if entry.covers(cell)), None)
+    return next((entry for entry in matching if entry.covers(cell) and (entry.loses or not loses)), None)
 
 
 def load(path: Path) -> tuple[KnownFinding, ...]:
@@ -53,10 +57,12 @@ def load(path: Path) -> tuple[KnownFinding, ...]:
     validator.reject_unknown(root, ("known",))
     entries = []
     for node in root["known"].elements:
-        validator.reject_unknown(node, (*_REQUIRED, "cells"))
+        validator.reject_unknown(node, (*_REQUIRED, "cells", "loses"))
         for key, advice in _REQUIRED.items():
             validator.require(node, key, advice)
-        values = validator.read_all(node, {"finding": _key, "issue": _issue, "reason": fields.text})
+        values = validator.read_all(
+            node, {"finding": _key, "issue": _issue, "reason": fields.text, "loses": fields.flag}
+        )
         if "cells" in node.keys:
             values["cells"] = tuple(validator.read(each, fields.text) for each in node["cells"].elements)
         entries.append(values)

@@ -13,7 +13,7 @@ Shards never write the same record, so copying their folders over each other mer
 
 import hashlib
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
@@ -62,8 +62,12 @@ def read(folder: Path) -> Night:
     journals = {path: list(_runs(path, damaged)) for path in _regular(folder, JOURNALS)}
     for shard in shards:
         path = _journal(folder, shard)
-        if (found := len(journals.get(path, ()))) < shard.runs:
+        if (found := _count(journals.get(path, ()), shard)) < shard.runs:
             damaged.append(f"{path}: holds only {found} of {plural(shard.runs, 'run')}")
+        elif shard.missing:
+            damaged.append(f"{path}: had lost {plural(shard.missing, 'run')} when the night resumed")
+        elif shard.finished and path in journals and json_lines.is_torn(path):
+            damaged.append(f"{path}: its last line is incomplete")
     runs = (run for journal in journals.values() for run in journal)
     return Night(
         name=escaped(folder.name),
@@ -72,6 +76,11 @@ def read(folder: Path) -> Night:
         shortest=tuple(_records(folder, f"{SHORTEST}/*.json", Shortest, damaged)),
         damaged=tuple(damaged),
     )
+
+
+def missing_runs(folder: Path, shard: Shard) -> int:
+    """Return how many runs a shard's journal has lost. A second run of their seeds might miss a violation."""
+    return max(0, shard.runs - _count(_runs(_journal(folder, shard), []), shard))
 
 
 def save_shard(folder: Path, shard: Shard) -> None:
@@ -117,6 +126,12 @@ def _shard_file(folder: Path, shard: Shard) -> Path:
 
 def _journal(folder: Path, shard: Shard) -> Path:
     return _shard_file(folder, shard).with_suffix(".jsonl")
+
+
+def _count(runs: Iterable[NightRun], shard: Shard) -> int:
+    """Count the different runs of planned cells. A damaged line can still be well-formed."""
+    planned = {cell.name for cell in shard.cells}
+    return len({(run.cell, run.summary.seed) for run in runs if run.cell in planned})
 
 
 def _regular(folder: Path, pattern: str) -> list[Path]:

@@ -21,6 +21,7 @@ from harness.nights.plan import NightPlan
 from harness.nights.records import Shard
 from harness.ownership import Manifest
 from harness.record import commits, run_folder
+from harness.verify.fingerprint import Fingerprints
 
 RESUME_WITHIN = timedelta(hours=12)
 """An unnamed night resumes only within this time. Otherwise the rest of its budget would replace a whole night."""
@@ -53,6 +54,7 @@ def open_shard(
         of=part[1],
         plan=plan.name,
         digest=hashlib.sha256(msgspec.json.encode((plan.cells, harness))).hexdigest()[:16],
+        tested=Fingerprints().of(*(each.scenario for each in plan.cells)),
         harness=harness,
         cells=tuple(each.cell for each in plan.cells),
         fixed_seeds={each.name: each.fixed_seeds for each in plan.cells},
@@ -65,14 +67,16 @@ def open_shard(
     with locked(root, "shared", wait=True), files.storing(root):
         folder = root / (name or _unfinished(root, shard) or _new_name(root, now))
         for old in _make_room(folder, shard):
+            if old.tested != shard.tested or (old.number == shard.number and old.digest != shard.digest):
+                raise UsageError(
+                    f"{folder}: the plan, a build, an adapter or Acked has changed since this night began; "
+                    "name another --night"
+                )
             if old.number == shard.number:
-                if old.digest != shard.digest:
-                    raise UsageError(
-                        f"{folder}: the plan or a commit has changed since this night began; name another --night"
-                    )
                 shard = replace(old, known=plan.known, allow_skipped=plan.allow_skipped, updated=now)
                 if not old.finished:
-                    shard = replace(shard, starts=old.starts + 1, budget_s=plan.budget_s)
+                    missing = max(old.missing, night_folder.missing_runs(folder, old))
+                    shard = replace(shard, starts=old.starts + 1, missing=missing, budget_s=plan.budget_s)
         try:
             with files.storing(folder):
                 ownership.begin(folder, f"shard-{shard.number}-of-{shard.of}.")
@@ -131,7 +135,7 @@ def _make_room(folder: Path, shard: Shard) -> tuple[Shard, ...]:
 def _unfinished(root: Path, new: Shard) -> str | None:
     for folder in [each for each in night_folder.nights_in(root) if Manifest(each).original][-1:]:
         for old in night_folder.shards_in(folder):
-            same = (old.of, old.digest) == (new.of, new.digest)
+            same = (old.of, old.digest, old.tested) == (new.of, new.digest, new.tested)
             if same and not old.finished and new.started - old.updated < RESUME_WITHIN:
                 return folder.name
     return None

@@ -9,12 +9,14 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from harness.api.machine import describe_deaths
 from harness.nights.known import KnownFinding, entry_for
-from harness.nights.past import Past, by_cell
+from harness.nights.past import Past, by_cell, lost_in
 from harness.nights.records import Night, NightCell, NightRun
-from harness.nights.states import CellState, judged, state_of, unexcused, violations
+from harness.nights.states import CellState, excuse, judged, loses, state_of, unexcused, violations
 from harness.record.causes import RootCause, gravest_title
-from harness.record.summary import RunSummary
+from harness.record.summary import Certainty, RunSummary
+from harness.report import certainty
 from harness.text import brief, plural
 from harness.verdict import Verdict, merge
 
@@ -33,11 +35,15 @@ class CellOutcome(NightCell, frozen=True, kw_only=True):
     missed_seeds: tuple[int, ...] = ()
     """The fixed seeds that had no run."""
     build: str
+    certainty: Certainty
     example: RunSummary | None
 
 
 class NightFinding(Struct, frozen=True, kw_only=True):
-    """The violations of one night that share a key and a system. The paths start at the folder of all nights."""
+    """The violations of one night that share a key and a system. The paths start at the folder of all nights.
+
+    `lost` counts the lost writes of the runs in which this finding lost some.
+    """
 
     key: str
     system: str
@@ -45,6 +51,7 @@ class NightFinding(Struct, frozen=True, kw_only=True):
     sentence: str
     since: str
     runs: int
+    lost: int
     cells: tuple[str, ...]
     known: KnownFinding | None
     shortest: str | None
@@ -59,7 +66,16 @@ class KnownOutcome(KnownFinding, frozen=True, kw_only=True):
 class NightChange(Struct, frozen=True):
     """A difference from the nights before. `subject` is a finding's key, a cell, a system, or "acked"."""
 
-    kind: Literal["new finding", "finding gone", "worse", "better", "version", "cell added", "cell removed"]
+    kind: Literal[
+        "new finding",
+        "first loss",
+        "finding gone",
+        "worse",
+        "better",
+        "version",
+        "cell added",
+        "cell removed",
+    ]
     subject: str
     sentence: str
 
@@ -68,6 +84,8 @@ class NightResult(Struct, frozen=True, kw_only=True):
     """The output of `acked nightly --json`, and the content of `night.json`.
 
     Known findings don't count for the verdict. Each of the `gaps`, such as a missing shard, rules out a pass.
+    `damaged` says that a record could not be read, which may hide a violation. `writes`, `lost` and `failovers`
+    are the sums over the `certainty` of the cells.
     """
 
     night: str
@@ -80,12 +98,17 @@ class NightResult(Struct, frozen=True, kw_only=True):
     budget_s: float
     resumed: int
     runs: int
+    writes: int
+    lost: int
+    failovers: int
     previous: str | None
     changes: tuple[NightChange, ...]
     findings: tuple[NightFinding, ...]
     known: tuple[KnownOutcome, ...]
     cells: tuple[CellOutcome, ...]
     gaps: tuple[str, ...]
+    damaged: bool
+    warnings: tuple[str, ...]
 
 
 def conclude(night: Night, before: Past, *, shard: tuple[int, Sequence[str]] | None = None) -> NightResult:
@@ -97,7 +120,12 @@ def conclude(night: Night, before: Past, *, shard: tuple[int, Sequence[str]] | N
     runs = by_cell(night.runs)
     cells = [_cell(cell, runs[cell.name], night, after) for cell in night.cells if cell.name in names]
     cells = list(_with_waiting(cells, before))
-    gaps = (*_gaps(night, shard[0] if shard else None), *_not_repeated(cells, night, after))
+    gaps = (
+        *_gaps(night, shard[0] if shard else None),
+        *_mixed_builds(night),
+        *_not_repeated(cells, night, after),
+        *(f"the last night may have had a failing seed: {each}" for each in before.damaged),
+    )
     allow_skipped = any(each.allow_skipped for each in night.shards)
     left_out = (CellState.WAITING, CellState.SKIPPED) if allow_skipped else (CellState.WAITING,)
     verdicts = [cell.state.verdict for cell in cells if cell.state not in left_out]
@@ -113,12 +141,19 @@ def conclude(night: Night, before: Past, *, shard: tuple[int, Sequence[str]] | N
         budget_s=max(each.budget_s for each in night.shards),
         resumed=sum(each.starts - 1 for each in night.shards),
         runs=len(night.runs),
+        writes=sum(cell.certainty.writes for cell in cells),
+        lost=sum(cell.certainty.lost for cell in cells),
+        failovers=sum(cell.certainty.failovers for cell in cells),
         previous=before.nights[-1] if before.nights else None,
-        changes=tuple(_changes(cells, findings, before, after)) if before.nights else (),
+        changes=(*_first_losses(night, before, after), *_changes(cells, findings, before, after))
+        if before.nights
+        else (),
         findings=tuple(findings),
         known=tuple(_known(entry, night, after) for entry in night.known),
         cells=tuple(sorted(cells, key=lambda cell: cell.state.rank())),
         gaps=gaps,
+        damaged=bool(night.damaged or before.damaged),
+        warnings=tuple(_warnings(night)),
     )
 
 
@@ -142,6 +177,7 @@ def _cell(cell: NightCell, runs: Sequence[NightRun], night: Night, after: Past) 
         seconds=round(sum(run.seconds for run in runs), 1),
         missed_seeds=tuple(s for s in night.shards[0].fixed_seeds.get(cell.name, ()) if s not in seeds),
         build=after.builds[cell.name] if any(judged(run) or violations(run) for run in runs) else "",
+        certainty=certainty.of(run.summary for run in runs),
         example=next((shown(run, known) for run in runs if state_of([run], known) is state), None),
     )
 
@@ -172,23 +208,48 @@ def _gaps(night: Night, only: int | None) -> Iterator[str]:
     yield from night.damaged
 
 
+def _mixed_builds(night: Night) -> Iterator[str]:
+    """Name the changes that no start could see beforehand: between shards, and on other hosts."""
+    if len({shard.harness for shard in night.shards}) > 1:
+        yield f"the shards ran different versions of Acked: {night.harness}"
+    builds = defaultdict(set)
+    for run in night.runs:
+        if server := run.summary.server:
+            builds[f"{server.program} on {run.summary.machines} machines"].add(server.sha256)
+        if run.summary.version:
+            builds[f"the server of {run.cell}"].add(run.summary.version)
+    if any(shard.starts > 1 for shard in night.shards):
+        yield from (f"{name} changed during the night" for name, seen in builds.items() if len(seen) > 1)
+
+
+def _warnings(night: Night) -> Iterator[str]:
+    """Yield what the pages of the runs warn of, each text once."""
+    cells = defaultdict(list)
+    for run in night.runs:
+        for text in (*run.summary.warnings, *describe_deaths(run.summary.deaths)):
+            cells[text].append(run.cell)
+    for text, names in cells.items():
+        where = names[0] if len(set(names)) == 1 else plural(len(set(names)), "cell")
+        yield f"{plural(len(names), 'run')} in {where}: {text}"
+
+
 def _not_repeated(cells: Sequence[CellOutcome], night: Night, after: Past) -> Iterator[str]:
     """Name the earlier failures of the cells that pass only because the failing seed had no run."""
     passing = {cell.name for cell in cells if cell.state.verdict is Verdict.HOLDS}
     for (cell, key), each in after.open.items():
-        if cell in passing and not entry_for(night.known, key, cell):
+        if cell in passing and not entry_for(night.known, key, cell, loses=each.loses):
             yield f"seed {each.seed} of {cell} had shown {key}, and did not run again"
 
 
 def _findings(night: Night, after: Past) -> Iterator[NightFinding]:
     systems = {cell.name: cell.system for cell in night.cells}
-    groups: dict[tuple[str, str, KnownFinding | None], list[tuple[str, RootCause]]] = defaultdict(list)
+    groups: dict[tuple[str, str, KnownFinding | None], list[tuple[NightRun, RootCause]]] = defaultdict(list)
     for run in night.runs:
         for cause in violations(run):
-            entry = entry_for(night.known, cause.key, run.cell)
-            groups[systems[run.cell], cause.key, entry].append((run.cell, cause))
+            entry = excuse(run, cause.key, night.known)
+            groups[systems[run.cell], cause.key, entry].append((run, cause))
     for (system, key, entry), found in groups.items():
-        cells, first = tuple(dict.fromkeys(cell for cell, _ in found)), found[0][1]
+        cells, first = tuple(dict.fromkeys(run.cell for run, _ in found)), found[0][1]
         yield NightFinding(
             key=key,
             system=system,
@@ -196,6 +257,7 @@ def _findings(night: Night, after: Past) -> Iterator[NightFinding]:
             sentence=brief(first.sentence),
             since=min((after.open[cell, key].since for cell in cells), key=after.nights.index),
             runs=len(found),
+            lost=sum(run.summary.lost or 0 for run, _ in found if loses(run, key)),
             cells=cells,
             known=entry,
             shortest=after.shortest_file(system, key),
@@ -210,6 +272,15 @@ def _known(entry: KnownFinding, night: Night, after: Past) -> KnownOutcome:
     still_open = any(cell in cells and entry_for([entry], key, cell) for cell, key in after.open)
     tested = cells and cells <= {run.cell for run in night.runs if judged(run)} and not still_open
     return KnownOutcome(**asdict(entry), state="no longer occurs" if tested else "was not tested")
+
+
+def _first_losses(night: Night, before: Past, after: Past) -> Iterator[NightChange]:
+    """A first loss is a change, even if it is permitted or known. So is the first loss that is not permitted."""
+    for cell, runs in by_cell(night.runs).items():
+        if after.lost.get(cell) != before.lost.get(cell):
+            lost = plural(sum(map(lost_in, runs)), "acknowledged write")
+            first = "beyond what the contract permits " if cell in before.lost else ""
+            yield NightChange("first loss", cell, f"{cell} lost writes {first}for the first time: {lost}.")
 
 
 def _changes(

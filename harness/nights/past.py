@@ -7,13 +7,17 @@ from msgspec import Struct
 
 from harness.nights import night_folder
 from harness.nights.records import Night, NightRun, Shortest
-from harness.nights.states import CellState, judged, state_of, violations
+from harness.nights.states import CellState, judged, loses, state_of, violations
 
 
 class OpenFinding(Struct, frozen=True, kw_only=True):
-    """A finding in one cell. It stays open until its `seed` is judged again in a night that does not show it."""
+    """A finding in one cell. It stays open until its `seed` is judged again in a night that does not show it.
+
+    If the finding `loses` writes, the seed is one that lost some.
+    """
 
     seed: int
+    loses: bool
     since: str
 
 
@@ -26,6 +30,10 @@ class Past(Struct, kw_only=True):
     tested_at: dict[str, float] = {}
     states: dict[str, CellState] = {}
     builds: dict[str, str] = {}
+    lost: dict[str, bool] = {}
+    """The cells that have ever lost writes, each with whether the contract permitted all of these losses."""
+    damaged: tuple[str, ...] = ()
+    """What could not be read of the last night."""
     open: dict[tuple[str, str], OpenFinding] = {}
     """By cell and key."""
     shortest: dict[tuple[str, str], tuple[str, Shortest]] = {}
@@ -34,19 +42,24 @@ class Past(Struct, kw_only=True):
     def add(self, night: Night) -> None:
         """Take in the next night."""
         self.nights.append(night.name)
-        self.harness = night.harness
+        self.harness, self.damaged = night.harness, night.damaged
         self.planned = tuple(cell.name for cell in night.cells)
         for cell, runs in by_cell(night.runs).items():
             self.tested_at[cell] = runs[0].started.timestamp()
             self.states[cell] = state_of(runs, night.known)
             self.builds.update((cell, build_of(run)) for run in runs if judged(run) or violations(run))
+            for each in (run.summary for run in runs if lost_in(run)):
+                permitted = (each.lost or 0) == (each.permitted or 0)
+                self.lost[cell] = self.lost.get(cell, True) and permitted
         repeated = {(run.cell, run.summary.seed) for run in night.runs if judged(run)}
         before = self.open
         self.open = {at: each for at, each in before.items() if (at[0], each.seed) not in repeated}
         for run in night.runs:
             for at in ((run.cell, cause.key) for cause in violations(run)):
                 since = before[at].since if at in before else night.name
-                self.open.setdefault(at, OpenFinding(seed=run.summary.seed, since=since))
+                found = OpenFinding(seed=run.summary.seed, loses=loses(run, at[1]), since=since)
+                if at not in self.open or found.loses > self.open[at].loses:
+                    self.open[at] = found
         for new in night.shortest:
             _, old = self.shortest.get((new.system, new.key), ("", new))
             if new.complete or new.size <= old.size:
@@ -76,6 +89,12 @@ def by_cell(runs: Iterable[NightRun]) -> defaultdict[str, list[NightRun]]:
     for run in runs:
         grouped[run.cell].append(run)
     return grouped
+
+
+def lost_in(run: NightRun) -> int:
+    """Return the number of writes that a run lost, in its first try too."""
+    first = run.summary.first_try
+    return (run.summary.lost or 0) + ((first.lost or 0) if first else 0)
 
 
 def build_of(run: NightRun) -> str:

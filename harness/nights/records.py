@@ -57,14 +57,16 @@ class Shard(Struct, frozen=True, kw_only=True):
     """The part of a night that one process runs. A night that is not split has the single shard 1 of 1.
 
     `cells` lists the cells of all shards, so that a missing shard shows. `harness` is the version of Acked, with
-    the commit if Acked runs from a checkout. `digest` covers everything that must stay the same for the shard to
-    resume. `starts` is above 1 after a resume. The journal must hold at least `runs` runs.
+    the commit if Acked runs from a checkout. `digest` covers everything that the plan must keep for the shard to
+    resume, and `tested` is the fingerprint of the code. `starts` is above 1 after a resume. The journal must hold
+    at least `runs` runs. `missing` counts the runs that it had lost when the shard resumed.
     """
 
     number: int = 1
     of: Annotated[int, Meta(ge=1, le=9999)] = 1
     plan: str
     digest: str = ""
+    tested: str = ""
     harness: str
     cells: tuple[NightCell, ...]
     fixed_seeds: Mapping[str, tuple[int, ...]] = {}
@@ -75,6 +77,7 @@ class Shard(Struct, frozen=True, kw_only=True):
     finished: bool = False
     starts: int = 1
     runs: int = 0
+    missing: int = 0
     budget_s: float
     spent_s: float = 0.0
     shrinking_s: float = 0.0

@@ -37,7 +37,12 @@ def lines(result: NightResult, root: Path) -> Iterator[str]:
     for title, items in (*others, changes):
         if items:
             yield from ("", title, *(f"  {item}" for item in items))
-    yield from ("", _about(result))
+    yield from ("", _about(result), tally(result))
+
+
+def tally(result: NightResult) -> str:
+    """Return the writes, the losses and the failovers of all cells. Different systems get no common bound."""
+    return f"{result.lost:,} of {result.writes:,} writes lost over {plural(result.failovers, 'failover')}"
 
 
 def clock(seconds: float) -> str:
@@ -67,7 +72,7 @@ def _case(cell: CellOutcome, result: NightResult) -> ET.Element:
 
 def _markdown(result: NightResult) -> Iterator[str]:
     yield markdown.title(result.verdict, result.headline)
-    yield markdown.text(_about(result))
+    yield markdown.text(f"{_about(result)}. {tally(result)}.")
     for title, items in _sections(result, Path()):
         if items:
             yield from (f"### {markdown.text(title)}", markdown.bullets(items))
@@ -102,12 +107,27 @@ def _sections(result: NightResult, root: Path) -> Iterator[tuple[str, list[str]]
     missed = (cell for cell in result.cells if cell.missed_seeds and cell.state.verdict is Verdict.HOLDS)
     yield "Fixed seeds that did not run", [f"{c.name}: {', '.join(map(str, c.missed_seeds))}" for c in missed]
     yield "Gaps that rule out a pass", list(result.gaps)
+    yield "Certainty", list(_certainty(result))
+    yield "Warnings", list(result.warnings)
+
+
+def _certainty(result: NightResult) -> Iterator[str]:
+    by_cell = {cell.name: cell.certainty for cell in result.cells if cell.runs}
+    shared = overview.shared_weaknesses(by_cell)
+    for name, sure in by_cell.items():
+        own = (each for each in sure.weaknesses if each not in shared)
+        yield " ".join((f"{name}: {sure.sentence or sure.tally}.", *own))
+    if shared:
+        yield " ".join(("Every cell:", *shared))
 
 
 def _finding(finding: NightFinding, root: Path) -> Iterator[str]:
     yield f"{finding.title}. {finding.sentence}".strip()
     where = f"{plural(finding.runs, 'run')} in {plural(len(finding.cells), 'cell')} of {finding.system}"
     yield f"{where}, since the night {finding.since}."
+    if finding.lost:
+        rule = "" if finding.known else " Only a known finding with `loses: true` excuses a loss."
+        yield f"These runs lost {plural(finding.lost, 'acknowledged write')}.{rule}"
     if finding.known:
         yield f"{finding.known.issue}: {finding.known.reason}"
     if finding.shortest:

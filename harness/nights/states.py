@@ -50,12 +50,24 @@ def violations(run: NightRun) -> list[RootCause]:
     return list(first.values())
 
 
+def loses(run: NightRun, key: str) -> bool:
+    """Return whether the violation with this key lost writes. A loss that no cause claims counts for all."""
+    summary = run.summary
+    losing = {c.key for c in summary.causes if c.lost_write is not None and c.verdict is not Verdict.HOLDS}
+    return key in losing if losing else (summary.lost or 0) > (summary.permitted or 0)
+
+
+def excuse(run: NightRun, key: str, known: Sequence[KnownFinding]) -> KnownFinding | None:
+    """Return the entry that excuses a violation of a run, if there is one."""
+    return entry_for(known, key, run.cell, loses=loses(run, key))
+
+
 def unexcused(run: NightRun, known: Sequence[KnownFinding]) -> list[RootCause]:
     """Return the causes of a run except the known violations, the gravest first."""
     return [
         cause
         for cause in run.summary.causes
-        if cause.verdict is not Verdict.VIOLATED or not entry_for(known, cause.key, run.cell)
+        if cause.verdict is not Verdict.VIOLATED or not excuse(run, cause.key, known)
     ]
 
 

@@ -45,6 +45,19 @@ class Stretch(Struct, frozen=True, kw_only=True):
     round_trip_s: float | None
 
 
+class Outage(Struct, frozen=True, kw_only=True):
+    """A time in which the clients called, and the system acknowledged no write.
+
+    `faults` names the faults that were active, such as "kill of n1". An outage has not `ended` if the system never
+    acknowledged a write again without an operator. `seconds` then reaches to the clients' last call.
+    """
+
+    from_ns: int
+    seconds: float
+    faults: tuple[str, ...]
+    ended: bool
+
+
 class FaultTally(Struct, frozen=True, kw_only=True):
     """What became of the planned faults. A list names a fault once for each step of the plan.
 
@@ -61,10 +74,10 @@ class FaultTally(Struct, frozen=True, kw_only=True):
 class RunResult(Struct, frozen=True, kw_only=True):
     """The verdict and the figures of a run.
 
-    `skipped` names a missing ability, and `error` a failure of the harness or a node. `rto` is the time in
-    seconds from the first fault that stopped writes to the next acknowledgement. `looked_for` counts the
-    acknowledged writes that the final reads covered. If that is 0, then `lost`, `permitted`, `forbidden` and
-    `rpo` are None.
+    `skipped` names a missing ability, and `error` a failure of the harness or a node. `rto` is the length in
+    seconds of the longest outage since the first fault. It is None if there was none, or if one never ended.
+    `looked_for` counts the acknowledged writes that the final reads covered. If that is 0, then `lost`,
+    `permitted`, `forbidden` and `rpo` are None.
 
     A failover counts in `failovers` only if the old primary acknowledged writes until the fault and stayed away,
     and the final reads come from its successor.
@@ -95,6 +108,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
     forbidden: int | None = None
     rpo: Rpo | None = None
     rto: float | None = None
+    outages: tuple[Outage, ...] = ()
     failovers: int = 0
     latency: Latency = Latency()
     stretches: tuple[Stretch, ...] = ()

@@ -11,7 +11,7 @@ from harness.api.checker import CheckResult
 from harness.api.machine import Death
 from harness.api.system import ServerOrigin
 from harness.record.causes import RootCause
-from harness.record.result import FaultTally, Latency, Rpo, RunResult
+from harness.record.result import FaultTally, Latency, Outage, Rpo, RunResult
 from harness.verdict import NOT_JUDGED, Verdict
 
 
@@ -100,6 +100,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     forbidden: int | None
     rpo: Rpo | None
     rto: float | None
+    outages: tuple[Outage, ...] = ()
     failovers: int = 0
     latency: Latency
     checks: tuple[CheckLine, ...]

@@ -77,7 +77,8 @@ def of_run(run: RunSummary) -> bytes:
     about = " · ".join(filter(None, (run.name, system, f"mode {run.mode}", run.machines, f"seed {run.seed}")))
     figures = table(_FIGURES, [_figures(run)]) if run.checks else ""
     sure = "### Certainty", *_certainty(certainty.of([run]))
-    return document((*_causes(run, about), bullets(run.warnings), figures, *sure, *_checks(run)))
+    outages = bullets(summary_text.outages(run.outages))
+    return document((*_causes(run, about), bullets(run.warnings), figures, outages, *sure, *_checks(run)))
 
 
 def of_history(checked: HistorySummary) -> bytes:

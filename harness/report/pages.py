@@ -59,6 +59,7 @@ def _engine() -> jinja2.Environment:
         seconds=summary_text.seconds,
         milliseconds=summary_text.milliseconds,
         rpo=summary_text.rpo,
+        outages=summary_text.outages,
         losses=summary_text.losses,
         lost=summary_text.lost,
         clock=lambda at_ns: "-" if at_ns is None else f"{at_ns / 1e9:.3f} s",

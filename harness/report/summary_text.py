@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from harness.api.checker import CheckResult
 from harness.api.machine import describe_deaths
 from harness.judge.checking import Judgement
-from harness.record.result import Rpo, RunResult
+from harness.record.result import Outage, Rpo, RunResult
 from harness.record.summary import FirstTry, RunSummary, summarise
 from harness.report import certainty
 from harness.text import brief, plural
@@ -13,6 +13,9 @@ from harness.verdict import NOT_JUDGED, Verdict
 
 NOT_LOOKED_FOR = "not looked for"
 """Replaces the number of losses when no final read covered any acknowledged write."""
+
+MOST_OUTAGES = 10
+"""A summary lists this many outages. The page and the JSON have all of them."""
 
 
 def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
@@ -39,6 +42,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         yield f"  {losses(result)}, {plural(result.failovers, 'failover')}"
         latency = f"p50 {milliseconds(result.latency.p50)}, p99 {milliseconds(result.latency.p99)}"
         yield f"  RPO {rpo(result.rpo)}; RTO {seconds(result.rto)}; latency {latency}"
+        yield from (f"  {line}" for line in outages(result.outages))
         yield from (_checks_by_outcome if short else check_lines)(result.checks)
         yield from certainty_lines([summarise(result, folder=None)])
     yield from (f"  warning: {warning}" for warning in result.warnings)
@@ -123,6 +127,18 @@ def without_failover(modes: Mapping[str, str], *, expected: bool) -> Iterator[st
     for mode, why in modes.items():
         doubt = "inconclusive, because " if expected else ""
         yield f"{mode}: {doubt}no failover counted; {why}"
+
+
+def outages(found: Sequence[Outage], most: int | None = MOST_OUTAGES) -> Iterator[str]:
+    """Yield a line for each outage, the gravest first."""
+    listed = sorted(found, key=lambda each: (each.ended, -each.seconds))[:most]
+    for each in listed:
+        length = (
+            f"of {seconds(each.seconds)}" if each.ended else f"without an end (over {seconds(each.seconds)})"
+        )
+        yield f"outage {length} from {each.from_ns / 1e9:.3f} s: {'; '.join(each.faults) or 'no fault was active'}"
+    if more := len(found) - len(listed):
+        yield f"and {plural(more, 'shorter outage')}"
 
 
 def rpo(value: Rpo | None) -> str:

@@ -18,7 +18,7 @@ from harness.run.context import RunContext
 from harness.run.faults import INJECT_S
 from harness.run.readiness import DataGone, Settling, settle, write_until_acknowledged
 from harness.run.session import Session, own_session
-from harness.run.status import ask, extremes, primary_of
+from harness.run.status import ask, extremes, primary_of, silences
 from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep
 
@@ -50,6 +50,8 @@ async def _recover(run: RunContext) -> None:
         except NodeError as error:
             state.recovered, state.survivor = False, error.node if isinstance(error, DataGone) else None
             run.doubt(str(error))
+    if state.unsettled and not run.simulated:  # a request would change a simulated history
+        run.doubt((await silences(run.system, run.nodes)).removeprefix("; "))
 
 
 async def _write_again(run: RunContext, session: Session, *, rescued: bool = False) -> tuple[str, float]:

@@ -111,13 +111,14 @@ async def sample(run: RunContext, file: LineFile) -> None:
     A node has at most one open request, and a silent node does not delay the samples of the others.
     """
     meter, asked = LagMeter(), dict[str, asyncio.Task[NodeStatus | None]]()
+    reported: set[type] = set()
     await run.started.wait()
     try:
         while True:
             began_ns = run.clock.now_ns()
             for node in run.cluster.machines:
                 if node not in asked:
-                    asked[node] = asyncio.create_task(_answer(run, node))
+                    asked[node] = asyncio.create_task(_answer(run, node, reported))
             await asyncio.wait(asked.values(), timeout=EVERY_S)
             answers = {node: asked.pop(node).result() for node in run.cluster.machines if asked[node].done()}
             samples = tuple(meter.samples(began_ns, answers))
@@ -130,9 +131,13 @@ async def sample(run: RunContext, file: LineFile) -> None:
         await together(cancel_and_wait(task) for task in asked.values())
 
 
-async def _answer(run: RunContext, node: str) -> NodeStatus | None:
-    """Return a node's status. A defect of the adapter gives None, because a sample must not end a run."""
-    with contextlib.suppress(Exception):
+async def _answer(run: RunContext, node: str, reported: set[type]) -> NodeStatus | None:
+    """Return a node's status. A sample must not end a run, so a defect of the adapter gives only a warning."""
+    try:
         status = await ask_when_free(run.system, node)
-        return msgspec.convert(msgspec.to_builtins(status), NodeStatus)
-    return None
+        return None if status is None else msgspec.convert(msgspec.to_builtins(status), NodeStatus)
+    except Exception as error:  # the system's code may raise anything
+        if type(error) not in reported:
+            reported.add(type(error))
+            run.warn(f"the adapter's `status` failed for {node} with {type(error).__name__}", error)
+        return None

@@ -58,7 +58,9 @@ async def silences(system: System, nodes: Iterable[str]) -> str:
         try:
             await asyncio.wait_for(system.status(node), ANSWER_S)
         except Exception as error:  # the system may not have been started, and its code may raise anything
-            return f"; no status from {node}: {str(error).removeprefix(f'{node}: ') or 'timed out'}"
+            expected = isinstance(error, NodeError | TimeoutError)
+            reason = (str(error).removeprefix(f"{node}: ") or "timed out") if expected else repr(error)
+            return f"; no status from {node}: {reason}"
         return ""
 
     return "".join(await together(map(why, nodes)))

@@ -10,13 +10,14 @@ from pathlib import PurePath
 
 from msgspec import Struct
 
-from harness.nights.known import KnownFinding
+from harness.nights.known import KnownFinding, entry_for
 from harness.nights.outcome import KnownOutcome, NightChange, shown
 from harness.nights.past import build_of
 from harness.nights.records import NightRun, Shortest
 from harness.nights.states import CellState, state_of, violations
 from harness.record.causes import RootCause
-from harness.report import summary_text
+from harness.record.summary import Certainty
+from harness.report import certainty, summary_text
 from harness.search.selftest import SelfTest
 from harness.verdict import Verdict
 from harness.verify.track_record import TrackRecord
@@ -57,6 +58,7 @@ class CellMark(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     rto: float | None = None
     p99: float | None = None
     examples: tuple[RunLink, ...] = ()
+    certainty: Certainty | None = None
 
 
 class KeySighting(Struct, frozen=True, kw_only=True):
@@ -73,7 +75,7 @@ class RunBatch(Struct, frozen=True, kw_only=True):
     """One folder among the results. `kind` is `NIGHT` or the name of a command; `about` is the plan or the argv.
 
     `kept` has the folders of the linked runs that still exist, by id. `facts` is for `comparing.unpacked`. `open`
-    lists cell and key of the findings that are open after a night.
+    has cell and key of the findings that are open after a night, and says whether each lost writes.
     """
 
     id: str
@@ -87,6 +89,9 @@ class RunBatch(Struct, frozen=True, kw_only=True):
     headline: str
     tested: str = ""
     """The systems and their machines."""
+    tally: str = ""
+    """The writes, the losses and the failovers of a night."""
+    warnings: tuple[str, ...] = ()
     gaps: tuple[str, ...] = ()
     missed_seeds: Mapping[str, tuple[int, ...]] = {}
     marks: tuple[CellMark, ...] = ()
@@ -97,7 +102,7 @@ class RunBatch(Struct, frozen=True, kw_only=True):
     previous: str | None = None
     changes: tuple[NightChange, ...] = ()
     known: tuple[KnownOutcome, ...] = ()
-    open: frozenset[tuple[str, str]] = frozenset()
+    open: Mapping[tuple[str, str], bool] = {}
     selftest: SelfTest | None = None
     track_record: TrackRecord | None = None
     precision: int = _SECOND
@@ -119,6 +124,10 @@ class RunBatch(Struct, frozen=True, kw_only=True):
     def runs(self) -> int:
         """The number of runs."""
         return sum(mark.runs for mark in self.marks)
+
+    def excuse(self, cell: str, key: str) -> KnownFinding | None:
+        """Return the entry that excuses a finding as it stands after this night, if there is one."""
+        return entry_for(self.known, key, cell, loses=self.open.get((cell, key), False))
 
 
 def precision(start: datetime, starts: Sequence[str]) -> int:
@@ -174,6 +183,7 @@ def mark(
         rto=median(run.summary.rto for run in comparable),
         p99=median(run.summary.latency.p99 for run in comparable),
         examples=tuple(link for link, _ in ranked[:MOST_EXAMPLES]),
+        certainty=certainty.of(run.summary for run in runs),
     )
 
 

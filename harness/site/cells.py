@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from harness.nights.known import entry_for
 from harness.nights.states import CellState
 from harness.site.batches import CellMark, RunBatch, RunLink
 from harness.text import plural
@@ -99,7 +98,7 @@ def _history(name: str, nights: Sequence[CellNight], *, planned: bool) -> CellHi
     bad, evidence = (_UNJUDGED, tested) if state in _UNJUDGED else ({state, CellState.FAILING}, judged)
     keys = set[str]()  # a night in which these findings were still known was not a good night
     if state is CellState.FAILING:
-        keys = {key for key in judged[0].keys if not entry_for(judged[0].night.known, key, name)}
+        keys = {key for key in judged[0].keys if not judged[0].night.excuse(name, key)}
     length = len(list(itertools.takewhile(lambda each: each.mark.state in bad or keys & each.keys, evidence)))
     if state in _GOOD or not length:
         return CellHistory(name=name, nights=nights, planned=planned, state=state, note=note)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from harness.nights.known import KnownFinding, entry_for
+from harness.nights.known import KnownFinding
 from harness.nights.records import Shortest
 from harness.site.batches import NIGHT, KeySighting, RunBatch
 
@@ -98,7 +98,7 @@ def _rank(each: GroupInCell | FindingGroup) -> int:
 
 def _in_cell(occurrences: Sequence[Occurrence], night: RunBatch | None) -> GroupInCell:
     name, key = occurrences[0].sighting.cell, occurrences[0].sighting.cause.key
-    known = entry_for(night.known, key, name) if night else None
+    known = night.excuse(name, key) if night else None
     if all(each.batch.kind != NIGHT for each in occurrences):
         state = GroupState.OUTSIDE
     elif night is None:

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from harness.errors import DamagedError
 from harness.history import json_lines
 from harness.nights import night_folder, outcome, reports, shortening
-from harness.nights.known import entry_for
 from harness.nights.past import Past, by_cell
 from harness.nights.records import NightRun
 from harness.nights.states import CellState, violations
@@ -85,13 +84,15 @@ class BatchReader:
             harness=result.harness,
             verdict=result.verdict,
             headline=result.headline,
+            tally=reports.tally(result),
+            warnings=result.warnings,
             gaps=result.gaps,
             missed_seeds={cell.name: cell.missed_seeds for cell in result.cells if cell.missed_seeds},
             shortest=night.shortest,
             previous=result.previous,
             changes=result.changes,
             known=result.known,
-            open=frozenset(past.open),
+            open={at: each.loses for at, each in past.open.items()},
         )
         runs = by_cell(night.runs)
         waiting = {
@@ -179,7 +180,7 @@ class BatchReader:
         scenarios = {
             name: self._optional(Path(folder, SCENARIO_FILE), Scenario) for name, folder in kept.items()
         }
-        unresolved = {cell for cell, key in batch.open if not entry_for(batch.known, key, cell)}
+        unresolved = {cell for cell, key in batch.open if not batch.excuse(cell, key)}
         marks = [
             replace(batches.mark(cell, each, batch.known, kept), unresolved=cell in unresolved)
             for cell, each in cells

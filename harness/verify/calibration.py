@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from harness import files, plugins
-from harness.errors import UsageError
+from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
 from harness.jargon import plain
 from harness.record.result import RunResult
@@ -24,6 +24,7 @@ from harness.scenario.overrides import Override
 from harness.scenario.problems import hint
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict, merge
+from harness.verify.fingerprint import Fingerprints
 from harness.verify.matrix import Cell
 from harness.verify.verification import CellResult
 
@@ -55,7 +56,7 @@ class KnownBehaviour(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class CalibrationRun(Struct, frozen=True, kw_only=True):
-    """A line of the journal. `digest` identifies the case's files, so a changed case is run again."""
+    """A line of the journal. `digest` identifies the case and the code, so a change makes it run again."""
 
     case: str
     digest: str
@@ -77,10 +78,10 @@ class CalibrationCase(Struct, frozen=True, kw_only=True):
     text: str = ""
     scenario: Scenario | None = None
 
-    @property
-    def digest(self) -> str:
-        """A hash of everything that decides how a run of this case ends."""
-        decisive = (self.scenario, self.known.verdict, self.known.loses, self.known.checker)
+    def digest(self, code: Fingerprints) -> str:
+        """Return a hash of everything that decides how a run of this case ends."""
+        tested = self.scenario and code.of(self.scenario)
+        decisive = (tested, self.scenario, self.known.verdict, self.known.loses, self.known.checker)
         return hashlib.sha256(msgspec.json.encode(decisive)).hexdigest()[:16]
 
     def contradicted_by(self, run: CalibrationRun) -> bool:
@@ -142,13 +143,18 @@ class Calibration:
     """The runs that `repeat` repetitions of the cases need, and those that the journal already has.
 
     A repetition tries one seed after the other, until a run is as expected or the case's `tries` are used up. When
-    a journal is resumed, its errors and inconclusive runs are made again.
+    a journal is resumed, its errors and inconclusive runs are made again. So are the runs of other code.
+    Raises DamagedError if a line of the journal is damaged.
     """
 
     def __init__(self, selected: Iterable[CalibrationCase], journal: Path, *, repeat: int) -> None:
         self.cases = {case.name: case for case in selected}
         self.repeat = repeat
         self._journal = journal
+        code = Fingerprints()
+        self._digests = {name: case.digest(code) for name, case in self.cases.items()}
+        if json_lines.is_torn(journal):  # no crash leaves that, because `record` replaces the whole file
+            raise DamagedError(f"{journal}: its last line is incomplete")
         self._earlier = (
             [run for _, run in json_lines.read(journal, CalibrationRun)] if journal.exists() else []
         )
@@ -172,9 +178,9 @@ class Calibration:
         case, result = self.cases[done.cell.title], done.result
         if result.interrupted and result.verdict is not Verdict.VIOLATED:
             return
-        run = self._runs[case.digest, result.seed] = CalibrationRun(
+        run = self._runs[self._digests[case.name], result.seed] = CalibrationRun(
             case=case.name,
-            digest=case.digest,
+            digest=self._digests[case.name],
             seed=result.seed,
             as_expected=case.known.shown_by(result),
             verdict=result.verdict,
@@ -218,7 +224,7 @@ class Calibration:
         first = (case.scenario.seed if case.scenario else 0) + number * case.known.tries
         tries: list[CalibrationRun] = []
         for seed in range(first, first + case.known.tries):
-            if (run := self._runs.get((case.digest, seed))) is None:
+            if (run := self._runs.get((self._digests[case.name], seed))) is None:
                 return tries, seed
             tries.append(run)
             if run.as_expected or case.contradicted_by(run):

@@ -8,6 +8,7 @@ import os
 import re
 import secrets
 import ssl
+import time
 from collections.abc import Callable
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -26,7 +27,10 @@ from nodes.systems.sql.connections import WAIT_S, AdminPool, SqlClient
 
 
 class _Dialect(NamedTuple):
-    """`connect` takes the URL and the table. `identity` returns no row on a server that takes no writes."""
+    """`connect` takes the URL and the table. `identity` returns no row on a server that takes no writes.
+
+    Otherwise it returns "NAME|START|UPTIME". A restart changes the start and the uptime, and keeps the name.
+    """
 
     parse: Callable[[str], object]
     connect: Callable[[str, str], SqlClient]
@@ -56,8 +60,11 @@ _POSTGRESQL = _Dialect(
     connect=lambda url, table: postgresql.PostgresClient(url, table=table),
     error=psycopg.Error,
     create_table=postgresql.CREATE_TABLE,
-    identity="SELECT concat(host(inet_server_addr()), ':', inet_server_port(), ' (started ',"
-    " pg_postmaster_start_time(), ')') WHERE NOT pg_is_in_recovery()",
+    # Only a privileged user sees the folder. The timeline is no help: Patroni raises it at a plain restart.
+    identity="SELECT concat(host(inet_server_addr()), ':', inet_server_port(),"
+    " (SELECT ' in ' || setting FROM pg_settings WHERE name = 'data_directory'), '|', started, '|',"
+    " extract(epoch FROM clock_timestamp() - started)) FROM pg_postmaster_start_time() AS started"
+    " WHERE NOT pg_is_in_recovery()",
     version="SHOW server_version",
 )
 _MARIADB = _Dialect(
@@ -65,13 +72,16 @@ _MARIADB = _Dialect(
     connect=lambda url, table: mariadb.MariaDBClient(_mariadb_parameters(url), table=table),
     error=aiomysql.Error,
     create_table=mariadb.CREATE_TABLE,
-    identity="SELECT CONCAT(@@hostname, ' id ', @@server_id, ' (started ', NOW() - INTERVAL variable_value + 0"
-    " SECOND, ')') FROM information_schema.global_status WHERE variable_name = 'UPTIME'"
+    identity="SELECT CONCAT(@@hostname, ' id ', @@server_id, '|', NOW() - INTERVAL variable_value + 0 SECOND,"
+    " '|', variable_value) FROM information_schema.global_status WHERE variable_name = 'UPTIME'"
     " AND CONCAT(@@read_only) IN ('0', 'OFF')",
     version="SELECT @@version",
 )
 _DIALECTS = {"postgresql": _POSTGRESQL, "postgres": _POSTGRESQL, "mariadb": _MARIADB, "mysql": _MARIADB}
 _SCHEMES = "starts with postgresql:// or mariadb://"
+
+_UPTIME_ERROR_S = 1.0
+"""MariaDB counts its uptime in whole seconds."""
 
 
 class ManagedSystem(api.System, api.Identifies, api.Versioned):
@@ -95,6 +105,9 @@ class ManagedSystem(api.System, api.Identifies, api.Versioned):
         self._config = config
         self._table = f"acked_{secrets.token_hex(6)}"
         self._created = False
+        self._last_seen: tuple[str, str, float] | None = None
+        """The name and the start of the last server that took writes, and when Acked last asked that server."""
+        self._namesake = ""
 
     @override
     def contract(self) -> api.Contract:
@@ -129,9 +142,22 @@ class ManagedSystem(api.System, api.Identifies, api.Versioned):
 
     @override
     async def identity(self, node: str) -> str:
-        if identity := await self._ask(self._dialect.identity):
-            return str(identity)
-        raise NodeError("the server takes no writes")
+        """Return the server's name, with a suffix if the server has taken over the name of another server.
+
+        Servers can share a name, as behind a floating address. A server that already ran when its predecessor
+        last answered is certainly another one. Any later start may be a restart.
+        """
+        asked_s = time.monotonic()
+        if not (answer := await self._ask(self._dialect.identity)):
+            raise NodeError("the server takes no writes")
+        name, start, uptime = str(answer).rsplit("|", 2)
+        last_name, last_start, last_asked_s = self._last_seen or (name, start, asked_s)
+        if name != last_name:
+            self._namesake = ""
+        elif start != last_start and time.monotonic() - float(uptime) + _UPTIME_ERROR_S < last_asked_s:
+            self._namesake = f" (running since {start})"
+        self._last_seen = name, start, asked_s
+        return name + self._namesake
 
     @override
     async def version(self, node: str) -> str:

@@ -106,6 +106,36 @@ def test_a_failover_is_judged_and_measured(
         assert connection.execute("SELECT * FROM pg_tables WHERE schemaname = 'public'").fetchall() == []
 
 
+@pytest.mark.parametrize(
+    "script,verdict,failovers",
+    [
+        ("pg_ctl -D a -l a.log -m fast restart", "inconclusive", 0),
+        ("pg_ctl -D b promote", "holds", 1),
+    ],
+    ids=["restart", "old-primary-lives"],
+)
+def test_only_another_server_is_a_failover(
+    pair: Pair, tmp_path: Path, script: str, verdict: str, failovers: int
+) -> None:
+    url = pair.url.replace(f"{pair.a},127.0.0.1:{pair.b}", f"{pair.b},127.0.0.1:{pair.a}")
+    result = run(tmp_path, url, "async", [*pair.shell, script], time_limit_s=6)
+    assert (result["verdict"], result["failovers"]) == (verdict, failovers)
+
+
+@pytest.mark.parametrize(("uptime_s", "other"), [(0, False), (0.9, False), (3600, True)])
+def test_behind_one_address_a_server_is_another_one_if_it_ran_beside_the_first(
+    monkeypatch: pytest.MonkeyPatch, uptime_s: float, other: bool
+) -> None:
+    text = "{name: s, system: managed, machines: external, nodes: 1, mode: sync, settings: {url_env: URL}}"
+    system: Any = scenario_file.build(text, "s.yaml", ())[1]
+    answers = iter(["vip:5432|monday|9000", f"vip:5432|tuesday|{uptime_s}", "vip:5432|friday|0"])
+    monkeypatch.setenv("URL", "postgresql://vip/db")
+    monkeypatch.setattr(system, "_ask", lambda _: asyncio.sleep(0, next(answers)))
+    asyncio.run(system.setup(ExternalCluster(ClusterConfig(names=("n1",), folder=Path()))))
+    first, second, restarted = (asyncio.run(system.identity("n1")) for _ in range(3))
+    assert (second != first, restarted) == (other, second)
+
+
 def test_a_command_that_succeeds_and_changes_nothing_proves_nothing(pair: Pair, tmp_path: Path) -> None:
     result = run(tmp_path, pair.url, "sync", ["true"], time_limit_s=3)
     assert (result["verdict"], result["failovers"]) == ("inconclusive", 0)

@@ -134,7 +134,7 @@ def command(
         result.verdict,
         interrupted=night.interrupts.stop.is_set(),
         flaky=any(cell.state is CellState.FLAKY for cell in result.cells),
-        some_held=any(cell.state.verdict is Verdict.HOLDS for cell in result.cells),
+        some_held=not result.damaged and any(cell.state.verdict is Verdict.HOLDS for cell in result.cells),
     )
 
 

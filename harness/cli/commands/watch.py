@@ -111,7 +111,9 @@ def _watch_night(folder: Path, display: Display) -> int:
         result = outcome.conclude(night, Past())
         display.say(f"{result.verdict.upper()}: the night stopped early, after {plural(result.runs, 'run')}")
         display.say(steps.last_line(folder))
-    return exit_code(result.verdict)
+    for damage in night.damaged:
+        display.say(damage)
+    return exit_code(merge((result.verdict, *(Verdict.INCONCLUSIVE for _ in night.damaged))))
 
 
 def _print_cell(cell: Path, display: Display) -> Verdict:

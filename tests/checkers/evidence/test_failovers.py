@@ -1,10 +1,12 @@
 """Which failovers count: each condition on its own, for systems that report their elections and for others."""
 
 import pytest
+from msgspec.structs import replace
 from recorded_runs import NODES, Script, ms
 
 from checkers.evidence.failovers import failovers
 from harness.api.contract import Mode
+from harness.api.episode import Proof
 from harness.api.events import Cause
 from harness.api.observer import StatusSample
 from harness.api.system import Role
@@ -163,10 +165,11 @@ def test_where_any_node_answers_clients_the_status_counts():
     assert counted(unreported(*answers, first_primary="n2", last_primary="n2")) == [], "n1 only followed"
 
 
-def sampled(roles, *faults, quiet=()):
+def sampled(roles, *faults, quiet=(), cut=()):
     """Return a run with a round of samples every 500 ms, such as "Pr-": primary, replica, no answer.
 
     A fault is (name, node, from, until) in rounds. A write follows each round that is not `quiet`.
+    `cut` has the links that the last fault blocks.
     """
     script, rounds = Script(Mode.ASYNC, reports=False), roles.split()
     written = [index for index in range(len(rounds)) if index not in quiet]
@@ -174,6 +177,8 @@ def sampled(roles, *faults, quiet=()):
         script.append(index, at=500 * index + 50, by=None)
     for fault, node, first, last in faults:
         script.episode(fault, node, at=500 * first - 100, until=500 * last + 100)
+    if cut:
+        script.episodes[-1] = replace(script.episodes[-1], injected=(Proof(what="cut", shown=True, cut=cut),))
     statuses = [
         StatusSample(
             at_ns=ms(500 * index), node=node, role={"P": Role.PRIMARY, "r": Role.REPLICA}.get(letter)
@@ -201,6 +206,21 @@ def test_a_primary_that_restarts_before_the_election_is_over_has_still_lost_its_
 def test_a_switchover_neither_counts_nor_cancels_an_earlier_failover():
     assert sampled("Prr -Pr rPr Prr", ("kill", "n1", 1, 1)) == "n1>n2"
     assert sampled("Prr Prr rPr", ("partition", "n3", 1, 2)) == ""
+
+
+@pytest.mark.parametrize(
+    ("roles", "cut", "expected"),
+    [
+        ("Prr Prr PPr rPr", [("n1", "n2")], "n1>n2"),
+        ("Prr Prr Prr PPr rPr", [("n1", "n2")], "n1>n2"),
+        ("Prr Prr Prr Prr Prr Prr rPr", [("n1", "n2")], ""),
+        ("Prr -rr -Pr rPr", [("clients", "n1")], "n1>n2"),
+        ("Prr Prr rPr", [("clients", "n1"), ("clients", "n2")], ""),
+        ("Prr Prr rPr", [("n1", "n3"), ("n2", "n3")], ""),
+    ],
+)
+def test_a_change_of_primary_after_a_partition_counts_though_the_old_one_lives(roles, cut, expected):
+    assert sampled(roles, ("partition", "n1", 1, 2), cut=tuple(cut)) == expected
 
 
 def test_a_primary_that_comes_back_and_prevails_cancels_only_its_own_failover():

@@ -1,3 +1,6 @@
+import json
+from pathlib import Path
+
 import pytest
 from fakes import Appends
 from hypothesis import given
@@ -8,6 +11,7 @@ from harness.api.episode import Episode, Proof, idle
 from harness.history.history import History
 from harness.history.operation import Operation, Outcome
 from harness.judge.figures import Figures, measure
+from harness.report import summary_text
 
 MS = 1_000_000
 
@@ -129,6 +133,49 @@ def test_the_cause_is_the_last_fault_before_the_standstill() -> None:
     assert figures(calls, fault(500, 2500), fault(1400, 1900), fault(2000, 2600)).rto == pytest.approx(1.6)
 
 
+def failing(begin_ms: float, end_ms: float) -> list[Operation]:
+    return [replace(each, outcome=Outcome.FAIL) for each in every(100, begin_ms, end_ms)]
+
+
+def test_rto_is_the_failover_of_a_recorded_run_and_not_the_hiccup_before_it() -> None:
+    """Redis was paused for 0.4 s, and then killed. Its failover waited for 6 s."""
+    recorded = json.loads(Path(__file__).with_name("worst_outage.json").read_text())
+    calls = [
+        write(*times, outcome=Outcome(kind)) for kind, each in recorded["writes"].items() for times in each
+    ]
+    measured = figures(
+        calls, *(replace(fault(*span), fault=name) for name, span in recorded["faults"].items())
+    )
+    assert measured.rto is not None and measured.rto > 6
+    assert [each.faults for each in measured.outages] == [("pause of n1",), ("kill of n1",)]
+    assert next(summary_text.outages(measured.outages)).endswith(": kill of n1")
+
+
+def test_a_hiccup_is_not_the_rto_of_a_run_whose_last_outage_never_ends() -> None:
+    calls = [*every(10, 0, 1000), *every(10, 1400, 2500), *failing(2600, 9000)]
+    measured = figures(calls, fault(1000, 1400), fault(2500, 9000))
+    assert (measured.rto, [each.ended for each in measured.outages]) == (None, [True, False])
+
+
+def test_a_long_fault_in_the_background_does_not_lengthen_an_outage() -> None:
+    calls = [*every(10, 0, 5000), *failing(5010, 5900), *every(10, 6000, 7000)]
+    assert figures(calls, fault(100, 7000)).rto == pytest.approx(1)
+
+
+@pytest.mark.parametrize(
+    ("span", "rto", "faults"), [((100, 200), 3, 0), ((3000, 3100), 3, 1), ((5500, 5600), None, 0)]
+)
+def test_an_outage_in_which_writes_failed_is_listed_whenever_the_fault_struck(
+    span: tuple[int, int], rto: int | None, faults: int
+) -> None:
+    measured = figures([*every(10, 0, 2000), *failing(2010, 4900), *every(10, 5000, 6000)], fault(*span))
+    assert (measured.rto, [len(each.faults) for each in measured.outages]) == (rto, [faults])
+
+
+def test_a_pause_of_the_workload_is_no_outage() -> None:
+    assert figures([*every(10, 0, 2000), *every(10, 5000, 6000), read(9000)], fault(100, 9000)).outages == ()
+
+
 def test_a_slow_rate_is_no_standstill() -> None:
     assert figures(every(400, 0, 8000), fault(1490, 6000)).rto is None
 
@@ -137,6 +184,9 @@ def test_a_slow_rate_is_no_standstill() -> None:
 def test_shifting_all_times_changes_nothing(shift_ms: int) -> None:
     def shifted(by_ms: int) -> Figures:
         calls = [*every(10, by_ms, by_ms + 1500), read(by_ms + 1900), *every(10, by_ms + 2000, by_ms + 2500)]
-        return figures(calls, fault(by_ms + 1490, by_ms + 1800))
+        found = figures(calls, fault(by_ms + 1490, by_ms + 1800))
+        return replace(
+            found, outages=tuple(replace(o, from_ns=o.from_ns - by_ms * MS) for o in found.outages)
+        )
 
     assert shifted(0) == shifted(shift_ms)

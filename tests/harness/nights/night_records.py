@@ -18,10 +18,18 @@ def cell(name, mode="sync", rotation=None):
     return NightCell(name=name, scenario=name, system="db", mode=mode, machines="sim", rotation=rotation)
 
 
-def run(name, *keys, seed=1, on=0, seconds=1.0, hung=False, doubt=False, **more):
-    """Return a run with a violation for each key. `doubt` adds an inconclusive cause."""
+def run(name, *keys, seed=1, on=0, seconds=1.0, hung=False, doubt=False, losing=(), **more):
+    """Return a run with a violation for each key. `doubt` adds an inconclusive cause.
+
+    The causes with the keys in `losing` lost writes.
+    """
     found = [*((Verdict.VIOLATED, key) for key in keys), *[(Verdict.INCONCLUSIVE, "doubt")] * doubt]
-    causes = tuple(RootCause(verdict=v, checker="c", key=key, title=f"title of {key}") for v, key in found)
+    causes = tuple(
+        RootCause(
+            verdict=v, checker="c", key=key, title=f"title of {key}", lost_write=1 if key in losing else None
+        )
+        for v, key in found
+    )
     more.setdefault("verdict", found[0][0] if found else Verdict.HOLDS)
     summary = summarise(
         RunResult(name=name, mode="sync", system="db", seed=seed, causes=causes, **more), folder=None

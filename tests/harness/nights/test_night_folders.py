@@ -5,13 +5,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from msgspec.structs import replace
-from night_records import day, night, run
+from night_records import cell, day, night, run
 
 from harness import files, ownership
 from harness.errors import FolderError, UsageError
 from harness.nights import keeping, night_folder, opening
 from harness.nights.known import KnownFinding
-from harness.nights.plan import KeepPolicy, NightPlan
+from harness.nights.plan import KeepPolicy, NightPlan, PlannedCell
+from harness.scenario.scenario import Scenario
 
 PLAN = NightPlan(name="plan", budget_s=60, cells=())
 RUNS = (
@@ -170,6 +171,47 @@ def test_a_journal_that_lost_its_end_is_damaged(folder):
     journal = folder / "shard-1-of-1.jsonl"
     journal.write_bytes(journal.read_bytes()[:-9])
     assert night_folder.read(folder).damaged == (f"{journal}: holds only 3 of 4 runs",)
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        lambda lines: [lines[0].replace(b'"cell":"a"', b'"cell":"c"'), *lines[1:]],
+        lambda lines: [lines[1], *lines[1:]],
+        lambda lines: [*lines, b'{"cell":'],
+    ],
+    ids=["another-cell", "overwritten", "torn-after-the-end"],
+)
+def test_damage_shows_even_if_all_whole_lines_are_well_formed(folder, damage):
+    night_folder.save_shard(folder, replace(night_folder.shards_in(folder)[0], runs=4))
+    journal = folder / "shard-1-of-1.jsonl"
+    journal.write_bytes(b"".join(damage(journal.read_bytes().splitlines(keepends=True))))
+    assert night_folder.read(folder).damaged
+
+
+def plan_of(**fields):
+    scenario = Scenario(name="a", mode="sync", **fields)
+    return replace(PLAN, cells=(PlannedCell(cell=cell("a"), scenario=scenario),))
+
+
+def test_running_a_lost_seed_again_does_not_mend_the_journal(tmp_path):
+    folder, shard = opening.open_shard(tmp_path, plan_of(), None, (1, 1), day(0))
+    night_folder.save_shard(folder, replace(shard, runs=1))
+    _, shard = opening.open_shard(tmp_path, plan_of(), None, (1, 1), day(0))
+    night_folder.add_run(folder, shard, run("a"))
+    assert "had lost 1 run" in night_folder.read(folder).damaged[0]
+
+
+def test_a_night_does_not_go_on_after_its_adapter_was_edited(tmp_path):
+    plan, root = plan_of(system=f"{tmp_path}/mine.py:Mine"), tmp_path / "nights"
+    first, _ = opening.open_shard(root, plan, None, (1, 1), day(0))
+    opening.open_shard(root, plan, "split", (1, 2), day(-1))
+    assert opening.open_shard(root, plan, None, (1, 1), day(0))[0] == first
+    (tmp_path / "mine.py").write_text("BROKEN = True")
+    assert opening.open_shard(root, plan, None, (1, 1), day(0))[0] != first
+    for name, part in ((first.name, (1, 1)), ("split", (2, 2))):
+        with pytest.raises(UsageError, match="has changed"):
+            opening.open_shard(root, plan, name, part, day(0))
 
 
 def test_a_linked_journal_is_not_written_through(folder, tmp_path):

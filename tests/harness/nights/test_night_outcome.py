@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 from night_records import night, past, run
 
+from harness.api import ServerOrigin
 from harness.nights import reports
 from harness.nights.known import KnownFinding
 from harness.nights.outcome import conclude
@@ -116,3 +117,70 @@ def test_a_failure_that_was_not_tried_again_is_no_pass(key, verdict):
 def test_a_new_finding_that_is_known_says_so():
     result = conclude(night("2", run("a", "lost/async"), known=KNOWN), past(night("1", run("a"))))
     assert result.changes[0].sentence.startswith("New in a, but known as DB-1: ")
+
+
+LOSS = {"lost": 9, "forbidden": 9, "permitted": 0, "looked_for": 20, "acknowledged": 20}
+LOSES = (replace(KNOWN[0], loses=True),)
+
+
+@pytest.mark.parametrize(
+    ("one", "known", "verdict"),
+    [
+        (run("a", "lost/async", losing=["lost/async"], **LOSS), KNOWN, "violated"),
+        (run("a", "lost/async", **LOSS), KNOWN, "violated"),
+        (run("a", "lost/async", **LOSS), KNOWN + LOSES, "holds"),
+        (run("a", "lost/async", **LOSS | {"permitted": 9, "forbidden": 0}), KNOWN, "holds"),
+        (
+            run("a", "lost/async", doubt=True, losing=["doubt"], **LOSS | {"forbidden": 0}),
+            KNOWN,
+            "inconclusive",
+        ),
+    ],
+)
+def test_an_entry_excuses_a_loss_only_if_it_says_so(tmp_path, one, known, verdict):
+    result = conclude(night("1", one, known=known), past())
+    assert result.verdict == verdict
+    assert ("`loses: true`" in " ".join(reports.lines(result, tmp_path))) == (verdict == "violated")
+
+
+def test_the_seed_that_lost_writes_stays_due_though_its_key_is_known():
+    before = past(night("1", run("a", "lost/async"), run("a", "lost/async", seed=7, **LOSS), known=KNOWN))
+    assert before.open_seeds("a") == [7]
+    assert conclude(night("2", run("a", "lost/async"), known=KNOWN), before).verdict == "inconclusive"
+
+
+def test_a_first_loss_is_a_change_even_if_it_is_permitted_or_known():
+    permitted, known = run("a", lost=3, permitted=3), run("a", "lost/async", **LOSS)
+    runs = run("a"), permitted, permitted, known, run("a"), known
+    nights = [night(str(number), each, known=LOSES) for number, each in enumerate(runs)]
+    changes = (conclude(each, past(*nights[:number])).changes for number, each in enumerate(nights))
+    assert [number for number, each in enumerate(changes) if any(c.kind == "first loss" for c in each)] == [
+        1,
+        3,
+    ]
+
+
+def test_the_summary_gives_writes_losses_failovers_and_warnings(tmp_path):
+    calm = run("a", acknowledged=50, looked_for=50, lost=0, warnings=("the log is full",))
+    result = conclude(night("1", calm, run("b", "lost/async", failovers=2, **LOSS)), past())
+    reports.write(tmp_path, result)
+    for text in ((tmp_path / "summary.md").read_text(), "\n".join(reports.lines(result, tmp_path))):
+        assert "9 of 70 writes lost over 2 failovers" in text
+        assert "a: 0 of 50 writes lost over 0 failovers. No failover counted" in text
+        assert "1 run in a: the log is full" in text
+
+
+def test_a_night_of_mixed_builds_is_no_pass():
+    def on(name, sha256):
+        return run(name, server=ServerOrigin(source="a host", program="/bin/db", sha256=sha256))
+
+    assert conclude(night("1", on("a", "1"), on("b", "1"), starts=2), past()).verdict == "holds"
+    assert conclude(night("1", on("a", "1"), on("b", "2"), starts=2), past()).verdict == "inconclusive"
+    first, second = (night("1", run("a"), number=number, of=2, harness=str(number)) for number in (1, 2))
+    assert conclude(replace(first, shards=first.shards + second.shards), past()).verdict == "inconclusive"
+
+
+def test_a_damaged_night_may_hide_a_seed_that_the_next_night_had_to_repeat():
+    damaged, later = replace(night("1", run("a")), damaged=("line 3 is damaged",)), night("2", run("a"))
+    assert conclude(later, past(damaged)).verdict == "inconclusive"
+    assert conclude(night("3", run("a")), past(damaged, later)).verdict == "holds"

@@ -63,7 +63,9 @@ def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, t
     (planted,) = load("systems: {settings: {bug: promote-the-shortest-log}, source: .}").cells
     assert planted.cell == plain.cell
     assert planted.scenario.settings == {"bug": "promote-the-shortest-log"}
-    assert planted.commit == git("rev-parse", "HEAD")[:12] + "-dirty"
+    assert planted.commit.startswith(git("rev-parse", "HEAD")[:12] + "-dirty")
+    (edited,) = load("systems: {source: .}").cells
+    assert edited.commit != planted.commit
 
 
 @pytest.mark.parametrize(

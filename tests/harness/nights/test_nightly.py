@@ -166,3 +166,38 @@ def test_a_plan_does_not_prune_the_nights_of_another_plan():
 def test_a_night_in_which_nothing_held_never_passes():
     plan("hanging.py:Hanging", run_limit="1s")
     nightly("--fail-on", "violated", code=3)
+
+
+def test_a_damaged_line_is_never_forgiven():
+    plan("reference", seeds={"fixed": [1, 2], "new": 0})
+    nightly("--night", "7", code=0)
+    journal = Path("nights/7/shard-1-of-1.jsonl")
+    journal.write_bytes(b"#" + journal.read_bytes())
+    nightly("--night", "7", "--fail-on", "violated", code=2)
+
+
+def test_a_known_finding_without_losses_does_not_excuse_a_bug_that_loses_writes():
+    Path("s.yaml").write_text(
+        """
+        name: s
+        mode: sync
+        machines: sim
+        time_limit_s: 6
+        workload: {name: append, clients: 4, rate: 100}
+        settings: {failover: manual}
+        faults:
+          - {partition: {shape: isolated}, target: n3, at_s: 1, for_s: 2.1}
+          - {kill: {}, target: n1, at_s: 3, for_s: 2.5}
+          - {kill: {}, target: n2, at_s: 3, for_s: 2.5}
+          - {promote: {force: true}, target: n3, at_s: 3.5}
+        """
+    )
+    entry = "finding: copies/ack/replica-copy-missing, issue: 1, reason: planted"
+    Path("known.yaml").write_text(f"known: [{{{entry}}}]")
+    plan({"settings": {"bug": "ack-before-replica-flush"}}, shrink=0, known="known.yaml")
+    nightly(code=0)
+    plan({"settings": {"bug": "sync-set-is-any-one"}}, shrink=0, known="known.yaml")
+    bad = nightly(code=1)
+    assert bad["lost"] > 0 and bad["changes"][0]["kind"] == "first loss"
+    Path("known.yaml").write_text(f"known: [{{{entry}, loses: true}}]")
+    nightly("--night", bad["night"], code=0)

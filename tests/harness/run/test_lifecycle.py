@@ -27,7 +27,7 @@ from harness.judge import runs
 from harness.record import run_state
 from harness.record.recording import Recording
 from harness.record.result import RunResult
-from harness.run import final_reads, phases, running, signals
+from harness.run import final_reads, phases, recovery, running, sampling, signals
 from harness.run.context import RunContext
 from harness.run.faults import FaultSchedule
 from harness.run.interrupts import Interrupts
@@ -916,3 +916,33 @@ def test_nobody_promotes_a_node_at_random(tmp_path: Path, kind: type[FakeSystem]
 def test_nobody_helps_where_the_system_is_to_stay_down(tmp_path: Path) -> None:
     _, result = without_a_primary(tmp_path, Comparable(), expect={"recovered": "no"})
     assert len(result.episodes) == 1
+
+
+@pytest.mark.parametrize("error", [KeyError("lag"), AssertionError()])
+def test_an_exception_in_a_sample_of_the_status_is_a_warning(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception
+) -> None:
+    async def broken(*_: object) -> None:
+        raise error
+
+    monkeypatch.setattr(sampling, "ask_when_free", broken)
+    (warning,) = (each for each in Play(tmp_path).act().warnings if "`status`" in each)
+    assert type(error).__name__ in warning
+    assert (tmp_path / "error.txt").read_text().count("in broken") == 1
+
+
+def test_a_node_without_a_status_in_the_end_is_named_with_the_reason(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    play = Play(tmp_path)
+    answer = play.system.status
+
+    async def status(node: str) -> NodeStatus:
+        if node == "n3":
+            raise NodeError("n3: wrong password")
+        return await answer(node)
+
+    monkeypatch.setattr(recovery, "SETTLE_S", 0.1)
+    monkeypatch.setattr(play.system, "status", status)
+    play.act()
+    assert "no status from n3: wrong password" in (tmp_path / run_state.FILE).read_text()

@@ -167,3 +167,13 @@ def test_a_cell_that_waits_for_its_turn_says_when_it_last_ran_and_is_not_flaky_a
     assert "HOLDS: 3 cells: 1 passing, 2 waiting" in site.pages["index.html"]()
     assert "The cell last ran on 2026-01-02." in site.pages["cells/b.html"]()
     assert "The cell never ran." in site.pages["batches/n2.html"]()
+
+
+def test_the_pages_give_the_figures_and_warnings_and_excuse_no_loss_by_accident(tmp_path):
+    figures = {"lost": 9, "forbidden": 9, "looked_for": 20, "acknowledged": 20, "failovers": 1}
+    save(tmp_path, 1, run("a", "old", warnings=("the log is full",), **figures), known=KNOWN)
+    site = site_of(tmp_path)
+    home, night = site.pages["index.html"](), site.pages["batches/n1.html"]()
+    assert "9 of 20 writes lost over 1 failover" in home
+    assert "the log is full" in night and "#warnings" in home
+    assert (site.groups["old"].state, site.cells["a"].state) == ("open", "failing")

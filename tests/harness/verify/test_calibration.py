@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from harness.api import CheckResult, Mode, UsageError, Verdict
+from harness.errors import DamagedError
 from harness.record.result import RunResult
 from harness.scenario.scenario import Scenario
 from harness.verify import calibration, track_record
@@ -25,7 +26,7 @@ def calibrated(
         name="01-x",
         known=KnownBehaviour(setting="s", fault="f", documented="d", source="u", **known),
         text="name: x\n",
-        scenario=Scenario(name="x", mode=Mode.ASYNC),
+        scenario=Scenario(name="x", mode=Mode.ASYNC, settings={"build": str(folder / "out")}),
     )
     state = Calibration([case], folder / "journal", repeat=repeat)
     for verdict, lost in results:
@@ -70,6 +71,22 @@ def test_a_resumed_journal_repeats_only_errors_and_changed_cases(tmp_path: Path)
     calibrated(tmp_path, [(VIOLATED, 1), (ERROR, None)], 3, **LOSS)
     assert [cell.scenario.seed for cell in calibrated(tmp_path, [], 3, **LOSS).due()] == [1, 2]
     assert len(calibrated(tmp_path, [], 3, **SAFE).due()) == 3
+
+
+def test_a_resumed_journal_keeps_no_run_of_another_build(tmp_path: Path) -> None:
+    (server := tmp_path / "out/server").parent.mkdir()
+    server.touch(0o755)
+    calibrated(tmp_path, [(HOLDS, 0)], **SAFE)
+    assert not calibrated(tmp_path, [], **SAFE).due()
+    server.write_text("rebuilt")
+    assert calibrated(tmp_path, [], **SAFE).due()
+
+
+def test_a_journal_with_a_damaged_last_line_is_refused(tmp_path: Path) -> None:
+    calibrated(tmp_path, [(VIOLATED, 1)], **SAFE)
+    (tmp_path / "journal").write_bytes((tmp_path / "journal").read_bytes()[:-9])
+    with pytest.raises(DamagedError, match="last line"):
+        calibrated(tmp_path, [], **SAFE)
 
 
 def test_the_time_to_find_includes_failed_tries(tmp_path: Path) -> None:

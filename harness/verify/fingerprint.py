@@ -1,0 +1,97 @@
+"""Fingerprints of the code that a scenario tests. A night or a calibration keeps only the runs of the same code.
+
+A version or a commit is not enough, because people rebuild a server and edit an adapter without changing either.
+Only the contents of files count, so a fresh checkout in another place has the same fingerprint.
+"""
+
+import contextlib
+import functools
+import hashlib
+import importlib.util
+import os
+import re
+from collections.abc import Iterator, Mapping
+from importlib import metadata
+from pathlib import Path
+
+import msgspec
+
+from harness import ownership, plugins
+from harness.scenario.scenario import Scenario
+
+_CODE = re.compile(r".*\.(py|so(\.\d+)*|jar|class|js|rb|lua|sh|sql|go|rs|c|conf|cnf|cfg|ini|properties)")
+"""In a folder, only these files and programs count. Logs and reports change while a night runs."""
+
+
+class Fingerprints:
+    """Reads each file and folder once, so make a new object to see changes."""
+
+    def __init__(self) -> None:
+        self._hash = functools.cache(_hash)
+        self._servers = functools.cache(_servers)
+
+    def of(self, *scenarios: Scenario) -> str:
+        """Return a hash of Acked, its plug-ins, this host's servers, and the files that the scenarios name.
+
+        The hash can't cover a server that is installed on another host.
+        """
+        paths = {path for each in scenarios for path in (*_named(each), *self._servers(each.system))}
+        hashes = sorted({*map(self._hash, paths), *_installed()})
+        return hashlib.sha256(" ".join(hashes).encode()).hexdigest()[:16]
+
+
+@functools.cache
+def _installed() -> tuple[str, ...]:
+    """Return Acked's version, and the hash of each package that has a plug-in."""
+    points = (point for group in plugins.GROUPS for point in plugins.points(group))
+    names = {"harness", *(point.module.partition(".")[0] for point in points)}
+    specs = filter(None, map(importlib.util.find_spec, sorted(names)))
+    places = (place for spec in specs for place in spec.submodule_search_locations or [spec.origin or ""])
+    return metadata.version("acked"), *(_hash(Path(place)) for place in places if place)
+
+
+def _servers(system: str) -> tuple[Path, ...]:
+    checks = plugins.load("acked.commands", "find-servers")(system)
+    return tuple(Path(word) for check in checks for word in check.detail.split(", ") if word.startswith("/"))
+
+
+def _named(scenario: Scenario) -> Iterator[Path]:
+    """Yield the folder of each `file.py:Name`, and each file or folder that a setting or an option names."""
+    for text in _texts(msgspec.to_builtins(msgspec.structs.replace(scenario, name="", description=""))):
+        if (file := text.rpartition(":")[0]).endswith(".py"):
+            yield Path(file).parent
+        for word in {text, *re.split(r"[\s=]+", text)}:
+            path = os.path.expanduser(word)  # noqa: PTH111 - these functions accept any text
+            if os.path.isfile(path) or ("/" in word and word.strip("/") and os.path.isdir(path)):  # noqa: PTH112, PTH113
+                yield Path(path)
+
+
+def _texts(value: object) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, Mapping | list | tuple):
+        for each in value.values() if isinstance(value, Mapping) else value:
+            yield from _texts(each)
+
+
+def _hash(path: Path) -> str:
+    digest = hashlib.sha256()
+    for file in _code_in(path) if path.is_dir() else [path]:
+        with contextlib.suppress(OSError), file.open("rb") as content:
+            digest.update(bytes(file.relative_to(path)) + hashlib.file_digest(content, "sha256").digest())
+    return digest.hexdigest()
+
+
+def _code_in(folder: Path) -> Iterator[Path]:
+    """Yield the code below a folder, without hidden folders, virtual environments and Acked's results."""
+    seen: set[str] = set()
+    for home, folders, names in os.walk(folder, followlinks=True):
+        foreign = seen and any(name == "pyvenv.cfg" or name.endswith(ownership.FILE) for name in names)
+        if foreign or os.path.realpath(home) in seen:
+            folders.clear()
+            continue
+        seen.add(os.path.realpath(home))
+        folders[:] = sorted(name for name in folders if not name.startswith((".", "__pycache__")))
+        for path in (Path(home, name) for name in sorted(names)):
+            if os.path.isfile(path) and (_CODE.fullmatch(path.name) or os.access(path, os.X_OK)):  # noqa: PTH113
+                yield path

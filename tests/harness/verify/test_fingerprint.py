@@ -1,0 +1,60 @@
+"""A fingerprint changes with the code that a scenario tests, and with nothing else."""
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from harness.scenario.scenario import FaultStep, Scenario
+from harness.verify import fingerprint
+
+SCENARIO = Scenario(
+    name="s",
+    mode="sync",
+    system="adapter/mine.py:Mine",
+    settings={"build": "./out", "more": {"arguments": ["--config=server.yaml"]}},
+    faults=(FaultStep(fault="failover-command", at_s=1, options={"command": ["sh", "failover.sh"]}),),
+)
+CODE = (
+    "adapter/mine.py", "adapter/lib/client.py", "adapter/server.conf", "out/bin/server", "out/lib/libdb.so.5",
+    "server.yaml", "failover.sh", "path/redis-server",
+)  # fmt: skip
+OTHER = (
+    "adapter/night.log", "adapter/known.yaml", "adapter/env/pyvenv.cfg", "adapter/env/lib/other.py",
+    "adapter/runs/1/acked-files.txt", "adapter/runs/1/logs/server.conf", "adapter/.git/hook.sh",
+)  # fmt: skip
+
+
+@pytest.fixture(autouse=True)
+def _project(tmp_path, monkeypatch):
+    for path in (tmp_path / "project" / name for name in (*CODE, *OTHER)):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch(0o644 if path.suffix else 0o755)
+    monkeypatch.chdir(tmp_path / "project")
+    monkeypatch.setenv("PATH", f"{tmp_path}/project/path{os.pathsep}{os.environ['PATH']}")
+
+
+def taken():
+    return fingerprint.Fingerprints().of(SCENARIO, replace(SCENARIO, system="redis"))
+
+
+@pytest.mark.parametrize("name", [*CODE, *OTHER])
+def test_only_code_counts(name):
+    before = taken()
+    Path(name).write_text("changed")
+    assert (taken() != before) == (name in CODE)
+
+
+def test_a_copy_in_another_place_is_the_same_code(tmp_path, monkeypatch):
+    before = taken()
+    monkeypatch.chdir(shutil.copytree(".", tmp_path / "copy", copy_function=shutil.copy))
+    assert taken() == before
+
+
+def test_another_version_of_acked_is_other_code(monkeypatch):
+    before = taken()
+    monkeypatch.setattr(fingerprint, "_installed", fingerprint._installed.__wrapped__)
+    monkeypatch.setattr(fingerprint.metadata, "version", lambda _: "99")
+    assert taken() != before

@@ -66,7 +66,7 @@ class FaultSchedule:
         for id_, (step, _) in self._steps.items():
             moments[id_, "inject"] = step.at_s
             if step.for_s is not None:
-                moments[id_, "heal"] = step.at_s + step.for_s
+                moments[id_, "heal"] = _heal_at_s(step)
         self._order = StepOrder(moments, now_s=now_s)
         self._tasks = [
             asyncio.create_task(self._whole_episode(id_, step, fault, start_ns))
@@ -153,7 +153,7 @@ class FaultSchedule:
             if episode.injected_ns is not None:
                 self._struck[id_].set()
                 self._order.end((id_, "inject"))
-                await self._ends_before(step.at_s + (step.for_s or 0), step.for_s)
+                await self._ends_before(_heal_at_s(step), step.for_s)
                 episode = await self._prove(episode, fault)
         finally:
             await self._heal(episode, fault)
@@ -230,6 +230,11 @@ class FaultSchedule:
         except TimeoutError:
             return False
         return True
+
+
+def _heal_at_s(step: FaultStep) -> float:
+    """Return the planned time of a heal. It is a little early, so that it precedes a step of the same moment."""
+    return max(step.at_s, round(step.at_s + (step.for_s or 0), 6) - 1e-7)
 
 
 def _without_spared(episode: Episode) -> Episode:

@@ -35,8 +35,8 @@ _MERGE_S = 60.0
 
 ONCE = frozenset({"flush error", "lost write", "misdirected write"})
 """The faults that end after they have struck once."""
-TABLES = ONCE | {"lying flush", "slow", "detached", "write cache"}
-"""The faults that need their own table. Only one can be active, except that several `slow` faults add up."""
+SHARED = frozenset({"slow", "full"})
+"""Several episodes of such a fault may overlap. Different faults never do: the heal of one could end the other."""
 
 
 class ActiveFault(NamedTuple):
@@ -114,8 +114,7 @@ class MappedDisk:
 
     def break_disk(self, root: Path, key: str, fault: str, amount: int) -> None:
         """Start a fault; raises NodeError. `root` is the root folder of the running machine."""
-        others = self._faults() & TABLES
-        if fault in TABLES and others - ({"slow"} if fault == "slow" else set()):
+        if others := self._faults() - ({fault} & SHARED):
             raise NodeError(f"a disk with the fault {min(others)!r} can't have {fault!r} at the same time")
         folder = f"{root}{self.directory}"
         active = ActiveFault(fault, amount)

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from harness import interpreter
-from harness.errors import AckedError, NodeError
+from harness.errors import AckedError, MissingError, NodeError
 from nodes.linux import kernel
 from nodes.linux.programs import find, last_line, search_path
 from nodes.local import enter
@@ -122,6 +122,8 @@ def _serve(folder: Path) -> None:
     """Make the namespaces, and run libvirtd in them. Standard input is the locked file for the process id."""
     os.write(0, b"%d" % os.getpid())
     os.environ["PATH"] = search_path()
+    if not Path("/var/lib/libvirt").is_dir():
+        raise MissingError("libvirt's folders are missing: apt-get install libvirt-daemon-system")
     enter.enter()
     kernel.mount("sysfs", "/sys", "sysfs")  # the host's shows the host's network devices
     for host in ("/etc/libvirt", "/var/cache/libvirt"):

@@ -70,6 +70,8 @@ def _require(nodes: int) -> VirtualMachines:
             f"{nodes} nodes need as many machines, and {vms.settings.nodes} are up: "
             "run `acked cluster down --vagrant` first"
         )
+    if not vms.complete():
+        raise UsageError("`acked cluster up --vagrant` has not finished: run it again, or run `down`")
     return vms
 
 

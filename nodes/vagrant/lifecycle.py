@@ -35,6 +35,7 @@ _PANIC = "Kernel panic"
 _POLL_S = 0.05
 _BETWEEN_TRIES_S = 0.5
 _TAIL_LINES = 15
+_NODES_FILE = "nodes.yaml"
 _NODES_FILE_HEAD = """\
 # Virtual machines of `acked cluster up --vagrant` as plain hosts over SSH:
 # acked run SCENARIO --nodes-file THIS
@@ -124,10 +125,15 @@ class VirtualMachines:
         keys = await self._host_keys(hosts)
         self.known_hosts.write_text(ssh_config.render_known_hosts(hosts, keys))
         self.ssh_config.write_text(ssh_config.render(hosts, self.known_hosts))
-        (self.folder / "nodes.yaml").write_text(self.nodes_file())
         await together(map(self.wait_for_login, self.settings.names))
-        on_progress("taking snapshots for `acked cluster reset`")
-        await together(self.power.snapshot(name) for name in self.settings.names)
+        if not self.complete():  # a later snapshot could hold what a run has left
+            on_progress("taking snapshots for `acked cluster reset`")
+            await together(self.power.snapshot(name) for name in self.settings.names)
+            (self.folder / _NODES_FILE).write_text(self.nodes_file())
+
+    def complete(self) -> bool:
+        """Return whether `up` has ever come to its end."""
+        return (self.folder / _NODES_FILE).exists()
 
     async def reset(self, name: str) -> None:
         """Revert a machine to its snapshot, and set its clock. Takes seconds."""
@@ -146,6 +152,8 @@ class VirtualMachines:
         else:
             await self.vagrant.destroy(on_progress)
         with files.storing(self.folder):
+            for folder in filter(Path.is_dir, self.folder.iterdir()):  # the settings last, for a second try
+                shutil.rmtree(folder)
             shutil.rmtree(self.folder)
 
     async def wait_for_login(self, name: str) -> None:

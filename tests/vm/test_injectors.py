@@ -12,6 +12,7 @@ import pytest
 from harness.api.disks import DiskFault
 from harness.api.machine import CLIENTS, ClusterConfig
 from harness.api.network import PacketFaults
+from harness.errors import NodeError
 from nodes.vagrant.cluster import VagrantCluster
 from nodes.vagrant.lifecycle import VirtualMachines
 from nodes.vagrant.machine import VagrantMachine
@@ -104,6 +105,8 @@ def test_a_full_disk_counts_what_could_not_be_written(
 ) -> None:
     runner.run(machine.break_disk("k", DiskFault.FULL, amount=0))
     probe = runner.run(machine.probe_disk())
+    with pytest.raises(NodeError, match="at the same time"):  # a repair of the full disk would end the lie
+        runner.run(machine.break_disk("other", DiskFault.LYING_FLUSH))
     assert (probe.full, probe.error) == (True, ""), "what needs no room can be written"
     assert runner.run(machine.disk_bites())[DiskFault.FULL] == 0, "probes do not count"
     assert "No space left" in say(f"{write('a', block=0)} 2>&1 || true")

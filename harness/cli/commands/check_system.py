@@ -46,6 +46,7 @@ def command(
     assembly.refuse_folder(kind, results)
     folder = steps.new_folder(results, scenario.name, scenario.seed)
     sys.stdout.flush()
+    steps.provision([(scenario.machines, scenario.nodes)])
     kind.enter()
     alarms = asyncio.Queue[Death | str]()
     config = ClusterConfig(

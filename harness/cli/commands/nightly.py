@@ -15,14 +15,14 @@ import click
 from msgspec.structs import replace
 
 from harness.cli import host_options, live, options, steps
-from harness.cli.display import Coloured, Display, print_json, print_result
+from harness.cli.display import Coloured, Display, print_json, print_result, say
 from harness.cli.host_options import HostOptions
-from harness.errors import FolderError, UsageError
+from harness.errors import FolderError, NodeError, UsageError
 from harness.nights import keeping, night_folder, opening, outcome, plan_file, reports
 from harness.nights.keeping import Keeper
 from harness.nights.outcome import NightResult
 from harness.nights.past import Past
-from harness.nights.plan import NightPlan
+from harness.nights.plan import NightPlan, PlannedCell
 from harness.nights.records import CellList, NightRun, Shard
 from harness.nights.shift import Shift
 from harness.nights.states import CellState, state_of
@@ -121,9 +121,7 @@ def command(
             require_host((cell.scenario.machines for cell in plan.cells_of(*part)), results)
             folder, shard = _open(root, plan, name, part)
             if not shard.finished:
-                steps.provision(
-                    (cell.scenario.machines, cell.scenario.nodes) for cell in plan.cells_of(*part)
-                )
+                _provision(plan.cells_of(*part))
         night = _Tonight(plan, folder, Display(stderr=as_json))
         if shard and not shard.finished:
             night.work(shard, hosts.arguments if hosts else ())
@@ -136,6 +134,14 @@ def command(
         flaky=any(cell.state is CellState.FLAKY for cell in result.cells),
         some_held=not result.damaged and any(cell.state.verdict is Verdict.HOLDS for cell in result.cells),
     )
+
+
+def _provision(cells: Sequence[PlannedCell]) -> None:
+    """Make the shared machines. If they do not come up, the night goes on, so that its report says why."""
+    try:
+        steps.provision((cell.scenario.machines, cell.scenario.nodes) for cell in cells)
+    except NodeError as error:
+        say(f"acked: {error}; each run will try to make its own machines", err=True)
 
 
 def _open(root: Path, plan: NightPlan, name: str | None, part: tuple[int, int]) -> tuple[Path, Shard]:

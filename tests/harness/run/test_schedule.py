@@ -412,7 +412,8 @@ def test_slow_machines_keep_the_order_and_the_pauses_of_a_scenario(tmp_path: Pat
         (step(0.0, for_s=0.1), Sluggish()),
         (step(0.0, target="n2", for_s=0.02), fails),
         (step(0.05, target="n3", for_s=0.01), Sluggish()),
-        (step(0.15, target="n2"), KillFault()),
+        (step(0.15, target="n2", for_s=0.02), Sluggish()),
+        (step(0.17, target="n3"), KillFault()),
         (step(60.0), too_late),
     ]
 
@@ -420,9 +421,10 @@ def test_slow_machines_keep_the_order_and_the_pauses_of_a_scenario(tmp_path: Pat
         await stage.schedule.reach(0.2)
         await stage.schedule.heal_all()
 
-    outer, beside, inner, last, _ = act(plan, tmp_path, play, patience_s=5.0)
+    outer, beside, inner, last, tied, _ = act(plan, tmp_path, play, patience_s=5.0)
     assert beside.from_ns < outer.injected_ns, "steps of the same moment start together"
     assert inner.from_ns - outer.injected_ns >= 45_000_000
     assert inner.until_ns < outer.healing_ns
     assert last.from_ns - outer.until_ns >= 45_000_000
-    assert last.injected_ns and not too_late.injected
+    assert last.until_ns <= tied.from_ns, "a heal precedes a step of the same moment"
+    assert tied.injected_ns and not too_late.injected

@@ -42,6 +42,7 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
     async def up(vms: VirtualMachines, _: object) -> None:
         settings.save(vms.settings, vms.folder)
+        (vms.folder / "nodes.yaml").touch()
         made.append("up")
 
     async def destroy(*_: object) -> None:
@@ -110,6 +111,9 @@ def test_machines_that_a_command_brought_up_are_removed_after_an_error_too(calls
 
 def test_the_users_machines_stay(calls: list[str]) -> None:
     settings.save(PLAIN, settings.cluster_folder())
+    with pytest.raises(UsageError, match="has not finished"), machines.provision(3, print):
+        pass
+    (settings.cluster_folder() / "nodes.yaml").touch()
     with machines.provision(3, print):
         pass
     with pytest.raises(UsageError, match="5 nodes need as many machines"), machines.provision(5, print):

@@ -93,6 +93,7 @@ from harness.api.machine import (
     OwnTime,
     ProbesHost,
     Process,
+    Provisions,
     RefusesFolders,
     SlowMachines,
     UserFolders,
@@ -108,7 +109,7 @@ from harness.api.network import (
 )
 from harness.api.observer import Observer, StatusSample
 from harness.api.options import OptionField, Options, OptionSurvey
-from harness.api.planning import Column, Drawn, Strike, Variant, aimed_at
+from harness.api.planning import ChoosesMatrix, Column, DefaultMatrix, Drawn, Strike, Variant, aimed_at
 from harness.api.planted_bug import Bug, Edit, Where
 from harness.api.replica_group import ReplicaGroup, ReplicatedServer
 from harness.api.system import (

@@ -10,7 +10,7 @@ from typing import Any, TypeVar, TypeVarTuple
 
 from harness.errors import NodeError
 from nodes.agent.service import MachineService
-from nodes.injectors import clock, mapper, netem
+from nodes.injectors import clock, mapped_disk, mapper, netem
 from nodes.injectors.mapped_disk import MappedDisk
 from nodes.injectors.netem import ShapedLink
 
@@ -94,9 +94,9 @@ class Injectors:
         machine = self._machine
         if machine.hardware.boot:
             await machine.processes.kill()
-            await self._run(lambda: self._disk.flush(machine.root()))
+            await self._run(mapped_disk.flush, Path(f"{machine.root()}{self._disk.directory}"))
         await machine.cut_power()
-        outcome = await self._run(self._disk.check)
+        outcome = await self._run(mapped_disk.check)
         await machine.hardware.switch_on()
         return outcome
 

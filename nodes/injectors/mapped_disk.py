@@ -99,19 +99,6 @@ class MappedDisk:
         self._reset()
         mapper.remove()
 
-    def flush(self, root: Path) -> None:
-        """Write what an unmount would write. A file system that has failed writes nothing."""
-        with suppress(OSError), kernel.opened(Path(f"{root}{self.directory}"), os.O_DIRECTORY) as fd:
-            kernel.flush_file_system(fd)
-
-    def check(self) -> str:
-        """Check and repair the unmounted file system, and return the outcome; raises NodeError."""
-        argv = [find("e2fsck"), "-f", "-y", str(mapper.PATH)]
-        done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
-        if done.returncode not in (0, 1):
-            raise NodeError(f"e2fsck can't repair the disk: {last_line(done.stderr or done.stdout)}")
-        return "e2fsck has corrected errors" if done.returncode else "e2fsck found no error"
-
     def break_disk(self, root: Path, key: str, fault: str, amount: int) -> None:
         """Start a fault; raises NodeError. `root` is the root folder of the running machine."""
         if others := self._faults() - ({fault} & SHARED):
@@ -255,6 +242,21 @@ class MappedDisk:
             case "write cache":
                 return self._cache.logged() if self._cache.active else 0
         return active.watch.struck if active.watch is not None else 0
+
+
+def flush(folder: Path) -> None:
+    """Write what an unmount would write. A file system that has failed writes nothing."""
+    with suppress(OSError), kernel.opened(folder, os.O_DIRECTORY) as fd:
+        kernel.flush_file_system(fd)
+
+
+def check() -> str:
+    """Check and repair the unmounted file system, and return the outcome; raises NodeError."""
+    argv = [find("e2fsck"), "-f", "-y", str(mapper.PATH)]
+    done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    if done.returncode not in (0, 1):
+        raise NodeError(f"e2fsck can't repair the disk: {last_line(done.stderr or done.stdout)}")
+    return "e2fsck has corrected errors" if done.returncode else "e2fsck found no error"
 
 
 def clear() -> None:

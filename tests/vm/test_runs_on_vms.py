@@ -56,7 +56,7 @@ def test_spoilt_machines_are_reset_before_the_next_run(tmp_path: Path, vms: Virt
     assert ssh("n1", "sudo rm /usr/bin/python3") == 0
     assert ssh("n2", "touch litter") == ssh("n3", "touch litter") == 0
     vms.spoilt("n2").touch()  # as a killed run leaves it
-    (tmp_path / "calm.yaml").write_text("{mode: sync, machines: vagrant, time_limit_s: 2}")
+    (tmp_path / "calm.yaml").write_text("{name: calm, mode: sync, machines: vagrant, time_limit_s: 2}")
     assert acked("run", "calm.yaml", cwd=tmp_path)["verdict"] == "holds"
     assert [ssh(name, "test -e litter") for name in ("n2", "n3")] == [1, 0], "only a spoilt machine is reset"
     assert not any(vms.spoilt(name).exists() for name in vms.settings.names)

@@ -149,8 +149,10 @@ def _plan(
 
 def _narrowed(plan: Plan) -> tuple[Plan, Sequence[str]]:
     """Let a slow kind of machines choose what the user has left open."""
-    installed = [name for name in plan.machines if name in plugins.installed("acked.machines")]
-    kinds = (plugins.load("acked.machines", name) for name in installed)
+    try:
+        kinds = [plugins.load("acked.machines", name) for name in plan.machines]
+    except UsageError:  # `plan_cells` reports it, with the option's name
+        return plan, ()
     kind = next((each for each in kinds if isinstance(each, ChoosesMatrix)), None)
     if kind is None or ((plan.cases or plan.scenarios) and not plan.modes and not plan.faults):
         return plan, ()

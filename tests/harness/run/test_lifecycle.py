@@ -329,7 +329,7 @@ def test_a_fault_that_was_not_due_proves_nothing(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("patience_s", [0.0, 30.0])
 def test_clients_go_on_until_a_late_fault_has_met_them(tmp_path: Path, patience_s: float) -> None:
-    play = Play(tmp_path, FaultStep(fault="kill", target="n2", at_s=0.05, for_s=0.2))
+    play = Play(tmp_path, FaultStep(fault="kill", target="n2", at_s=0.05, for_s=0.1))
     play.prepare = lambda cluster: setattr(cluster, "patience_s", patience_s)
     gate = play.faults[0].inject_gate = asyncio.Event()
 
@@ -345,7 +345,9 @@ def test_clients_go_on_until_a_late_fault_has_met_them(tmp_path: Path, patience_
     assert result.verdict is Verdict.HOLDS, play.found(result)
     went = run_state.read(tmp_path)
     assert went is not None and went.stopped_ns is not None and episode.injected_ns is not None
-    assert went.stopped_ns >= episode.injected_ns + (200_000_000 if patience_s else 0)
+    assert went.stopped_ns >= episode.injected_ns
+    if patience_s:  # the scenario's time stood still, so the fault lasts, and the clients work after its heal
+        assert episode.injected_ns + 90_000_000 <= episode.healing_ns <= episode.until_ns < went.stopped_ns
 
 
 def test_no_acknowledged_write_proves_nothing(tmp_path: Path) -> None:

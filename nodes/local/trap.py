@@ -171,7 +171,7 @@ def _hex(packed: bytes) -> str:
 def _threads(pid: int) -> list[int]:
     try:
         return [int(task.name) for task in Path(f"/proc/{pid}/task").iterdir()]
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return []
 
 

@@ -4,14 +4,14 @@ import os
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 import worker_calls
 
 from harness.search.executors import LIVES, LocalProcesses, WorkerLostError
+from tests.support.waiting import alive, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -21,22 +21,6 @@ def workers() -> Iterator[LocalProcesses]:
     executor = LocalProcesses(2)
     yield executor
     executor.close()
-
-
-def until(condition: Callable[[], object], why: str) -> None:
-    """Wait for a condition."""
-    end = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < end, why
-        time.sleep(0.01)
-
-
-def alive(pid: int) -> bool:
-    try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):
-        return False
-    return state != "Z"
 
 
 def test_calls_are_made_and_errors_come_back(workers: LocalProcesses) -> None:
@@ -71,10 +55,10 @@ def test_an_endless_loop_ends_at_its_deadline(workers: LocalProcesses) -> None:
 def test_a_worker_that_is_killed_from_outside_loses_nothing(workers: LocalProcesses, tmp_path: Path) -> None:
     mark = tmp_path / "go"
     futures = [workers.submit(worker_calls.wait_for, str(mark)) for _ in range(2)]
-    until(lambda: len(list(tmp_path.glob("go.*"))) == 2, "two workers did not start")
+    wait_until(lambda: len(list(tmp_path.glob("go.*"))) == 2, "two workers did not start")
     victim = workers.pids()[0]
     os.kill(victim, signal.SIGKILL)
-    until(lambda: len(list(tmp_path.glob("go.*"))) == 3, "the call was not made again")
+    wait_until(lambda: len(list(tmp_path.glob("go.*"))) == 3, "the call was not made again")
     mark.touch()
     assert victim not in [future.result() for future in futures]
 
@@ -84,10 +68,10 @@ def test_closing_breaks_off_and_leaves_nothing(tmp_path: Path) -> None:
     left = Path(executor.submit(worker_calls.litter, "left").result())
     assert left.read_text() == "left"
     running = [executor.submit(worker_calls.wait_for, str(tmp_path / "never")) for _ in range(4)]
-    until(lambda: len(list(tmp_path.glob("never.*"))) == 2, "two workers did not start")
+    wait_until(lambda: len(list(tmp_path.glob("never.*"))) == 2, "two workers did not start")
     pids = executor.pids()
     executor.close()
-    until(lambda: not any(alive(pid) for pid in pids), "workers are still there")
+    wait_until(lambda: not any(alive(pid) for pid in pids), "workers are still there")
     assert not left.parent.exists()
     assert all(future.done() for future in running)
 
@@ -113,9 +97,9 @@ def test_workers_die_with_a_parent_that_is_killed(tmp_path: Path) -> None:
     with parent.stdout as output:
         left = Path(output.readline().strip())
     assert left.exists()
-    until(lambda: len(list(tmp_path.glob("never.*"))) == 2, "two workers did not start")
+    wait_until(lambda: len(list(tmp_path.glob("never.*"))) == 2, "two workers did not start")
     pids = [int(path.suffix[1:]) for path in tmp_path.glob("never.*")]
     parent.kill()
     parent.wait()
-    until(lambda: not any(alive(pid) for pid in pids), "workers outlived their parent")
+    wait_until(lambda: not any(alive(pid) for pid in pids), "workers outlived their parent")
     assert not left.parent.exists()

@@ -5,7 +5,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -24,6 +23,7 @@ from harness.verdict import ExitCode, Verdict
 from harness.verify import matrix, processes, verification
 from harness.verify.matrix import Cell, Plan
 from harness.verify.verification import CellResult
+from tests.support.waiting import alive, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -275,21 +275,6 @@ def start_driver(folder: Path, *names: str) -> subprocess.Popen[str]:
         text=True,
         start_new_session=True,
     )
-
-
-def alive(pid: int) -> bool:
-    try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except FileNotFoundError:
-        return False
-    return state != "Z"
-
-
-def wait_until(condition, what: str, deadline_s: float = 20.0) -> None:  # type: ignore[no-untyped-def]
-    until = time.monotonic() + deadline_s
-    while not condition():
-        assert time.monotonic() < until, f"not in {deadline_s} s: {what}"
-        time.sleep(0.01)
 
 
 def both_started(folder: Path) -> bool:

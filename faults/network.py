@@ -5,6 +5,8 @@ import itertools
 from collections.abc import Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
 from faults import probes, topology
 from faults.base import BaseFault, able
 from faults.topology import Direction, Shape
@@ -107,12 +109,14 @@ class Partition(BaseFault):
         self._before = await switch.dropped()
         closed = probes.pairs(self._links)
         others = probes.pairs(itertools.permutations((*nodes, CLIENTS), 2)) - closed
+        began_s = asyncio.get_running_loop().time()
         silent, heard = await asyncio.gather(
             probes.probe(world, probes.sample(closed, seed=self._seed)),
             probes.probe_open(world, others, within_s=_OPEN_S, seed=self._seed),
         )
+        cut = probes.proof("cut", {pair: not answered for pair, answered in silent.items()}, self._links)
         return (
-            probes.proof("cut", {pair: not answered for pair, answered in silent.items()}, self._links),
+            replace(cut, observed_ms=int((asyncio.get_running_loop().time() - began_s) * 1000)),
             *([probes.proof("open", heard)] if heard else []),
         )
 

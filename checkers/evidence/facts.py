@@ -1,5 +1,6 @@
 """The facts of a run that several checkers need. Each index is built once, on first use."""
 
+from bisect import bisect_right
 from collections.abc import Iterable
 from functools import cached_property
 
@@ -7,11 +8,12 @@ import numpy as np
 from msgspec.structs import replace
 
 from checkers.arrays import Ints, Mask
-from checkers.evidence.incidents import FOREVER, active_episodes, destructions, lying_disks
+from checkers.evidence.incidents import FOREVER, active_episodes, destructions, lying_disks, perhaps_down
 from checkers.evidence.ledger import Ledger, LedgerRow, read_ledger
 from checkers.evidence.lineage import ENDLESS, Lineage
 from checkers.evidence.reports import ReportIndex
-from harness.api import Cause, Effect, Elected, Reads, RecordedRun
+from harness.api import Cause, Effect, Elected, Episode, Reads, RecordedRun
+from harness.api.system import MOST_ADVANCED
 from harness.history.history import History
 
 
@@ -27,6 +29,7 @@ class RunFacts:
         self.tolerance_ns = run.clock_error_ns
         self.destructions = destructions(run.episodes)
         self.lying_disks = lying_disks(run.episodes)
+        self.first_fault_ns = min((each.from_ns for each in run.episodes if not each.idle), default=FOREVER)
         self.promotions = [episode for episode in run.episodes if episode.has_effect(Effect.PROMOTED)]
 
     @cached_property
@@ -70,17 +73,28 @@ class RunFacts:
             for gone in self.destructions
         )
 
-    def compared(self, election: Elected) -> frozenset[str]:
-        """Return the nodes whose logs the operator compared, if this election is the runbook's promotion."""
-        rescue = self.run.rescue
-        if (
-            rescue is None
-            or election.cause is not Cause.OPERATOR
-            or election.node not in rescue.targets
-            or election.at_ns < rescue.from_ns - self.tolerance_ns
-        ):
-            return frozenset()
-        return frozenset(rescue.compared)
+    def promotion_of(self, election: Elected) -> Episode | None:
+        """Return the episode in which an operator ordered an election."""
+        ordered = (
+            each
+            for each in self.promotions
+            if election.cause is Cause.OPERATOR
+            and election.node in each.targets
+            and each.from_ns - self.tolerance_ns <= election.at_ns
+        )
+        return max(ordered, key=lambda each: each.from_ns, default=None)
+
+    def asked(self, promotion: Episode) -> frozenset[str]:
+        """Return the nodes whose logs an operator certainly compared, to promote the most advanced."""
+        if promotion.compared or promotion.aim != MOST_ADVANCED:
+            return frozenset(promotion.compared)
+        return frozenset(self.contract.nodes) - perhaps_down(self.run.episodes, promotion.from_ns)
+
+    def next_survivor(self, key: str, after_ns: int) -> LedgerRow | None:
+        """Return the first write to a key that was called after a time, was acknowledged, and survived."""
+        calls_ns, rows = self.run.derived(_survivors_by_key).get(key, ([], []))
+        place = bisect_right(calls_ns, after_ns)
+        return self.ledger.write(rows[place]) if place < len(rows) else None
 
     @cached_property
     def survived(self) -> Mask:
@@ -177,6 +191,18 @@ def _rows_by_key(run: RecordedRun) -> dict[str, Ints]:
     ledger = run.derived(_ledger)
     rows = np.split(np.argsort(ledger.key, kind="stable"), np.cumsum(np.bincount(ledger.key)))
     return dict(zip(ledger.keys, rows, strict=False))
+
+
+def _survivors_by_key(run: RecordedRun) -> dict[str, tuple[list[int], list[int]]]:
+    """Return the calls and the rows of the acknowledged writes that survived, for the keys that lost a write."""
+    ledger, found = run.derived(_ledger), {}
+    survived = ledger.acknowledged() & ledger.present
+    for key, rows in run.derived(_rows_by_key).items():
+        if not ledger.present[rows].all():
+            kept = rows[survived[rows]]
+            kept = kept[np.argsort(ledger.call_ns[kept], kind="stable")]
+            found[key] = ledger.call_ns[kept].tolist(), kept.tolist()
+    return found
 
 
 def _ledger(run: RecordedRun) -> Ledger:

@@ -1,20 +1,22 @@
 """Finds the nodes that held each write at its acknowledgement, and decides whether they were enough.
 
-At that moment a node's copy is on disk, in memory, absent or unknown. `checkers.runs.copies` gives the rules. Rows
-with the same states on all nodes share a pattern, and the contract is consulted once per pattern. So a million
+At that moment a node's copy is on disk, in memory, absent or unknown. Reports show the copies that certainly
+existed. Reports, cut links and dead nodes show those that did not. `checkers.runs.copies` gives the rules. Rows with the same states on all nodes share a pattern, and the contract is consulted once per pattern. So a million
 rows cost a few array operations per node.
 """
 
 from collections.abc import Mapping, Sequence
+from itertools import combinations
 
 import numpy as np
 from msgspec import Struct
 
 from checkers.arrays import Ints, Mask
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.incidents import down
 from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.reach import Nodes, Reach
 from checkers.evidence.reports import NEVER
+from checkers.evidence.terms import Terms
 from harness.api import Contract, Medium, RecordedRun
 
 Demand = tuple[frozenset[str], ...]
@@ -38,7 +40,8 @@ class Holders(Struct, frozen=True, kw_only=True):
 
     def perhaps_enough(self, contract: Contract) -> bool:
         """Return whether the promise is kept if every `unknown` node held the write."""
-        return self.primary is None or self._satisfies(contract, self.primary, self.unknown)
+        primaries = contract.nodes if self.primary is None else (self.primary,)
+        return any(self._satisfies(contract, primary, self.unknown) for primary in primaries)
 
     def _satisfies(self, contract: Contract, primary: str, assumed: frozenset[str]) -> bool:
         disk, memory = self.disk | assumed, self.memory | assumed
@@ -52,7 +55,7 @@ class Copies(Struct, frozen=True, kw_only=True):
     """Masks over the ledger that say which writes were acknowledged with too few copies.
 
     `judged` rows are acknowledged and name their log entry. `untraced` rows are acknowledged and name none.
-    `short` rows certainly had too few copies, and `unproved` rows may have had enough.
+    `short` rows certainly had too few copies, and `unproved` rows are judged and may have had enough.
     """
 
     judged: Mask
@@ -63,7 +66,7 @@ class Copies(Struct, frozen=True, kw_only=True):
     patterns: tuple[Holders, ...]
 
     def holders(self, row: int) -> Holders:
-        """Return the holders of a judged row."""
+        """Return the holders of an acknowledged row."""
         holders: Holders = self.patterns[self.pattern[row]]
         return holders
 
@@ -78,9 +81,15 @@ def _copies(run: RecordedRun) -> Copies:
     ledger, contract = facts.ledger, facts.contract
     acknowledged = ledger.acknowledged()
     judged = acknowledged & (ledger.epoch >= 0) & (ledger.offset >= 0)
-    rows = np.flatnonzero(judged)
+    rows = np.flatnonzero(acknowledged)
     rows = rows[np.lexsort((ledger.offset[rows], ledger.epoch[rows]))]
-    columns = [_state(facts, rows, node) for node in contract.nodes]
+    reached, reach = _reached(facts, rows)
+    columns = [
+        _state(
+            facts, rows, node, judged[rows], np.array([node in nodes for nodes in reach], np.bool_)[reached]
+        )
+        for node in contract.nodes
+    ]
     primary, primaries = _primaries(facts, rows)
     demand, demands = _demands(facts, rows)
     first, code = _distinct([*columns, primary, demand], len(rows))
@@ -97,7 +106,7 @@ def _copies(run: RecordedRun) -> Copies:
     short, unproved = np.zeros_like(judged), np.zeros_like(judged)
     pattern = np.full(len(judged), -1, dtype=np.int64)
     pattern[rows] = code
-    short[rows], unproved[rows] = ~possible[code], (possible & ~proved)[code]
+    short[rows], unproved[rows] = ~possible[code], (possible & ~proved)[code] & judged[rows]
     return Copies(
         judged=judged,
         untraced=acknowledged & ~judged,
@@ -108,18 +117,60 @@ def _copies(run: RecordedRun) -> Copies:
     )
 
 
-def _state(facts: RunFacts, rows: Ints, node: str) -> Ints:
+def holder_sets(
+    facts: RunFacts, node: str | None, call_ns: int, until_ns: int, *, degraded: bool
+) -> tuple[tuple[str, Nodes], ...]:
+    """Return the smallest sets of nodes that a write could reach in time, and that would keep the promise.
+
+    Each set comes with its primary. That is `node`, unless it is unknown.
+    """
+    contract, reach = facts.contract, facts.run.derived(Reach)
+    copies, members = (1, ()) if degraded else (contract.copies, contract.members)
+    found = []
+    for primary in _origins(facts, node, call_ns, until_ns):
+        certain, possible = frozenset((primary, *members)), reach.reached(primary, call_ns, until_ns)
+        if certain <= possible:
+            more = combinations(sorted(possible - certain), max(0, copies - len(certain)))
+            found += [(primary, certain.union(others)) for others in more]
+    return tuple(found)
+
+
+def _origins(facts: RunFacts, node: str | None, call_ns: int, until_ns: int) -> Sequence[str]:
+    """Return the nodes at which a write may have begun. A promoted node may answer for a write that it inherited."""
+    promotions = facts.run.derived(Terms).promotions
+    inherited = any(
+        each.node == node and each.from_ns <= until_ns and each.until_ns >= call_ns for each in promotions
+    )
+    return facts.contract.nodes if inherited or node not in facts.contract.nodes else (str(node),)
+
+
+def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
+    """Return the nodes that each row could reach before its reply, as codes and a table of sets.
+
+    If the write may have begun at several nodes, the node that is best for the system counts.
+    """
+    ledger, reach, members = facts.ledger, facts.run.derived(Reach), facts.contract.members
+    changes_ns = sorted({*reach.changes_ns, *facts.run.derived(Terms).changes_ns})
+    times = [np.searchsorted(changes_ns, each[rows], "right") for each in (ledger.call_ns, ledger.return_ns)]
+    first, code = _distinct([*times, ledger.node[rows] + 1], len(rows))
+    table = []
+    for write in map(ledger.write, rows[first].tolist()):
+        origins = _origins(facts, write.node, write.call_ns, write.end_ns)
+        found = (reach.reached(origin, write.call_ns, write.end_ns) for origin in origins)
+        best = max(found, key=lambda nodes: (nodes.issuperset(members), len(nodes)))
+        table.append(best.union(filter(None, [write.node])))
+    return code, table
+
+
+def _state(facts: RunFacts, rows: Ints, node: str, judged: Mask, reached: Mask) -> Ints:
     """Return the state of one node's copy of each row at its acknowledgement, as bits."""
     call, returned = facts.ledger.call_ns[rows], facts.ledger.return_ns[rows] + facts.tolerance_ns
     on_disk = _first_report(facts, rows, node, Medium.DISK) <= returned
     in_memory = _first_report(facts, rows, node, Medium.MEMORY) <= returned
-    idle = np.zeros(len(rows), np.bool_)
-    for from_ns, until_ns in down(facts.run.episodes, node):
-        idle |= (call >= from_ns) & (returned <= until_ns)
     for lie in facts.lying_disks:
         if lie.node == node:
             on_disk |= (call <= lie.until_ns) & (returned >= lie.from_ns)
-    unknown = facts.reports.silent_since(node, returned) & ~on_disk & ~idle
+    unknown = (facts.reports.silent_since(node, returned) | ~judged) & ~on_disk & reached
     state: Ints = _DISK * on_disk + _MEMORY * (in_memory | on_disk) + _UNKNOWN * unknown
     return state
 
@@ -149,6 +200,8 @@ def _demands(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Demand]]:
     """Return the demand of each row, as codes and a table of demands."""
     codes = np.zeros(len(rows), dtype=np.int64)
     found: dict[Demand, int] = {(): 0}
+    if facts.contract.witnessed:
+        codes[facts.ledger.return_ns[rows] >= facts.first_fault_ns] = found.setdefault((frozenset(),), 1)
     if facts.contract.degrades:
         for index in np.flatnonzero(facts.ledger.degraded[rows]).tolist():
             demand = _demand(facts, facts.ledger.write(int(rows[index])))

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
-from harness.api import Effect, Episode
-from harness.api.episode import DAMAGE, POWER_LOST
+from harness.api import Effect, Episode, RecordedRun
+from harness.api.episode import DAMAGE, POWER_LOST, UNSOUND_DISK
 
 FOREVER = (1 << 62) - 1
 
@@ -99,28 +99,33 @@ def lying_disks(episodes: Iterable[Episode]) -> tuple[LyingDisk, ...]:
     )
 
 
-def down(episodes: Iterable[Episode], node: str) -> tuple[tuple[int, int], ...]:
-    """Return the intervals in which the node was certainly killed, paused or without power."""
-    return tuple(
-        (episode.injected_ns, _first(episode.healing_ns))
-        for episode in episodes
-        if episode.has_effect(Effect.KILLED, Effect.PAUSED)
-        and node in episode.targets
-        and episode.bit
-        and episode.injected_ns is not None
+def proved_during(episode: Episode) -> tuple[int, int] | None:
+    """Return the interval in which a fault was certainly active, or None if no evidence shows that it acted."""
+    if not episode.bit or episode.injected_ns is None:
+        return None
+    observed_ns = max(proof.observed_ms for proof in episode.injected) * 1_000_000
+    return episode.injected_ns - observed_ns, _first(episode.healing_ns)
+
+
+def perhaps_down(episodes: Iterable[Episode], at_ns: int) -> frozenset[str]:
+    """Return the nodes that a fault may have kept from answering at a time."""
+    return frozenset(
+        node
+        for episode in active_episodes(episodes, since_ns=at_ns, until_ns=at_ns)
+        if episode.has_effect(Effect.KILLED, Effect.PARTLY_KILLED, Effect.PAUSED)
+        for node in episode.targets
     )
 
 
-def kept_down(episodes: Iterable[Episode], at_ns: int) -> set[str]:
-    """Return the nodes that were killed, paused or without power at a time."""
-    return {
-        node
-        for episode in episodes
-        if episode.has_effect(Effect.KILLED, Effect.PAUSED)
-        and episode.bit
-        and episode.from_ns <= at_ns <= _first(episode.healing_ns)
-        for node in episode.targets
-    }
+def crashed(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[str]:
+    """Return the nodes that may have lost data in an interval: a process ended, or a disk failed."""
+    found = {death.node for death in run.deaths if since_ns <= death.at_ns <= until_ns}
+    for episode in active_episodes(run.episodes, since_ns=since_ns, until_ns=until_ns):
+        sudden = episode.has_effect(Effect.KILLED, Effect.PARTLY_KILLED, Effect.MEMORY_LOST, Effect.DISK_LOST)
+        lasting = episode.has_effect(Effect.RESTARTED, Effect.DISK_FAILED, *UNSOUND_DISK)
+        if lasting or (sudden and _first(episode.injected_ns) >= since_ns):
+            found.update(episode.targets)
+    return frozenset(found)
 
 
 def active_episodes(episodes: Iterable[Episode], *, since_ns: int, until_ns: int = FOREVER) -> list[Episode]:

@@ -4,6 +4,7 @@ Each read costs a few set operations. A read that agrees with the final state ta
 """
 
 from array import array
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
 import numpy as np
@@ -61,6 +62,10 @@ class Sightings:
 
     def __init__(self, run: RecordedRun) -> None:
         self.absent: dict[Element, Sighting] = {}
+        self.last_shown: dict[Element, dict[str, int]] = {}
+        """For each `absent` element: when the last read that showed it was called, by node."""
+        self.reads: dict[tuple[str, str], list[Sighting]] = defaultdict(list)
+        """The answered reads of the nodes that an operator promoted, by node and key."""
         self.any_shown = False
         """Whether a read showed an element before the clients stopped."""
         self.saw_absent = array("q")
@@ -74,7 +79,15 @@ class Sightings:
         self._refused: dict[str, set[int]] = {}
         for write in facts.ledger.writes(facts.ledger.outcome == FAIL):
             self._refused.setdefault(write.key, set()).add(write.value)
+        promoted = {node for episode in facts.promotions for node in episode.targets}
         for operation in run.history:
+            if (
+                operation.node in promoted
+                and operation.outcome is Outcome.OK
+                and operation.f in ("get", "peek")
+            ):
+                for key in operation.args[0] if operation.f == "peek" else operation.args[:1]:
+                    self.reads[operation.node, key].append(Sighting.of(operation))
             shown: dict[str, list[int]] = {}
             for key, value in run.workload.sees(operation) if operation.outcome is Outcome.OK else ():
                 shown.setdefault(key, []).append(value)
@@ -89,6 +102,9 @@ class Sightings:
         if final is not None and not distinct <= final:
             _note(self.absent, key, distinct - final, read)
             self.saw_absent.append(read.id)
+            for value in distinct - final if read.node else ():
+                shown = self.last_shown.setdefault((key, value), {})
+                shown[str(read.node)] = max(read.call_ns, shown.get(str(read.node), 0))
         if refused is not None and not distinct.isdisjoint(refused):
             _note(self.refused, key, distinct & refused, read)
         if len(distinct) < len(values):

@@ -6,8 +6,8 @@ The first of these questions that has an answer decides:
 2. Did a later entry of the same epoch survive? Then the log has a hole, which no contract permits.
 3. Which election dropped the write from the surviving history? If none did, only lost disks are an excuse.
 4. Did the winner or a voter hold the write on the promised medium? Then the election chose the wrong log. An
-   operator may promote a node that lacks the write, but the promoted node must keep what it holds. The runbook
-   compares all reachable logs, so none of these may have held the write.
+   operator may promote a node that lacks the write, but the promoted node must keep what it holds. An operator
+   who takes the most advanced node compares all reachable logs, so none of these may have held the write.
 5. Was the write acknowledged with too few copies? Then no later event is an excuse.
 6. Which clause of the contract covers the fate of the copies? See `checkers.losses.clauses`.
 
@@ -29,7 +29,6 @@ from checkers.evidence.text import names
 from checkers.losses.classification import Breach, Classification, LossStatus, forbidden, unproved
 from checkers.losses.clauses import DISK_GONE, DroppedWrite, apply_clauses, disks_lied, disks_lost
 from harness.api import Elected, Permit
-from harness.api.system import MOST_ADVANCED
 
 _ABOUT_COPIES = (
     Permit.HOLDERS_DISKS_LOST,
@@ -120,14 +119,18 @@ class ReportClassifier:
             lied_to=self._facts.lied_to(
                 since_ns=write.call_ns, until_ns=election.at_ns + self._facts.tolerance_ns
             ),
-            compared=self._facts.compared(election),
-            most_advanced=any(
-                each.aim == MOST_ADVANCED and election.node in each.targets for each in self._facts.promotions
-            ),
+            compared=self._compared(write, election),
             tolerance_ns=self._facts.tolerance_ns,
         )
         classification = apply_clauses(dropped)
         return classification if classification is precedent else replace(classification, election=election)
+
+    def _compared(self, write: LedgerRow, election: Elected) -> frozenset[str]:
+        """Return the nodes whose logs an operator compared for this election, after the write."""
+        promotion = self._facts.promotion_of(election)
+        return (
+            self._facts.asked(promotion) if promotion and write.end_ns <= promotion.from_ns else frozenset()
+        )
 
     def _counted(self, copies: tuple[Copy, ...]) -> tuple[Copy, ...]:
         medium = self._facts.contract.medium

@@ -11,7 +11,8 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.fates import fates
 from checkers.evidence.holders import Copies, count_copies
 from checkers.evidence.ledger import LedgerRow
-from checkers.losses.by_faults import FaultClassifier, WriteTrace
+from checkers.losses import by_faults
+from checkers.losses.by_faults import WriteTrace
 from checkers.losses.by_reports import ReportClassifier
 from checkers.losses.classification import Classification, LossStatus
 from harness.api import undeclared
@@ -39,7 +40,6 @@ class LossClassifier:
         self._at_worst = LossClassifier(RunFacts(undeclared.at_worst(facts.run))) if self._doubt else None
         self.copies: Copies = count_copies(facts)
         self._by_reports = ReportClassifier(facts, self.copies)
-        self._by_faults = FaultClassifier(facts)
 
     def classify(self, rows: Iterable[int]) -> Iterator[LostElement]:
         """Classify rows of the ledger. Rows with a log entry come first, by epoch and offset."""
@@ -60,7 +60,7 @@ class LossClassifier:
 
     def classify_trace(self, trace: WriteTrace) -> Classification:
         """Classify a write whose log entry is unknown."""
-        classification = self._by_faults.classify(trace)
+        classification = by_faults.classify(self._facts, trace)
         return (
             classification
             if self._at_worst is None
@@ -90,7 +90,9 @@ class LossClassifier:
             yield from self._of_epoch(epoch, by_epoch[epoch])
         for row in untraced:
             write = ledger.write(row)
-            yield LostElement(write=write, classification=self._by_faults.classify(WriteTrace.of(write)))
+            yield LostElement(
+                write=write, classification=by_faults.classify(self._facts, WriteTrace.of(write))
+            )
 
     def _of_epoch(self, epoch: int, rows: list[int]) -> Iterator[LostElement]:
         ledger = self._facts.ledger

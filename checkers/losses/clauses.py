@@ -9,7 +9,7 @@ from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.reports import NEVER
 from checkers.evidence.text import names, seconds
 from checkers.losses.classification import Breach, Classification, forbidden, permitted, unproved
-from harness.api import Cause, Contract, Elected, Failover, Permit
+from harness.api import Cause, Contract, Elected, Permit
 
 DISK_GONE = (CopyLoss.WIPED, CopyLoss.DAMAGED)
 
@@ -36,15 +36,13 @@ class DroppedWrite(Struct, frozen=True, kw_only=True):
     """The classification at an earlier election, if that election made nodes truncate the write."""
     lied_to: frozenset[str]
     """The nodes whose disks lied about the flush and then lost power."""
-    most_advanced: bool
-    """An operator promoted the winner as the most advanced replica."""
     compared: frozenset[str]
-    """The nodes whose logs the runbook compared."""
+    """The nodes whose logs an operator compared, to promote the most advanced."""
     tolerance_ns: int
 
     @property
     def heard(self) -> frozenset[str]:
-        """The nodes whose logs counted. Without the runbook, an operator hears only the promoted node."""
+        """The nodes whose logs counted. Without a comparison, an operator hears only the promoted node."""
         by_hand = self.election.cause is Cause.OPERATOR
         return frozenset({self.election.node, *self.compared, *(() if by_hand else self.election.heard)})
 
@@ -67,8 +65,7 @@ def apply_clauses(dropped: DroppedWrite) -> Classification:
             Breach.TOO_FEW_COPIES,
             "the write was acknowledged with fewer copies than promised, so nothing excuses it",
         )
-    mode_alone = dropped.most_advanced and Permit.FAILOVER_SUFFIX in dropped.contract.permits
-    if dropped.election.cause is Cause.OPERATOR and not mode_alone and not dropped.compared:
+    if dropped.election.cause is Cause.OPERATOR and not dropped.compared:
         reason = f"an operator promoted {dropped.election.node}, which did not hold the write"
         return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, reason)
     if Permit.FAILOVER_SUFFIX in dropped.contract.permits:
@@ -117,7 +114,7 @@ def _wrong_log(dropped: DroppedWrite) -> Classification | None:
 def _after_a_failover(dropped: DroppedWrite) -> Classification:
     """Apply the clauses of a mode that promises nothing beyond the primary's own disk."""
     election, late_ns = dropped.election, dropped.write.call_ns - dropped.election.at_ns
-    if dropped.contract.failover is not Failover.MANUAL and late_ns > dropped.tolerance_ns:
+    if dropped.contract.fenced and late_ns > dropped.tolerance_ns:
         return forbidden(
             Breach.STALE_PRIMARY,
             f"{dropped.primary or 'a stale primary'} accepted the write {seconds(late_ns)} after {election.node} "

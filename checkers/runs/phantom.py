@@ -86,9 +86,7 @@ def _phantoms(facts: RunFacts) -> Iterator[LostElement]:
             acknowledged.append(write.row)
         elif outcome == INFO:
             degraded = facts.reports.degraded_by(seen.return_ns)
-            trace = WriteTrace(
-                call_ns=write.call_ns, existed_ns=seen.return_ns, shown_by=seen.node, degraded=degraded
-            )
+            trace = WriteTrace(write=replace(write, node=None), existed_ns=seen.return_ns, degraded=degraded)
             classification = replace(classifier.classify_trace(trace), how=_UNACKNOWLEDGED)
             yield LostElement(write=write, classification=classification)
     yield from classifier.classify(acknowledged)

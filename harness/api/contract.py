@@ -94,6 +94,7 @@ class Contract(Struct, frozen=True, kw_only=True):
     At least `copies` nodes, including the primary and all `members`, hold a write when it is acknowledged.
     Replicas hold their copies on `medium`, and the primary always holds its copy on disk. If the system
     `degrades`, it may acknowledge a write with fewer copies, but must mark that write as degraded.
+    If it is `witnessed`, it tells no client, and a witness records the degraded state beforehand.
     With `stale_reads` the system never promises that a read is up to date.
     """
 
@@ -103,11 +104,17 @@ class Contract(Struct, frozen=True, kw_only=True):
     members: tuple[str, ...] = ()
     medium: Medium = Medium.DISK
     degrades: bool = False
+    witnessed: bool = False
     visibility: Visibility = Visibility.ON_ACK
     failover: Failover = Failover.AUTOMATIC
     stale_reads: bool = False
     permits: tuple[Permit, ...]
     promise: str
+
+    @property
+    def fenced(self) -> bool:
+        """Whether a primary stops answering before another one takes over, as with leases."""
+        return not self.stale_reads and self.failover is not Failover.MANUAL
 
     @property
     def primary_reads(self) -> Reads:
@@ -116,7 +123,7 @@ class Contract(Struct, frozen=True, kw_only=True):
         Manual failover has no leases, so a replaced primary may keep answering. In `async`, a failover may lose a
         write that a read has shown.
         """
-        if self.stale_reads or self.failover is Failover.MANUAL:
+        if not self.fenced:
             return Reads.STALE
         if self.visibility is Visibility.ON_APPLY or self.mode is Mode.ASYNC:
             return Reads.RECENT

@@ -70,6 +70,8 @@ class Proof(Struct, frozen=True, kw_only=True):
     idle: bool = False
     node: str | None = None
     cut: tuple[tuple[str, str], ...] = ()
+    observed_ms: int = 0
+    """The observation began this long before the injection ended. A probe that gets no answer takes that time."""
 
 
 def idle(what: str, node: str | None = None) -> Proof:

@@ -96,8 +96,15 @@ class RunContext:
         self.first_writes: deque[Invocation] = deque()
         self.recovery_writes: deque[Invocation] = deque()
         self.last_writes: deque[Invocation] = deque()
+        self.written: dict[str, None] = {}
+        """The keys that acknowledged writes have changed, if the run is `observed`."""
         self.rejoined_late = False
         """Whether a node was still down when the clients stopped."""
+
+    @property
+    def observed(self) -> bool:
+        """Whether the harness asks the nodes while the clients work. A request would change a simulated history."""
+        return not self.simulated
 
     def open_files(self, spool: Spool) -> None:
         """Start recording. Raises FolderError if a file can't be created."""

@@ -7,13 +7,13 @@ never stops the run. The error is recorded in the episode, which then proves not
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Hashable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Hashable, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from harness.api.episode import Episode, Proof, idle
+from harness.api.episode import Effect, Episode, Proof, idle
 from harness.api.fault import Fault, Selective, World, effects_of
 from harness.clock import Clock
 from harness.draws import Draws, derive
@@ -50,6 +50,7 @@ class FaultSchedule:
     seed: int
     patience_s: float = 0.0
     first_id: int = 0
+    on_promoted: Callable[[str], Coroutine[Any, Any, None]] | None = None
 
     def __post_init__(self) -> None:
         self._inject_s = INJECT_S + self.patience_s
@@ -153,10 +154,17 @@ class FaultSchedule:
             if episode.injected_ns is not None:
                 self._struck[id_].set()
                 self._order.end((id_, "inject"))
+                await self._after_promotion(episode)
                 await self._ends_before(_heal_at_s(step), step.for_s)
                 episode = await self._prove(episode, fault)
         finally:
             await self._heal(episode, fault)
+
+    async def _after_promotion(self, episode: Episode) -> None:
+        if self.on_promoted and episode.has_effect(Effect.PROMOTED) and episode.bit:
+            with contextlib.suppress(Interrupted):
+                for node in episode.targets:
+                    await unless(self._ending.wait(), self.on_promoted(node))
 
     def _never_struck(self, episode: Episode, why: str) -> None:
         self.log.record(replace(episode, error=why, injected=(idle(why),)))

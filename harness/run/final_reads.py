@@ -47,6 +47,17 @@ async def read(run: RunContext) -> None:
         state.survivor, state.settled = None, False
 
 
+async def read_promoted(run: RunContext, node: str) -> None:
+    """Read what a node holds right after its promotion, the newest keys first. A failed read ends the attempt.
+
+    Without these reads, a later crash of the node could hide whether the operator or the crash lost a write.
+    """
+    async with own_session(run) as session:
+        for invocation in run.workload.final_reads(tuple(reversed(run.written)), node):
+            if run.state.stopped_ns is not None or (await session.perform(invocation)).reply is None:
+                return
+
+
 def _survey(history: History, workload: Workload) -> tuple[tuple[str, ...], bool]:
     """Return every key that may have been written, and whether any read has found data."""
     keys, found = dict[str, None](), False

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from harness import files, host, ownership
@@ -22,7 +23,7 @@ from harness.api.workload import MOST_ATTEMPTS, reserve
 from harness.draws import derive
 from harness.errors import NodeError
 from harness.record.run_folder import LOGS
-from harness.run import abilities
+from harness.run import abilities, final_reads
 from harness.run.clients import Runner
 from harness.run.context import RunContext
 from harness.run.faults import FaultSchedule
@@ -167,7 +168,14 @@ def _schedule(run: RunContext) -> FaultSchedule:
         down=run.world.down,
     )
     return FaultSchedule(
-        run.plan, run.world, targets, run.clock, run.episodes, run.scenario.seed, run.patience_s
+        run.plan,
+        run.world,
+        targets,
+        run.clock,
+        run.episodes,
+        run.scenario.seed,
+        run.patience_s,
+        on_promoted=partial(final_reads.read_promoted, run) if run.observed else None,
     )
 
 

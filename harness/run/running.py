@@ -151,15 +151,15 @@ def _recording_errors(run: RunContext) -> Iterator[None]:
 
 @contextlib.asynccontextmanager
 async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
-    """Record starvation and the nodes' status. Not in a simulation, where a request would change the history."""
-    if run.simulated:
+    """Record starvation and the nodes' status."""
+    if not run.observed:
         yield
         return
-    starved, samples = (spool.open(run.folder / name) for name in (starvation.FILE, status_samples.FILE))
-    tasks = {
-        "the watch for starvation": asyncio.create_task(starvation.watch(run.clock, starved)),
-        "the samples of the nodes' status": asyncio.create_task(sampling.sample(run, samples)),
-    }
+    samples = sampling.sample(run, spool.open(run.folder / status_samples.FILE))
+    tasks = {"the samples of the nodes' status": asyncio.create_task(samples)}
+    if not run.simulated:
+        starved = starvation.watch(run.clock, spool.open(run.folder / starvation.FILE))
+        tasks["the watch for starvation"] = asyncio.create_task(starved)
     try:
         yield
     finally:

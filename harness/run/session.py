@@ -112,6 +112,8 @@ class Session:
             error=error,
         )
         run.observer.on_return(operation)
+        if run.observed and outcome is Outcome.OK and (writes := run.workload.writes(operation)):
+            run.written.update((key, None) for key, _ in writes)
         if run.steering and self.process >= 0 and outcome is Outcome.OK and run.workload.writes(operation):
             run.writing.set()
         if outcome is Outcome.INFO:

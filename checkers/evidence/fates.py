@@ -79,7 +79,7 @@ def _of_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> Iterator[
     numbers = offsets.tolist()
     memory, disk = [NEVER] * len(numbers), [NEVER] * len(numbers)
     after = -1
-    for incident in (*_incidents(facts, node), None):
+    for incident in (*_incidents(facts, node, epoch), None):
         until = NEVER if incident is None else incident.until
         stored = {
             medium: _first_stored(facts, node, epoch, offsets, medium=medium, within=(after, until))
@@ -103,12 +103,19 @@ def _of_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> Iterator[
                 disk[index] = memory[index] = NEVER
 
 
-def _incidents(facts: RunFacts, node: str) -> list[_Incident]:
-    """Return what happened to a node's copies, in order. At equal positions a truncation precedes a fault."""
-    found = [
-        _Incident(loss=CopyLoss.TRUNCATED, from_ns=cut.at_ns, until=position, first=cut.first, last=cut.last)
-        for position, cut in facts.reports.truncations(node)
-    ]
+def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
+    """Return what happened to a node's copies of `epoch`, in order.
+
+    At equal positions a truncation precedes a fault. The truncation of another history's entry at the same offset
+    says nothing about these copies.
+    """
+    found = []
+    for position, cut in facts.reports.truncations(node):
+        reach = facts.lineage.reach(cut.epoch, epoch)
+        last = cut.last if reach is None else min(cut.last, reach)
+        found.append(
+            _Incident(loss=CopyLoss.TRUNCATED, from_ns=cut.at_ns, until=position, first=cut.first, last=last)
+        )
     found += [
         _Incident(
             loss=CopyLoss.DAMAGED if gone.damage else CopyLoss.WIPED if gone.disk else CopyLoss.UNFLUSHED,

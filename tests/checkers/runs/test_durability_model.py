@@ -58,6 +58,19 @@ def test_checker_agrees_with_the_model(mode, degrades, steps):
     assert disagreements(world) == []
 
 
+def test_the_truncation_of_another_entry_at_the_same_offset_destroys_no_copy():
+    """n1 forgets the write, appends another entry in its place and truncates that one. Then all disks are lost."""
+    world = World(Mode.HYBRID)
+    for step in (
+        *(("elect", 1, 0), ("append", 3, 8), ("spread", 2, 7), ("forget", 0, 4), ("disaster", 0, 1)),
+        *(("elect", 3, 3), ("append", 0, 2), ("elect", 1, 2), ("replicate", 0, 15)),
+        *(("disaster", 3, 0), ("elect", 1, 5)),
+    ):
+        world.step(*step)
+    assert disagreements(world) == []
+    assert outcomes(world) == {"permitted": 1}
+
+
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("degrades", [False, True])
 def test_checker_agrees_with_the_model_on_random_runs(mode, degrades):

@@ -8,8 +8,8 @@ The reference is the log of the followed primary, not the final state. An entry 
 may return with a second failover. The elections show which entries a primary began with, even if they are in its
 snapshot by now (`checkers.evidence.lineage`).
 
-The checker judges only reported truncations of acknowledged entries. Compaction, installing a snapshot, a new disk
-and a power cut are no truncations.
+The checker judges only reported truncations of acknowledged entries. A node that installs a snapshot truncates
+the entries that the snapshot lacks. Compaction, a new disk and a power cut are no truncations.
 """
 
 from checkers.arrays import Mask
@@ -100,7 +100,8 @@ def _wrong(facts: RunFacts, cut: Truncated, primary: Elected, taken: Mask) -> Fi
     ]
     title = f"{cut.node} cut off {count} that its primary {primary.node} held"
     faults = last_fault(facts.run.episodes, [cut.node, write.node], cut.at_ns)
-    deletes = f"{cut.node} follows {primary.node} and deletes the write, which {primary.node} holds"
+    how = "installs a snapshot that lacks" if cut.by_snapshot else "deletes"
+    deletes = f"{cut.node} follows {primary.node} and {how} the write, which {primary.node} holds"
     diagnosis = Diagnosis(
         clause="keep-shared-entries",
         title=title,
@@ -118,7 +119,8 @@ def _wrong(facts: RunFacts, cut: Truncated, primary: Elected, taken: Mask) -> Fi
 
 
 def _what(cut: Truncated) -> str:
-    return f"{cut.node} cut off offsets {cut.first} to {cut.last} of epoch {cut.epoch}"
+    how = "installed a snapshot that lacked" if cut.by_snapshot else "cut off"
+    return f"{cut.node} {how} offsets {cut.first} to {cut.last} of epoch {cut.epoch}"
 
 
 def _reach(lineage: Lineage, cut: Truncated) -> int | None:

@@ -77,15 +77,17 @@ class Waiting(NodeEvent, frozen=True, kw_only=True):
 
 
 class Truncated(NodeEvent, frozen=True, kw_only=True):
-    """The node removed entries `first` to `last` of `epoch`, because they diverged from the primary's log.
+    """The node removed entries `first` to `last` of `epoch` from its log, to follow a primary.
 
-    `follows` is the epoch of that primary, if the system reports it.
+    `follows` is the epoch of that primary, if the system reports it. With `by_snapshot`, the node replaced its log
+    by a snapshot that lacks these entries.
     """
 
     epoch: Whole
     first: Whole
     last: Whole
     follows: Whole | None = None
+    by_snapshot: bool = False
 
 
 class Started(NodeEvent, frozen=True, kw_only=True):

@@ -121,10 +121,12 @@ class NodeCore:
         for epoch, start, stop in self.log.ranges_between(first, last):
             self.report("stored", now, epoch=epoch, first=start, last=stop, medium=medium)
 
-    def report_truncated(self, after: int, now: int) -> None:
-        """Report that the entries after `after` are not in the log of the current primary."""
+    def report_truncated(self, after: int, now: int, **how: bool) -> None:
+        """Report that this node drops the entries after `after`, to follow the current primary."""
         for epoch, first, last in self.log.ranges_between(after + 1, self.log.last):
-            self.report("truncated", now, epoch=epoch, first=first, last=last, follows=self.meta.promised)
+            self.report(
+                "truncated", now, epoch=epoch, first=first, last=last, follows=self.meta.promised, **how
+            )
 
     def report_applied(self, now: int) -> None:
         """Report `applied` if it is configured to lag. Otherwise it equals the commit index."""
@@ -184,6 +186,16 @@ class NodeCore:
         self.commit = min(self.commit, after)
         if self.applied > after:
             self._roll_back()
+
+    def install(self, index: int, frames: list[bytes], common: int, now: int) -> None:
+        """Replace the log by the primary's snapshot up to `index`, followed by `frames`.
+
+        The two logs are equal up to `common`. Every entry that the new log lacks is reported as truncated.
+        """
+        self.report_truncated(min(common, index + len(frames)), now, by_snapshot=True)
+        self.reloading = True
+        self.generation += 1  # a running flush says nothing about the new log
+        self.out.append(fx.InstallSnapshot(index, tuple(frames)))
 
     def _roll_back(self) -> None:
         """Return to the state of the last snapshot. The log is then applied again from there."""

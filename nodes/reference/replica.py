@@ -232,12 +232,8 @@ class _Stream:
         self._core.send(self._primary, request)
 
     def _install_if_complete(self, offer: ms.Install, rest: list[bytes], now: int) -> None:
-        core = self._core
         if offer.index + len(rest) >= offer.common:
-            core.report_truncated(offer.common, now)
-            core.reloading = True
-            core.generation += 1  # a running flush says nothing about the new log
-            core.out.append(fx.InstallSnapshot(offer.index, tuple(rest)))
+            self._core.install(offer.index, rest, offer.common, now)
             self._offer = None
 
 

@@ -13,8 +13,10 @@ from harness.record.result import RunResult
 from harness.run import running
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.search import drawn_scenarios
+from harness.search.aims import planted
 from harness.search.drawn_scenarios import Aim
 from harness.verdict import Verdict
+from nodes.planted import BUGS
 
 SEEDS = range(16, 31)
 
@@ -36,6 +38,12 @@ def cuts(folder: Path, aim: Aim, seeds: range = SEEDS) -> Iterator[CheckResult]:
 @pytest.mark.parametrize("bug", ["log-taken-anew-from-the-snapshot", "truncate-one-entry-too-many"])
 def test_a_log_that_is_cut_too_far_is_found_in_a_few_seeds(bug: str, tmp_path: Path) -> None:
     assert any(each.verdict is Verdict.VIOLATED for each in cuts(tmp_path, Aim(settings={"bug": bug})))
+
+
+def test_a_snapshot_that_drops_what_the_primary_has_is_a_wrong_cut(tmp_path: Path) -> None:
+    aim = planted(BUGS["snapshot-replaces-a-longer-log"])
+    found = next(each for each in cuts(tmp_path, aim, range(4, 20)) if each.verdict is Verdict.VIOLATED)
+    assert "installed a snapshot that lacked offsets" in found.findings[0].lines[-1]
 
 
 def test_a_log_that_is_cut_rightly_is_not(tmp_path: Path) -> None:

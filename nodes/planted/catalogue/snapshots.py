@@ -34,6 +34,17 @@ BUGS = (
         needs=("partition", "kill"),
     ),
     Bug(
+        name="snapshot-replaces-a-longer-log",
+        way=7,
+        summary="A rejoining node installs the primary's snapshot, and drops the later entries that both have.",
+        edits=(
+            Edit("feed.py", "if common >= message.base and", "if common == message.last and"),
+            Edit("replica.py", "if offer.index + len(rest) >= offer.common:", "if True:"),
+        ),
+        where=Where(modes=(Mode.ASYNC, Mode.QUORUM), settings={"snapshot_kb": 16, "retain_kb": 0}),
+        needs=("partition",),
+    ),
+    Bug(
         name="compaction-past-a-replica",
         way=7,
         summary="A replica fills in empty entries for those that the primary has compacted away.",

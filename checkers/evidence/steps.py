@@ -1,35 +1,84 @@
 """Words the steps that the short stories of several checkers share."""
 
 import textwrap
+from collections import Counter
 from collections.abc import Collection, Iterable
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.text import listed
+from checkers.evidence.text import at, listed, names
 from harness.api import Cause, Effect, Elected, Episode, Outcome, StoryStep
 
-_FAULTS = {
-    Effect.DISK_LOST: ("{} loses its disk", "{} lose their disks"),
-    Effect.MEMORY_LOST: ("{} loses power", "{} lose power"),
+_EFFECTS = {
+    Effect.DISK_LOST: ("{} loses its data", "{} lose their data"),
+    Effect.MEMORY_LOST: ("{} loses its unflushed data", "{} lose their unflushed data"),
     Effect.BIT_FLIPPED: ("a bit flips on the disk of {}", "bits flip on the disks of {}"),
     Effect.KILLED: ("{} is killed", "{} are killed"),
+    Effect.PARTLY_KILLED: ("some processes of {} are killed",) * 2,
     Effect.PAUSED: ("{} is paused", "{} are paused"),
     Effect.PROMOTED: ("an operator promotes {}",) * 2,
 }
 
+_FAMILIAR = {
+    "disk-loss": ("{} loses its disk", "{} lose their disks"),
+    "power-cut": ("{} loses power", "{} lose power"),
+}
+"""The faults whose names say more than their effects."""
+
+_PLAIN = (*_FAMILIAR, "kill", "pause", "promote")
+"""The faults that a step need not name, because its words do."""
+
+LINKS = 3
+"""A step lists at most this many groups of blocked links."""
+
 
 def fault_step(episode: Episode) -> StoryStep:
     """Return the start of a fault. The step names an effect only if evidence shows that the fault acted."""
-    nodes = listed(episode.targets)
-    for effect, texts in _FAULTS.items():
-        if episode.bit and episode.targets and episode.has_effect(effect):
-            return StoryStep(episode.from_ns, texts[len(episode.targets) > 1].format(nodes))
     detail = f" ({textwrap.shorten(episode.detail, 90, placeholder=' …')})" if episode.detail else ""
-    if episode.bit and episode.targets and episode.has_effect(Effect.NETWORK_CUT):
-        return StoryStep(
-            episode.from_ns, f"the network begins to drop traffic of {nodes}: {episode.fault}{detail}"
-        )
-    return StoryStep(episode.from_ns, f"{fault_name(episode)} begins{detail}")
+    if not episode.bit:
+        seen = "has no effect" if episode.idle else "is tried, but no evidence shows that it acted"
+        return StoryStep(episode.from_ns, f"{fault_name(episode)}{detail} {seen}")
+    if what := _blocked(episode) or _struck(episode):
+        text = what + f": {episode.fault}" * (episode.fault not in _PLAIN) + detail
+    else:
+        text = f"{fault_name(episode)} begins{detail}"
+    if detail and episode.has_effect(Effect.KILLED) and episode.injected_ns is not None:
+        text += f", by {at(episode.injected_ns)}"  # a crash at a step waits for that step
+    if episode.has_effect(Effect.RESTARTED) and episode.mended and episode.until_ns is not None:
+        text += f"; it ends by {at(episode.until_ns)} with a restart that loses unflushed data"
+    return StoryStep(episode.from_ns, text)
+
+
+def _struck(episode: Episode) -> str:
+    """Say what a fault did to its targets, or return "" if its effects have no words."""
+    for effect, texts in _EFFECTS.items():
+        if episode.targets and episode.has_effect(effect):
+            words = _FAMILIAR.get(episode.fault, texts)[len(episode.targets) > 1]
+            return words.format(listed(episode.targets))
+    return ""
+
+
+def _blocked(episode: Episode) -> str:
+    """Say which links the evidence shows as blocked, or return "".
+
+    The targets don't tell. The target of a bridge, for instance, keeps all its links.
+    """
+    left = {link for proof in episode.injected for link in proof.cut}
+    parts = []
+    while left:
+        ends = Counter(end for link in sorted(left) for end in link)
+        node = max(ends, key=lambda end: (ends[end], end in episode.targets))
+        out, into = {b for a, b in left if a == node}, {a for a, b in left if b == node}
+        for text, others in (
+            ("between {node} and {others}", out & into),
+            ("from {node} to {others}", out - into),
+            ("from {others} to {node}", into - out),
+        ):
+            if others:
+                parts.append(text.format(node=node, others=names(others)))
+        left = {link for link in left if node not in link}
+    more = ["on further links"] * (len(parts) > LINKS)
+    return f"the network blocks traffic {'; '.join(parts[:LINKS] + more)}" if parts else ""
 
 
 def fault_name(episode: Episode) -> str:

@@ -81,10 +81,10 @@ def _diagnosis(failing: Sequence[Window], place: int, objects: int) -> Diagnosis
         why = f"fits into no order with operation {others[0].id} ({others[0].text})"
     elif others:
         why = f"fits into no order with {len(others)} other operations"
+    elif window.any_state or window.from_ns is None:
+        why = "is impossible: no order of the other operations explains its result"
     else:
-        why = "is impossible in " + (
-            "any state" if window.any_state else f"the state before it, {either(window.entry_texts)}"
-        )
+        why = f"is impossible: the state had been {either(window.entry_texts)}, and nothing since explains its result"
     return Diagnosis(
         clause="one-order",
         title=f"{share} {'is' if count == 1 else 'are'} not linearizable",

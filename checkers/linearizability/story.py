@@ -94,12 +94,10 @@ def _story(contradiction: Contradiction, row: int, order: tuple[int, ...] | None
     """Explain why an operation does not fit into an order of all the others."""
     if order is None:
         return "other operations saw its effect, but no instant between its call and its return fits"
-    others = (
-        f"the others can be ordered: {_listed(contradiction, order)}"
-        if order
-        else "no other operation is involved"
-    )
-    return f"{others}; {_objection(contradiction, row, order)}"
+    if not order and contradiction.first is None:
+        return "the object can't have been in a state that gives this result"
+    others = f"the others can be ordered: {_listed(contradiction, order)}; " if order else ""
+    return others + _objection(contradiction, row, order)
 
 
 def _objection(contradiction: Contradiction, row: int, order: Sequence[int]) -> str:

@@ -23,7 +23,7 @@ from harness.api.system import LEAST_ADVANCED
 from harness.text import lost_of, plural
 
 FAULTS = 3
-"""A story mentions at most this many faults."""
+"""A story mentions at most this many faults, besides those that destroyed copies."""
 
 
 def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
@@ -45,6 +45,7 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
     if found.election and (more := len(np.unique(ledger.epoch[np.isin(ledger.id, ids)])) - 1):
         sentence += f" Writes of {plural(more, 'later epoch')} were lost in the same way."
     follows, through = _explained_by(found, ids)
+    faults += [each for each in destroyers(facts, first) if each not in faults]
     return Diagnosis(
         clause=f"{found.status}-loss",
         title=f"{lost_of(len(ids), ledger.operations(ledger.acknowledged()))}, and {ruling}",
@@ -58,6 +59,24 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         through=through,
         consequence=(len(ids), "acknowledged write was lost", "acknowledged writes were lost"),
     )
+
+
+def destroyers(facts: RunFacts, lost: LostElement) -> list[Episode]:
+    """Return the faults that destroyed a copy of the write before its loss was certain.
+
+    Without reports any node may have had a copy. Then the result has the first fault that took each node's memory,
+    and the first that took its disk.
+    """
+    by_ns = (_certain_ns(facts, lost) or FOREVER) + facts.tolerance_ns
+    if copies := lost.classification.copies:
+        ids = {copy.episode for copy in copies if copy.lost_by(by_ns)}
+    else:
+        first: dict[tuple[str, bool], int] = {}
+        for gone in facts.destructions:
+            if gone.until_ns >= lost.write.call_ns and gone.from_ns <= by_ns:
+                first.setdefault((gone.node, gone.disk), gone.episode)
+        ids = set(first.values())
+    return [each for each in facts.run.episodes if each.id in ids]
 
 
 def _certain_ns(facts: RunFacts, lost: LostElement) -> int | None:

@@ -7,6 +7,7 @@ from checkers.evidence.fates import Copy, CopyLoss
 from checkers.evidence.text import at, names
 from checkers.losses.classification import Classification, LossStatus
 from checkers.losses.classifier import LostElement
+from checkers.losses.diagnosis import destroyers
 from harness.api import Elected, Episode, Finding, Verdict
 from harness.text import plural
 
@@ -30,7 +31,8 @@ _GONE = {
 
 def loss_story(facts: RunFacts, lost: LostElement) -> Finding:
     """Return the story of a lost write: the events in order, and then the classification."""
-    episodes = [episode for episode in facts.run.episodes if episode.id in lost.classification.episodes]
+    ids = {*lost.classification.episodes, *(episode.id for episode in destroyers(facts, lost))}
+    episodes = [episode for episode in facts.run.episodes if episode.id in ids]
     events = [
         (lost.write.call_ns, f"called: {lost.write.element}"),
         (lost.write.return_ns or lost.write.call_ns, _acknowledged(facts, lost)),

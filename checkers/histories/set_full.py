@@ -20,7 +20,7 @@ Jepsen's set-full checker differs in three ways. It lets duplicates pass. It ign
 And it reports a loss even if the missing read overlaps a read that shows the element.
 """
 
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -108,8 +108,10 @@ class SetFull:
         history = evidence.history
         linearizable = self._linearizable or evidence.request.consistency in LINEARIZABLE
         index = index_sets(self._start.prepend(history, "add", (*ADDS, *READS)), ADDS, READS)
-        last, final = _last_reads(index), _final_reads(index)
-        seen = _observe(index, {*index.rows[last].tolist(), *final})
+        latest_ns, final = _latest_calls(index), _final_reads(index)
+        last = index.history.return_ns[index.rows] >= latest_ns
+        due_ns = dict(zip(index.rows[last].tolist(), latest_ns[last].tolist(), strict=True))
+        seen = _observe(index, due_ns | {row: int(index.history.call_ns[row]) for row in final})
         fates = _fates(index, seen, last)
         findings = tuple(_findings(index, seen, fates, linearizable=linearizable))
         if not findings and (late := [row for row in final if row in seen.behind]):
@@ -118,8 +120,8 @@ class SetFull:
             findings = tuple(with_examples(Verdict.INCONCLUSIVE, title, examples, len(late)))
         if not findings and not fates.stable.any():
             findings = (doubt("no acknowledged element was read later"),)
-        if not findings and history.final is not None and not final:
-            findings = (doubt("no final read was answered"),)
+        if not findings and history.final is not None:
+            findings = tuple(_without_final_read(index, final))
         figures = _figures(index.elements, seen, fates)
         violated = [found for found in findings if found.verdict is Verdict.VIOLATED]
         return result_of(
@@ -134,11 +136,11 @@ class SetFull:
         )
 
 
-def _last_reads(index: SetIndex) -> Mask:
-    """Select the reads that may have been the last of their set: no other began after their return."""
+def _latest_calls(index: SetIndex) -> Ints:
+    """Return for each read the latest call among the reads of its set. The last read took effect after that."""
     history, latest_ns = index.history, np.full(len(index.elements.names), NOT_YET, np.int64)
     np.maximum.at(latest_ns, index.sets, history.call_ns[index.rows])
-    return history.return_ns[index.rows] >= latest_ns[index.sets]
+    return latest_ns[index.sets]
 
 
 def _final_reads(index: SetIndex) -> list[int]:
@@ -149,6 +151,16 @@ def _final_reads(index: SetIndex) -> list[int]:
     readers = zip(history.process[index.rows].tolist(), index.sets.tolist(), strict=True)
     latest = dict(zip(readers, index.rows.tolist(), strict=True))
     return sorted(row for row in latest.values() if history.final[row])
+
+
+def _without_final_read(index: SetIndex, final: Sequence[int]) -> Iterator[Finding]:
+    """Yield a doubt if no final read of a set with acknowledged elements was answered."""
+    elements = index.elements
+    filled = np.searchsorted(elements.bounds, np.flatnonzero(elements.acknowledged_ns < NEVER), "right") - 1
+    if not final:
+        yield doubt("no final read was answered")
+    elif count := len(np.setdiff1d(filled, index.sets[np.isin(index.rows, final)])):
+        yield doubt(f"no final read of {plural(count, 'set')} was answered")
 
 
 def _fates(index: SetIndex, seen: _Observed, last: Mask) -> _Fates:
@@ -302,8 +314,8 @@ def _certificate(index: SetIndex, seen: _Observed, fates: _Fates) -> Mapping[str
     }
 
 
-def _observe(index: SetIndex, ending: Container[int]) -> _Observed:
-    """Go through all reads. `ending` has the rows of the last and the final ones."""
+def _observe(index: SetIndex, due_ns: Mapping[int, int]) -> _Observed:
+    """Go through all reads. The last and the final ones must show what was known before their `due_ns`."""
     elements = index.elements
     count = len(elements)
     found = _Observed(
@@ -321,10 +333,10 @@ def _observe(index: SetIndex, ending: Container[int]) -> _Observed:
     present = np.zeros(count, np.bool_)
     for read in index.reads():
         _observe_read(found, elements, read, present)
-        if read.row in ending:
+        if read.row in due_ns:
             first, last = elements.bounds[read.set : read.set + 2].tolist()
             known_ns = np.minimum(elements.acknowledged_ns[first:last], found.first_shown_ns[first:last])
-            missed = (found.missed_row[first:last] == read.row) & (known_ns < read.call_ns)
+            missed = (found.missed_row[first:last] == read.row) & (known_ns < due_ns[read.row])
             if missed.any():
                 found.behind[read.row] = first + int(missed.argmax())
     return found

@@ -23,6 +23,9 @@ OUTAGE_NS = 250_000_000
 OUTAGE_GAPS = 10
 """An outage must also last this many times the median gap."""
 
+OUTAGE_WRITES = 3
+"""During a fault, this many writes in a row without an acknowledgement replace the rule of `OUTAGE_GAPS`."""
+
 
 class Figures(Struct, frozen=True, kw_only=True):
     """The writes by outcome. Only `by_clients` and `latency` exclude the harness's own writes."""
@@ -46,13 +49,13 @@ def measure(
     counts = dict.fromkeys(Outcome, 0)
     calls, returns = array("q"), array("q")
     own_returns, unanswered, degraded = array("q"), array("q"), array("b")
-    last_call_ns = 0
+    busy_ns = 0
     # After an operator's promotion, the harness's writes measure its own wait and not the system's recovery.
     helped_ns = min((episode.from_ns for episode in episodes if episode.compared), default=None)
     for operation in history:
         is_client = operation.process >= 0
         if is_client:
-            last_call_ns = max(last_call_ns, operation.call_ns)
+            busy_ns = max(busy_ns, operation.return_ns or operation.call_ns)
         if not workload.writes(operation):
             continue
         counts[operation.outcome] += 1
@@ -90,7 +93,7 @@ def measure(
     faults = [
         each for each in episodes if each.injected_ns is not None and not each.idle and not each.compared
     ]
-    outages = tuple(_outages(acks_ns, last_call_ns, faults, waited))
+    outages = tuple(_outages(acks_ns, np.sort(np.asarray(unanswered)), busy_ns, faults, waited))
     return Figures(
         acknowledged=counts[Outcome.OK],
         failed=counts[Outcome.FAIL],
@@ -128,12 +131,14 @@ def _latency(spans_ns: "NDArray[np.int64]") -> Latency:
 
 def _outages(
     acks_ns: "NDArray[np.int64]",
-    last_call_ns: int,
+    unanswered_ns: "NDArray[np.int64]",
+    busy_ns: int,
     faults: Sequence[Episode],
     waited: Callable[[int, int], bool],
 ) -> Iterator[Outage]:
     """Yield the long gaps between acknowledgements, and the gap after the last acknowledgement.
 
+    The clients worked until `busy_ns`. `unanswered_ns` holds the sorted calls of the unacknowledged writes.
     If a fault struck as a gap began, the outage starts with that fault. Any other gap may be a pause of the
     workload, so it counts only if a write `waited` in it.
     """
@@ -141,14 +146,18 @@ def _outages(
 
     gaps = np.diff(acks_ns)
     shortest = max(OUTAGE_NS, OUTAGE_GAPS * int(np.median(gaps)) if len(gaps) else 0)
-    ends_ns = np.append(acks_ns[1:], last_call_ns)
-    for index in np.flatnonzero(np.minimum(ends_ns, last_call_ns) - acks_ns >= shortest):
+    ends_ns = np.append(acks_ns[1:], busy_ns)
+    spans = np.minimum(ends_ns, busy_ns) - acks_ns
+    refusals = np.searchsorted(unanswered_ns, ends_ns) - np.searchsorted(unanswered_ns, acks_ns)
+    long, refused = spans >= shortest, (spans >= OUTAGE_NS) & (refusals >= OUTAGE_WRITES)
+    for index in np.flatnonzero(long | refused):
         begin, end, ended = int(acks_ns[index]), int(ends_ns[index]), bool(index < len(gaps))
         active = [
             each for each in faults if each.from_ns < end and (each.until_ns is None or each.until_ns > begin)
         ]
         struck = [each.from_ns for each in active if abs(each.from_ns - begin) <= OUTAGE_NS]
-        if (struck and ended) or waited(begin, end - shortest):
+        stalled = long[index] and ((struck and ended) or waited(begin, end - shortest))
+        if stalled or (refused[index] and active):
             from_ns = max(struck, default=begin)
             names = (f"{each.fault} of {', '.join(each.targets)}".removesuffix(" of ") for each in active)
             yield Outage(

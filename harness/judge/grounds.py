@@ -2,8 +2,8 @@
 
 - An operation that the checker does not know may have changed anything from its call on. So only an earlier
   violation counts. Without one the verdict is inconclusive, and names the unknown operations.
-- A pass is inconclusive if nothing was read, if no write was acknowledged, or if no operation was acknowledged
-  after the first fault began.
+- A pass is inconclusive if nothing was read, if no write was acknowledged, if every read since the first write
+  failed, or if no operation was acknowledged after the first fault began.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -68,8 +68,13 @@ def judged(
         acknowledged &= history.called(*knows)
     if not _any_other(history, acknowledged, BLIND):
         return _undecided(found, "nothing was read, so the history proves nothing")
-    if not _any_other(history, acknowledged & ~_without_effect(history), READS):
+    effective = acknowledged & ~_without_effect(history)
+    if not _any_other(history, effective, READS):
         return _undecided(found, "no write was acknowledged, so the history proves nothing")
+    written_ns = history.call_ns[effective & ~history.called(*READS)].min()
+    tried = (history.called("read", "r", "get") & (history.call_ns >= written_ns)).any()
+    if tried and not _any_other(history, acknowledged & (history.return_ns >= written_ns), BLIND):
+        return _undecided(found, "no read was answered after the first write, so the history proves nothing")
     if history.fault_ns is not None and not (acknowledged & (history.return_ns >= history.fault_ns)).any():
         return _undecided(found, "no operation was acknowledged after the first fault began")
     return found
@@ -80,9 +85,10 @@ def _undecided(found: CheckResult, why: str) -> CheckResult:
 
 
 def _without_effect(history: History) -> Mask:
-    """Select the refused writes. If clients fill a queue, also select its dequeues: an enqueue has to succeed."""
+    """Select the refused writes. If clients fill a queue or a set, also select what takes elements out of it."""
     refused: Mask = history.called(*CONDITIONAL) & (history.values.kinds_at(history.value) == Kind.FALSE)
-    return refused | history.called("dequeue", "drain") if "enqueue" in history.names else refused
+    filled = not {"enqueue", "add"}.isdisjoint(history.names)
+    return refused | history.called("dequeue", "drain", "remove") if filled else refused
 
 
 def _any_other(history: History, among: Mask, usual: Collection[str]) -> bool:

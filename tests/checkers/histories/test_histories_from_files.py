@@ -74,6 +74,6 @@ def test_a_text_does_not_look_like_another_kind_of_value(tmp_path, text, told):
 
 def test_the_story_of_a_value_that_nobody_wrote_claims_no_state_before_the_read(tmp_path):
     found = judged(history_of(tmp_path, edn('0 write 17; 1 read nil = "17"')))
-    (diagnosis,) = (each.diagnosis for check in found.checks for each in check.findings)
-    assert diagnosis.sentence.endswith("is impossible: no order of the other operations explains its result")
-    assert not any("nil" in step.text for step in diagnosis.steps)
+    (cause,) = found.causes
+    assert "is impossible: no order of the other operations explains its result" in cause.sentence
+    assert not any("nil" in step.text for step in cause.steps)

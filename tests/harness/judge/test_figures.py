@@ -137,6 +137,20 @@ def failing(begin_ms: float, end_ms: float) -> list[Operation]:
     return [replace(each, outcome=Outcome.FAIL) for each in every(100, begin_ms, end_ms)]
 
 
+def test_an_outage_counts_if_every_client_hangs_in_its_last_call() -> None:
+    hiccup, kill = fault(490, 900), fault(1490, 7000)
+    calls = [*every(10, 0, 500), *every(10, 900, 1500)]
+    assert figures([*calls, write(1505, 7500)], hiccup, kill).rto == pytest.approx(6.01)
+    assert figures([*calls, write(1505, 7500, outcome=Outcome.INFO)], hiccup, kill).rto is None
+
+
+def test_refused_writes_show_an_outage_of_a_slow_workload() -> None:
+    refused = [write(at_ms, at_ms + 1, outcome=Outcome.FAIL) for at_ms in range(6000, 11_000, 1000)]
+    calls = [*every(1000, 0, 5000), *every(1000, 11_000, 15_000)]
+    assert figures([*calls, *refused], fault(5100, 9000)).rto == pytest.approx(5.9)
+    assert figures([*calls, refused[0]], fault(5100, 9000)).rto is None
+
+
 def test_rto_is_the_failover_of_a_recorded_run_and_not_the_hiccup_before_it() -> None:
     """Redis was paused for 0.4 s, and then killed. Its failover waited for 6 s."""
     recorded = json.loads(Path(__file__).with_name("worst_outage.json").read_text())

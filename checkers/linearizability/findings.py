@@ -84,7 +84,8 @@ def _diagnosis(failing: Sequence[Window], place: int, objects: int) -> Diagnosis
     elif window.any_state or window.from_ns is None:
         why = "is impossible: no order of the other operations explains its result"
     else:
-        why = f"is impossible: the state had been {either(window.entry_texts)}, and nothing since explains its result"
+        before = either(window.entry_texts)
+        why = f"is impossible: the state had been {before}, and no later operation explains its result"
     return Diagnosis(
         clause="one-order",
         title=f"{share} {'is' if count == 1 else 'are'} not linearizable",

@@ -158,7 +158,7 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
         origins = _origins(facts, write.node, write.call_ns, write.end_ns)
         found = (reach.reached(origin, write.call_ns, write.end_ns) for origin in origins)
         best = max(found, key=lambda nodes: (nodes.issuperset(members), len(nodes)))
-        table.append(best.union(filter(None, [write.node])))
+        table.append(best | {write.node} if write.node and len(origins) > 1 else best)
     return code, table
 
 

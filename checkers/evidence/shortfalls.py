@@ -36,7 +36,7 @@ def shortfalls(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask, Diagnosi
     if not copies.short.any():
         return
     row, covered, told = _example(facts, copies.short), dict[str, Mask](), dict[str, StoryStep]()
-    for step, rows in _situations(facts, copies):
+    for step, rows in _situations(facts, copies) if facts.run.reports else ():
         covered[step.kind] = rows | covered.get(step.kind, rows)
         if rows[row]:
             told[step.kind] = step
@@ -108,7 +108,10 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
     write = ledger.write(_example(facts, mask))
     holders = copies.holders(write.row)
     promise = "on the primary and on every node in sync" if holders.demand else contract.promise
-    if _lacks(holders, holders.primary):
+    if not facts.run.reports:
+        away = set(contract.nodes) - holders.unknown
+        kind, state = "acknowledged-while-cut-off", f"although the write could not reach {listed(away)}"
+    elif _lacks(holders, holders.primary):
         kind, state = "primary-not-flushed", "before the write was on its own disk"
     elif holders.unknown:  # these nodes may have had a copy, so "only" would claim too much
         on_disk = contract.medium is Medium.DISK
@@ -128,18 +131,21 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
     ]
     acted = (each for each in facts.run.episodes if each.bit)
     faults = active_episodes(acted, since_ns=write.call_ns, until_ns=write.end_ns)[-2:]
-    context = {step.at_ns: step for step in (*map(fault_step, faults), situation) if step}
+    # A situation that a fault began replaces the step of that fault.
+    context = [step for step in map(fault_step, faults) if not situation or step.at_ns != situation.at_ns]
+    primary = holders.primary or "the system"
     count = share_of(ledger.operations(mask), ledger.operations(ledger.acknowledged()), "acknowledged write")
     return Diagnosis(
         clause="degraded-ack" if holders.demand and not situation else "ack",
         title=f"{count} had fewer copies than {contract.mode} promises",
-        sentence=f"At {at(write.end_ns)} {holders.primary} acknowledged {what}; {contract.mode} promises that "
+        sentence=f"At {at(write.end_ns)} {primary} acknowledged {what}; {contract.mode} promises that "
         f"the write is {promise}.",
         steps=in_order(
             (
-                *context.values(),
+                *context,
+                *filter(None, [situation]),
                 StoryStep(write.call_ns, f"a client writes {write.element}"),
-                decisive(write.end_ns, f"{holders.primary} acknowledges {what}", "" if situation else kind),
+                decisive(write.end_ns, f"{primary} acknowledges {what}", "" if situation else kind),
                 *late[:2],
             )
         ),

@@ -17,8 +17,8 @@ from checkers.evidence.incidents import FOREVER
 from harness.api import Cause, RecordedRun, Role
 from harness.api.observer import StatusSample
 
-SAMPLE_NS = 1_000_000_000
-"""The time of a sample may differ by this much from the moment at which the node had that role."""
+SAMPLE_NS = 250_000_000
+"""The time between two samples of a node. Its answer may also be this much later than the time of its sample."""
 
 
 class Term(Struct, frozen=True, kw_only=True):
@@ -69,10 +69,13 @@ class Terms:
         return next((term for term in begun if node in (None, term.node)), None)
 
     def serves(self, node: str, at_ns: int) -> bool:
-        """Return whether the first sample of a node after a time shows it as the primary."""
+        """Return whether the first sample of a node after a time comes soon, and shows it as the primary."""
         answers = self._answers[node]
         place = bisect_left(answers, at_ns, key=attrgetter("at_ns"))
-        return place < len(answers) and answers[place].role is Role.PRIMARY
+        return any(
+            each.role is Role.PRIMARY and each.at_ns <= at_ns + 2 * SAMPLE_NS
+            for each in answers[place : place + 1]
+        )
 
     def stepped_down(self, node: str, since_ns: int, until_ns: int) -> bool:
         """Return whether a sample shows that a node was not the primary at some time in the interval."""

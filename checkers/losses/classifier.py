@@ -1,4 +1,7 @@
-"""Classifies lost writes: from the nodes' reports where possible, and from the faults otherwise."""
+"""Classifies lost writes: from the nodes' reports where possible, and from what shows outside otherwise.
+
+`docs/blind.md` compares the two ways, on simulated runs.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
@@ -10,12 +13,14 @@ from msgspec.structs import replace
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fates import fates
 from checkers.evidence.holders import Copies, count_copies
+from checkers.evidence.incidents import suspects
 from checkers.evidence.ledger import LedgerRow
-from checkers.losses import by_faults
-from checkers.losses.by_faults import WriteTrace
+from checkers.evidence.text import names
+from checkers.losses import by_holders, by_roles
 from checkers.losses.by_reports import ReportClassifier
-from checkers.losses.classification import Classification, LossStatus
-from harness.api import undeclared
+from checkers.losses.classification import Classification, LossStatus, unproved
+from checkers.losses.unreported import UnreportedLoss, WriteTrace
+from harness.api import Permit, undeclared
 
 _AT_ONCE = 50_000
 """The number of writes whose copies are looked up together. Each takes half a kilobyte."""
@@ -60,7 +65,7 @@ class LossClassifier:
 
     def classify_trace(self, trace: WriteTrace) -> Classification:
         """Classify a write whose log entry is unknown."""
-        classification = by_faults.classify(self._facts, trace)
+        classification = self._unreported(trace)
         return (
             classification
             if self._at_worst is None
@@ -90,9 +95,16 @@ class LossClassifier:
             yield from self._of_epoch(epoch, by_epoch[epoch])
         for row in untraced:
             write = ledger.write(row)
-            yield LostElement(
-                write=write, classification=by_faults.classify(self._facts, WriteTrace.of(write))
-            )
+            yield LostElement(write=write, classification=self._unreported(WriteTrace.of(write)))
+
+    def _unreported(self, trace: WriteTrace) -> Classification:
+        facts, loss = self._facts, UnreportedLoss(self._facts, trace)
+        found = (by_roles if Permit.FAILOVER_SUFFIX in facts.contract.permits else by_holders).classify(loss)
+        if found.status is LossStatus.FORBIDDEN and (lied_to := facts.lied_to(since_ns=loss.call_ns)):
+            found = unproved(f"the disks of {names(lied_to)} lied about flushes, and may have lost the write")
+        until_ns = min(loss.horizon_ns, facts.run.stopped_ns)
+        causes = suspects(facts.run.episodes, node=loss.node, since_ns=loss.call_ns, until_ns=until_ns)
+        return replace(found, episodes=tuple(episode.id for episode in causes))
 
     def _of_epoch(self, epoch: int, rows: list[int]) -> Iterator[LostElement]:
         ledger = self._facts.ledger

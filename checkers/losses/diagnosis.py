@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fates import CopyLoss
+from checkers.evidence.holders import count_copies
 from checkers.evidence.incidents import FOREVER
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.steps import becomes_primary, fault_name, fault_step
@@ -122,19 +123,11 @@ def _faults(facts: RunFacts, lost: LostElement) -> list[Episode]:
 
 
 def _acknowledged_alone(facts: RunFacts, ids: Sequence[int]) -> LedgerRow | None:
-    """Return the first of these writes whose node provably reached no other node at the acknowledgement."""
-    ledger = facts.ledger
-    alone = np.zeros(len(ledger.id), np.bool_)
-    for episode in facts.run.episodes:
-        cut = {link for proof in episode.injected for link in proof.cut}
-        for code, node in enumerate(ledger.nodes):
-            links = {(node, other) for other in facts.contract.nodes if other != node}
-            if links and links <= cut and episode.injected_ns is not None:
-                during = (ledger.return_ns >= episode.injected_ns) & (
-                    ledger.return_ns <= (episode.healing_ns or FOREVER)
-                )
-                alone |= during & (ledger.node == code)
-    return next(ledger.writes(alone & ledger.lost() & np.isin(ledger.id, ids)), None)
+    """Return the first of these writes that provably reached no other node before its acknowledgement."""
+    ledger, copies = facts.ledger, count_copies(facts)
+    alone = np.array([each.disk | each.unknown == {each.primary} for each in copies.patterns])[copies.pattern]
+    several = len(facts.contract.nodes) > 1
+    return next(ledger.writes(alone & ledger.lost() & np.isin(ledger.id, ids)), None) if several else None
 
 
 def _acknowledged(facts: RunFacts, lost: LostElement) -> StoryStep:
@@ -218,7 +211,7 @@ def _vanished(
         turn = StoryStep(successor.end_ns, f"{successor.node} acknowledges writes in place of {primary}")
         steps.append(turn)
     later = [each for each in faults if each.from_ns > lost.write.end_ns]
-    if alone and kind == Breach.COPY_REMAINED:
+    if alone and kind == Breach.TOO_FEW_COPIES:
         turn, kind = acknowledged, "acknowledged-while-cut-off"
     elif not (successor or found.copies) and later and later[0].has_effect(*POWER_LOST):
         kind += "+power-cut"
@@ -230,7 +223,7 @@ def _vanished(
         which = "the write" if one else "one of these writes"
         sentence = f"At {at(lost.write.end_ns)} {primary or 'the system'} acknowledged {which}"
         if alone:
-            sentence += " while it was cut off from all replicas"
+            sentence += " while it could reach no replica"
         elif faults and faults[0] not in later:
             sentence += f", during {fault_name(faults[0])}"
         sentence += f"; {_afterwards(facts, later, successor)}."

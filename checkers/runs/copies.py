@@ -5,15 +5,17 @@ got its answer:
 
 - A copy counts if its node had reported it by then, even if a fault destroyed it before the answer arrived.
 - An unreported copy did not exist, provided that the node's reports are complete. A node reports in order and
-  before it acts, so any later report of the same process proves that. A node that was killed, paused or without
-  power from the call to the return made no copy either.
+  before it acts, so any later report of the same process proves that.
+- A node made no copy if the write could not reach it from the first call until the reply. That is so if the node
+  was killed, paused or without power, or if probes prove that every path to it was cut.
 - Otherwise the copy is unknown: the node's reports ended around then, or its next report is a restart. The write
   is inconclusive if the unknown copies would make enough, and a violation if not.
 - A lying disk counts as holding everything written during the lie, because its node could not know better.
 - If the system may degrade, a degraded acknowledgement promises the primary's disk and the nodes last reported as
   in sync. If that set changed between the call and the return, any of its states is enough.
+- If a witness records that state and no client is told, any write after a fault promises only the primary's disk.
 
-This checker can't judge a system that reports nothing. The durability checker still judges its losses.
+If a system reports nothing, this checker can prove too few copies, but never enough.
 """
 
 from collections.abc import Iterator
@@ -53,20 +55,24 @@ class CopiesAtAck:
 
     def check(self, run: RecordedRun) -> CheckResult:
         """Judge every acknowledged write. About 4 µs a write."""
-        if not run.reports:
-            return not_judged(self.name, "the system does not report its copies")
         facts = RunFacts(run)
         copies = count_copies(facts)
         ledger = facts.ledger
         acknowledged = ledger.operations(ledger.acknowledged())
         degraded = ledger.operations(ledger.acknowledged() & ledger.degraded)
         short, unproved, untraced = map(ledger.operations, (copies.short, copies.unproved, copies.untraced))
+        if not run.reports:
+            return _unreported(self.name, facts, copies)
         figures = {"judged": acknowledged - untraced, "short": short, "unproved": unproved}
         if known := [len(holders.disk) for holders in copies.patterns if not holders.unknown]:
             figures["fewest_disks"] = min(known)
         if not acknowledged:
             return replace(undecided(self.name, "no write was acknowledged"), figures=figures)
-        findings = list(_findings(facts, copies))
+        unknown = "acknowledged with copies that can't be proved"
+        findings = [
+            *_findings(facts, copies),
+            *_stories(facts, copies, copies.unproved, Verdict.INCONCLUSIVE, unknown),
+        ]
         if untraced:
             title = f"{plural(untraced, 'acknowledged write')} without an epoch and offset in the reply"
             findings.append(doubt(title))
@@ -79,13 +85,21 @@ class CopiesAtAck:
         return result_of(self.name, summary, findings, figures=figures)
 
 
+def _unreported(name: str, facts: RunFacts, copies: Copies) -> CheckResult:
+    ledger = facts.ledger
+    if not (short := ledger.operations(copies.short)):
+        return not_judged(
+            name, "the system does not report its copies, and every write could reach enough nodes"
+        )
+    acknowledged = plural(ledger.operations(ledger.acknowledged()), "acknowledged write")
+    summary = f"of {acknowledged}, {short} could reach too few nodes"
+    return result_of(name, summary, _findings(facts, copies), figures={"short": short})
+
+
 def _findings(facts: RunFacts, copies: Copies) -> Iterator[Finding]:
     for mask, diagnosis in shortfalls(facts, copies):
         for finding in _stories(facts, copies, mask, Verdict.VIOLATED, "acknowledged with too few copies"):
             yield replace(finding, diagnosis=diagnosis)
-    yield from _stories(
-        facts, copies, copies.unproved, Verdict.INCONCLUSIVE, "acknowledged with copies that can't be proved"
-    )
 
 
 def _stories(facts: RunFacts, copies: Copies, mask: Mask, verdict: Verdict, what: str) -> Iterator[Finding]:
@@ -100,10 +114,8 @@ def _stories(facts: RunFacts, copies: Copies, mask: Mask, verdict: Verdict, what
 def _story(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterator[str]:
     contract, returned_ns = facts.contract, write.return_ns or 0
     degraded = " (degraded)" if holders.demand else ""
-    yield (
-        f"{at(returned_ns)}: acknowledged{degraded} by {holders.primary or 'an unknown primary'} "
-        f"as offset {write.offset} of epoch {write.epoch}"
-    )
+    entry = "" if write.offset is None else f" as offset {write.offset} of epoch {write.epoch}"
+    yield f"{at(returned_ns)}: acknowledged{degraded} by {holders.primary or 'an unknown primary'}{entry}"
     if holders.demand:
         others = " or ".join(names(nodes) for nodes in holders.demand if nodes)
         yield "promised: on the primary's own disk" + (
@@ -111,6 +123,9 @@ def _story(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterator[str]
         )
     else:
         yield f"promised: {contract.promise}"
+    if not facts.run.reports:
+        yield f"from its call at {at(write.call_ns)} on, the write could reach only {names(holders.unknown)}"
+        return
     yield f"reported by then: on the disks of {names(holders.disk)}"
     if contract.medium is Medium.MEMORY:
         yield f"and in the memory of {names(holders.memory)}"

@@ -17,11 +17,11 @@ from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.sightings import Sighting, Sightings
 from checkers.evidence.steps import fault_step, last_fault, write_steps
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at
-from checkers.losses.by_faults import WriteTrace
 from checkers.losses.classification import LossStatus
 from checkers.losses.classifier import LossClassifier, LostElement
 from checkers.losses.story import VERDICTS
 from checkers.losses.totals import LossTotals
+from checkers.losses.unreported import WriteTrace
 from harness.api import (
     CheckResult,
     Diagnosis,

@@ -11,6 +11,8 @@ import secrets
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
 from harness.api import (
     Cluster,
     Contract,
@@ -65,8 +67,12 @@ class PatroniSystem:
         self._watchers: list[asyncio.Task[None]] = []
 
     def contract(self) -> Contract:
-        """Return the contract of the mode."""
-        return self._settings.contract
+        """Return the contract of the mode.
+
+        Patroni waits for fewer standbys once it has recorded that in etcd. Its strict mode insists only on one.
+        """
+        contract, strict = self._settings.contract, self._dynamic.get("synchronous_mode_strict")
+        return replace(contract, witnessed=contract.copies > (2 if strict else 1))
 
     async def setup(self, cluster: Cluster) -> None:
         """Find the programs on all machines."""

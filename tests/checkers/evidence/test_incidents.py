@@ -1,6 +1,6 @@
 from recorded_runs import Script, effects, ms
 
-from checkers.evidence.incidents import active_episodes, destructions, down, lying_disks, suspects
+from checkers.evidence.incidents import active_episodes, destructions, lying_disks, suspects
 from harness.api.episode import Episode, Proof
 
 

@@ -1,0 +1,131 @@
+"""What roles, faults, replies and reads show about a lost write of which no node has reported.
+
+A fault explains a loss only until the write's *horizon*. That is the reply to the next write to the same key that
+survived: by then the surviving history lacked the lost write. The node that gave this reply is the *heir*. Without
+such a write, the survivor is the heir, and there is no horizon. Writes to other keys don't count, because a system
+may keep them in other logs.
+"""
+
+from functools import cached_property
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.holders import holder_sets
+from checkers.evidence.incidents import FOREVER, crashed
+from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.reach import Nodes, Reach
+from checkers.evidence.sightings import Sightings
+from checkers.evidence.terms import SAMPLE_NS, Promotion, Terms
+from harness.api import Medium
+
+
+class WriteTrace(Struct, frozen=True, kw_only=True):
+    """A write that certainly existed at `existed_ns`, and by the contract had its copies then."""
+
+    write: LedgerRow
+    existed_ns: int
+    degraded: bool
+
+    @classmethod
+    def of(cls, write: LedgerRow) -> "WriteTrace":
+        """Return the trace of an acknowledged write."""
+        return cls(write=write, existed_ns=write.end_ns, degraded=write.degraded)
+
+
+class UnreportedLoss:
+    """The evidence about one lost write. `node` acknowledged the write. Like the `heir`, it may be unknown."""
+
+    def __init__(self, facts: RunFacts, trace: WriteTrace) -> None:
+        self.facts, self.run, self.contract = facts, facts.run, facts.contract
+        self.terms, self.reach = facts.run.derived(Terms), facts.run.derived(Reach)
+        self.node, self.call_ns, self.existed_ns = trace.write.node, trace.write.call_ns, trace.existed_ns
+        self.degraded = trace.degraded and self.contract.degrades
+        self._write = trace.write
+        following = facts.next_survivor(trace.write.key, trace.existed_ns)
+        self.heir = following.node if following else facts.run.survivor
+        self.heir_ns = following.end_ns if following else FOREVER
+        self.horizon_ns = FOREVER if self._two_primaries() else self.heir_ns
+
+    @cached_property
+    def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
+        """The smallest sets of holders that would have kept the promise, each with its primary."""
+        witnessed = self.contract.witnessed and self.existed_ns >= self.facts.first_fault_ns
+        alone = self.degraded or witnessed
+        return holder_sets(self.facts, self.node, self.call_ns, self.existed_ns, degraded=alone)
+
+    def destroyed(self, primary: str | None, until_ns: int | None = None) -> Nodes:
+        """Return the nodes whose promised copy a fault may have destroyed by a time, or else by the horizon.
+
+        The primary has its copy on disk in every mode. Damage can strike the middle of a log, so it has no horizon.
+        """
+        in_memory = self.contract.medium is Medium.MEMORY
+        return frozenset(
+            gone.node
+            for gone in self.facts.destructions
+            if gone.until_ns >= self.call_ns
+            and gone.from_ns <= (until_ns or (FOREVER if gone.damage else self.horizon_ns))
+            and (gone.disk or (in_memory and gone.node != primary))
+        )
+
+    def owing(self, until_ns: int | None = None) -> list[Nodes]:
+        """Return for each holder set the nodes that still owed their copy at a time, or else at the horizon."""
+        return [holders - self.destroyed(primary, until_ns) for primary, holders in self.holder_sets]
+
+    def seen_on(self, node: str, at_ns: int) -> bool:
+        """Return whether a read proves that a node held the write when it became the primary, by `at_ns`."""
+        shown_ns = self._shown_ns(node)
+        return shown_ns is not None and node not in crashed(self.run, shown_ns, at_ns)
+
+    def lacked_ns(self, node: str, promoted_ns: int = FOREVER) -> int | None:
+        """Return when a node first showed, as the primary, that it lacked the write. None if it never did.
+
+        Reads count from `promoted_ns` on. A replica may hold a write that it has not applied, and does not show.
+        """
+        since_ns = max(promoted_ns, self.existed_ns, (self._shown_ns(node) or 0) + 1)
+        reads = self.run.derived(Sightings).reads.get((node, self._write.key), ())
+        last_ns = self.heir_ns if node == self.heir else FOREVER if node == self.run.survivor else None
+        for read in reads:
+            if read.call_ns >= since_ns and self.terms.serves(node, read.call_ns):
+                return min(read.return_ns, last_ns or FOREVER)
+        return last_ns
+
+    @cached_property
+    def deposed(self) -> bool:
+        """Whether another primary may have come between the write and the heir."""
+        heir = self.heir
+        if heir is None or (heir != self.node and (self.node or self._shown_ns(heir) is None)):
+            return True
+        return self.terms.renewed(heir, self.call_ns, self.horizon_ns + 2 * SAMPLE_NS)
+
+    @cached_property
+    def promotions(self) -> list[Promotion]:
+        """The promotions that may have dropped the write. A comparison of logs covers only earlier writes."""
+        return [
+            each if each.from_ns >= self.existed_ns else replace(each, compared=frozenset())
+            for each in self.terms.promotions
+            if each.from_ns <= self.horizon_ns
+            and (each.until_ns >= self.call_ns or self._unheard_of(each))
+            and self.deposed
+            and not self.seen_on(each.node, each.until_ns)
+        ]
+
+    def _shown_ns(self, node: str) -> int | None:
+        return self.run.derived(Sightings).last_shown.get((self._write.key, self._write.value), {}).get(node)
+
+    def _unheard_of(self, earlier: Promotion) -> bool:
+        """Return whether the write may have gone to a primary that had not heard of an earlier promotion."""
+        if self.run.reports:
+            former = (term.node for term in self.terms.terms if term.first_ns <= self.existed_ns)
+            return not self.contract.fenced and any(node != earlier.node for node in former)
+        return not all(self.terms.heard_of(primary, earlier, self.call_ns) for primary, _ in self.holder_sets)
+
+    def _two_primaries(self) -> bool:
+        """Return whether the heir may have been a second primary, whose history won only after its reply."""
+        promotions = [each for each in self.terms.promotions if each.from_ns <= self.heir_ns]
+        if self.node is None or self.heir is None:
+            return bool(promotions)
+        promoted = any(each.node == self.heir and each.until_ns >= self.call_ns for each in promotions)
+        followed = promoted or self.terms.stepped_down(self.heir, self.call_ns, self.heir_ns)
+        return bool(promotions) and self.heir != self.node and not followed

@@ -109,6 +109,12 @@ def _changes(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[int]:
         yield from facts.ledger.id[rows[np.isin(facts.ledger.value[rows], moved)]].tolist()
 
 
+def _sentence(facts: RunFacts, wrong: str) -> str:
+    if facts.run.catching_up:
+        return f"Lag does not explain that {wrong}."
+    return f"All nodes said that they had caught up, but {wrong}."
+
+
 def _of_writes(
     facts: RunFacts, title: str, kind: str, flaws: Sequence[_Flaw], views: Mapping[str, Views]
 ) -> Diagnosis:
@@ -123,7 +129,7 @@ def _of_writes(
     return Diagnosis(
         clause="same-data",
         title=title,
-        sentence=f"All nodes said that they had caught up, but {wrong}.",
+        sentence=_sentence(facts, wrong),
         steps=in_order(
             (
                 *write_steps(facts, write),
@@ -148,7 +154,7 @@ def _of_values(facts: RunFacts, title: str, key: str, views: Views) -> Diagnosis
     return Diagnosis(
         clause="same-data",
         title=title,
-        sentence=f"All nodes said that they had caught up, but {other} holds {wrong} than {one}.",
+        sentence=_sentence(facts, f"{other} holds {wrong} than {one}"),
         steps=(
             StoryStep(facts.run.stopped_ns, "the clients stop, and the nodes get time to catch up"),
             decisive(

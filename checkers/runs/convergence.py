@@ -2,7 +2,8 @@
 
 After recovery the harness reads every data node in full. Lists must be equal in order, and sets in any order. The
 first pass keeps only fingerprints, and a second pass looks at the keys that differ. A write with an unknown
-outcome may still be on its way to some nodes, so a difference in such writes alone proves nothing.
+outcome may still be on its way to some nodes, so a difference in such writes alone proves nothing. Nor does
+it prove anything that a node which still catches up lacks the latest writes.
 """
 
 from array import array
@@ -144,9 +145,11 @@ def _differences(run: RecordedRun, keys: Sequence[str]) -> Iterator[Finding]:
     certain = [key for key in keys if key not in open_sums and not _only_unknown(views[key], unknown[key])]
     certain_set = set(certain)
     groups: list[tuple[list[str], Diagnosis | UnsetType]] = [(certain, UNSET)]
-    if run.recovered and run.settled:
-        shown = {key: {node: _elements(view) for node, view in views[key].items()} for key in certain}
-        groups = list(diagnoses(RunFacts(run), shown))
+    if run.recovered and (run.settled or (run.catching_up and run.survivor)):
+        facts = RunFacts(run)
+        shown = {key: _not_merely_behind(facts, key, views[key]) for key in certain}
+        wrong = {key: found for key, found in shown.items() if _differ(facts, key, found, unknown[key])}
+        groups = [*diagnoses(facts, wrong), ([key for key in certain if key not in wrong], UNSET)]
     for group, diagnosis in (*groups, ([key for key in keys if key not in certain_set], UNSET)):
         verdict = Verdict.INCONCLUSIVE if diagnosis is UNSET else Verdict.VIOLATED
         for key in group[:STORIES]:
@@ -157,6 +160,31 @@ def _differences(run: RecordedRun, keys: Sequence[str]) -> Iterator[Finding]:
         if group[STORIES:]:
             title = f"the nodes differ in {plural(len(group) - STORIES, 'more key')}"
             yield Finding(verdict=verdict, title=title, diagnosis=diagnosis)
+
+
+def _not_merely_behind(facts: RunFacts, key: str, views: Mapping[str, Any]) -> dict[str, list[Any]]:
+    """Return the elements on each node, without the catching-up nodes that may show an earlier state."""
+    run, final = facts.run, views.get(facts.run.survivor or "")
+
+    def is_earlier(view: Any) -> bool:
+        if not isinstance(view, list | tuple):
+            return True
+        if key in facts.ledger.lists:
+            return list(view) == _elements(final)[: len(view)]
+        return set(view) <= set(_elements(final))
+
+    unproved = {
+        node
+        for node, offset in run.catching_up.items()
+        if offset is None or run.survivor not in views or is_earlier(views.get(node))
+    }
+    return {node: _elements(view) for node, view in views.items() if node not in unproved}
+
+
+def _differ(facts: RunFacts, key: str, views: Mapping[str, Sequence[Any]], unknown: Collection[int]) -> bool:
+    """Return whether the nodes differ in more than writes of unknown outcome and the order of a set."""
+    known = ([element for element in view if element not in unknown] for view in views.values())
+    return len({_canonical(view, ordered=key in facts.ledger.lists) for view in known}) > 1
 
 
 def _only_unknown(views: Mapping[str, Any], unknown: Collection[int]) -> bool:

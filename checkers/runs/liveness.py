@@ -3,13 +3,17 @@
 A system that never acknowledges again keeps every promise of durability. The contract's rules for elections say
 which faults a cluster must survive (`harness.api.runbook`). Staying down is a violation if all of this is true:
 
-- Every fault was healed, and failover needs no operator.
+- Every fault was healed. Failover needs no operator, or a primary answers together with enough replicas.
 - Enough members may vote. A wiped member has no vote until it reports that it has caught up.
 - In `semi_sync_memory`, the voters include the last primary or enough nodes that never lost power.
 
 Otherwise an operator may have promoted a node at the end. If the cluster still stays down, the check is
 inconclusive, because the cluster may need more than a promotion. An operator's help does not excuse a cluster that
 could have elected a primary itself.
+
+The check is also inconclusive while replicas still catch up, and under a living primary until the servers' timers
+for reconnecting have passed. TCP doubles its pause between retries, so a connection may stay silent after a
+partition for as long as the partition lasted.
 
 A degraded cluster that has all its disks must also return to full protection within the scenario's `recovery_s`.
 
@@ -22,11 +26,14 @@ can't happen in a simulation. There such a death is a violation, unless a fault 
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from checkers.evidence.steps import fault_step
 from checkers.evidence.text import at, names
 from harness.api import (
     Applied,
     CheckResult,
+    Contract,
     Damaged,
     Death,
     Diagnosis,
@@ -53,6 +60,12 @@ from harness.api.runbook import RUINS, struck
 REPORT_WITHIN_S = 10.0
 """Nodes get at least this long to report what they wait for."""
 
+TCP_PAUSE_S = 120.0
+"""Linux's longest pause between two retransmissions."""
+
+RESUME_S = 3.0
+"""The time that servers get to resume after their timers have passed."""
+
 
 class Liveness:
     """Checks that a cluster recovers if it can, and reports why if it can't."""
@@ -64,13 +77,15 @@ class Liveness:
     def check(self, run: RecordedRun) -> CheckResult:
         """Judge the end of the run. O(episodes + events)."""
         rescue = run.rescue
-        came_back = run.recovered and run.settled and run.protected is not False
+        agreed = run.settled is not False and not run.catching_up
+        came_back = run.recovered and agreed and run.protected is not False
         if came_back and rescue is None:
-            return result_of(self.name, "writes were acknowledged after the last heal, and all nodes agreed")
+            nodes = "all nodes agreed" if run.settled else "all nodes answered"
+            return result_of(self.name, f"writes were acknowledged after the last heal, and {nodes}")
         if (death := _by_itself(run)) is not None:
             return self._violated(run, "no-crash", f"not all nodes recovered: {death.description}")
         excuse, events = _excuse(run), _before_rescue(run)
-        why = runbook.reason(run.contract, run.episodes, events, counted=run.counted)
+        why = runbook.reason(_due_contract(run), run.episodes, events, counted=run.counted)
         if excuse is not None and (why is None or not came_back):
             return result_of(self.name, f"not expected to recover: {excuse}")
         if why is not None:
@@ -101,6 +116,8 @@ class Liveness:
             return undecided(self.name, gone)
         if run.recovered and run.survivor is None:
             return undecided(self.name, "another primary took over while the nodes were read")
+        if waiting := _may_still_recover(run):
+            return undecided(self.name, f"{waiting}; a longer recovery_s may decide")
         if not run.recovered:
             return self._violated(run, "writes-resume", f"no write was acknowledged {within}")
         if run.protected is False:
@@ -114,6 +131,38 @@ class Liveness:
         lines = tuple(f"{episode.fault} of {names(episode.aimed_at)}: healed" for episode in faults)
         diagnosis = _diagnosis(run, clause, title, [each for each in faults if not each.idle])
         return result_of(self.name, title, [violation(title, *lines, diagnosis=diagnosis)])
+
+
+def _has_primary(run: RecordedRun) -> bool:
+    """Return whether a primary lived while writes or replicas stood still."""
+    if run.recovered:
+        return run.settled is False or bool(run.catching_up)
+    return run.stalled_primary is not None
+
+
+def _due_contract(run: RecordedRun) -> Contract:
+    """Return the contract that says whether the cluster had to recover. A living primary needs no operator."""
+    contract = run.contract
+    known = run.rescue is None and contract.reconnect_s is not None
+    if contract.failover is Failover.MANUAL and known and _has_primary(run):
+        return replace(contract, failover=Failover.AUTOMATIC)
+    return contract
+
+
+def _may_still_recover(run: RecordedRun) -> str | None:
+    """Return why a sound cluster may have needed more time, or None."""
+    if run.catching_up:
+        return f"{names(run.catching_up)} had not yet caught up with the primary"
+    healed = [(each, each.until_ns / 1e9) for each in run.episodes if each.until_ns and not each.idle]
+    if not (run.contract.reconnect_s and healed and _has_primary(run)):
+        return None
+    heard_s = max(
+        until_s + each.has_effect(Effect.NETWORK_CUT) * min(until_s - each.from_ns / 1e9, TCP_PAUSE_S)
+        for each, until_s in healed
+    )
+    began_s = max(run.stopped_ns / 1e9, *(until_s for _, until_s in healed))
+    needed_s = heard_s + run.contract.reconnect_s + RESUME_S - began_s
+    return f"the servers may need {needed_s:.0f} s to reconnect" if needed_s > run.recovery_s else None
 
 
 def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Episode]) -> Diagnosis:
@@ -144,6 +193,8 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Episo
 def _stuck(run: RecordedRun) -> str:
     """Say where the cluster was stuck, by the last reports of its nodes if there are any."""
     events = _before_rescue(run)
+    if run.stalled_primary:
+        return f"the primary {run.stalled_primary} acknowledged no write, although enough replicas answered"
     if not run.recovered or run.rescue:
         last = next((each for each in reversed(events) if isinstance(each, Waiting | Elected)), None)
         if isinstance(last, Waiting):

@@ -3,16 +3,22 @@
 With `on_ack`, a write becomes readable once it has the promised copies. So a value that a read showed may vanish
 only if the contract permits the loss, even if the writer never got an answer. With `on_apply`, phantoms are
 allowed and only counted. A write with an unknown outcome that becomes visible later is no phantom.
+
+Eager replicas may show a write that still waits for its copies. That write is judged only if a primary showed
+it. The promise `READS_LAST` forbids every phantom.
 """
 
-from collections import Counter
+from bisect import bisect_left, bisect_right
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from functools import partial
+from operator import attrgetter
 
 import numpy as np
 from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
+from checkers.evidence.keys import NODE_READS
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.sightings import Sighting, Sightings
 from checkers.evidence.steps import fault_step, last_fault, write_steps
@@ -25,8 +31,13 @@ from checkers.losses.totals import LossTotals
 from harness.api import (
     CheckResult,
     Diagnosis,
+    Element,
     Finding,
+    Operation,
+    Promise,
     RecordedRun,
+    Role,
+    StatusSample,
     StoryStep,
     Visibility,
     decisive,
@@ -61,9 +72,12 @@ class PhantomReads:
         phantoms = sorted(_phantoms(facts), key=lambda phantom: _sighting(facts, phantom).return_ns)
         figures = _figures(phantoms)
         summary = f"reads showed {plural(len(phantoms), 'element')} that did not last"
-        if run.contract.visibility is Visibility.ON_APPLY:
+        if run.contract.visibility is Visibility.ON_APPLY and run.promise is not Promise.READS_LAST:
             return result_of(self.name, f"{summary}, as on_apply allows", figures=figures)
         if not phantoms:
+            if early := len(run.derived(Sightings).absent) - len(run.derived(_judged_sightings)):
+                summary = f"only replicas showed {plural(early, 'unacknowledged element')} that did not last"
+                return result_of(self.name, f"{summary}, as the contract allows", figures=figures)
             return result_of(self.name, "every value that a read showed survived", figures=figures)
         counts = ", ".join(f"{figures[status]} {status}" for status in LossStatus if figures[status])
         findings = LossTotals(run.episodes, phantoms).findings(
@@ -74,7 +88,7 @@ class PhantomReads:
 
 def _phantoms(facts: RunFacts) -> Iterator[LostElement]:
     """Yield the lost writes that a client read before the clients stopped."""
-    classifier, absent = LossClassifier(facts), facts.run.derived(Sightings).absent
+    classifier, absent = LossClassifier(facts), facts.run.derived(_judged_sightings)
     writes = facts.ledger.absent() if absent else {}
     acknowledged = []
     for element, seen in absent.items():
@@ -90,12 +104,49 @@ def _phantoms(facts: RunFacts) -> Iterator[LostElement]:
                 call_ns=write.call_ns, existed_ns=seen.return_ns, shown_by=seen.node, degraded=degraded
             )
             classification = replace(classifier.classify_trace(trace), how=_UNACKNOWLEDGED)
+            if (promise := facts.run.promise) is Promise.READS_LAST:
+                reason = f"the scenario promises that {promise}"
+                classification = replace(
+                    classification, status=LossStatus.FORBIDDEN, permit=None, reason=reason
+                )
             yield LostElement(write=write, classification=classification)
     yield from classifier.classify(acknowledged)
 
 
+def _judged_sightings(run: RecordedRun) -> dict[Element, Sighting]:
+    """Return the lost elements that a read had no right to show early, each with the first such read."""
+    facts, sightings = RunFacts(run), run.derived(Sightings)
+    if not run.contract.eager_replicas or run.promise is Promise.READS_LAST or not sightings.absent:
+        return sightings.absent
+    writes = facts.ledger.absent()
+    waiting = {element for element, write in writes.items() if facts.ledger.outcome[write.row] == INFO}
+    found = {
+        element: seen
+        for element, seen in sightings.absent.items()
+        if element not in waiting or seen.call_ns >= run.stopped_ns
+    }
+    samples: dict[str | None, list[StatusSample]] = defaultdict(list)
+    for sample in run.statuses:
+        samples[sample.node].append(sample)
+    for read in facts.operations(sightings.saw_absent):
+        if read.call_ns < run.stopped_ns and _by_primary(read, samples[read.node or run.contract.nodes[0]]):
+            for element in filter(waiting.__contains__, run.workload.sees(read)):
+                found.setdefault(element, Sighting.of(read))
+    return found
+
+
+def _by_primary(read: Operation, samples: Sequence[StatusSample]) -> bool:
+    """Return whether a primary answered. A named node must have said so in every sample around the read."""
+    if read.f not in NODE_READS:
+        return True
+    first = bisect_right(samples, read.call_ns, key=attrgetter("at_ns")) - 1
+    last = bisect_left(samples, read.return_ns or read.call_ns, key=attrgetter("at_ns"))
+    around = samples[first : last + 1] if first >= 0 and last < len(samples) else ()
+    return {sample.role for sample in around} == {Role.PRIMARY}
+
+
 def _sighting(facts: RunFacts, phantom: LostElement) -> Sighting:
-    return facts.run.derived(Sightings).absent[phantom.write.key, phantom.write.value]
+    return facts.run.derived(_judged_sightings)[phantom.write.key, phantom.write.value]
 
 
 def _figures(phantoms: Sequence[LostElement]) -> dict[str, int]:

@@ -9,6 +9,7 @@
 
 Only the primary promises the first two. Every node promises the others, because all nodes apply one log in order.
 If the primary's reads need not be linearizable in the run, the checker only measures. Only surviving writes count.
+An eager replica may show a write before the primary does, so there a write counts as read only once acknowledged.
 """
 
 import enum
@@ -78,7 +79,7 @@ class Sessions:
         if result := without_final_state(self.name, run):
             return result
         facts, surviving = RunFacts(run), SurvivingWrites(run)
-        clients, counts = _Clients(surviving), Counter[str]()
+        clients, counts = _Clients(surviving, eager_replicas=run.contract.eager_replicas), Counter[str]()
         lags_ns: dict[str, list[int]] = defaultdict(list)
         breaches = []
         for read, shown in _reads(run, surviving):
@@ -113,7 +114,8 @@ class Sessions:
 class _Clients:
     """Tracks what each client has written and read. Reads must arrive in the order of their returns."""
 
-    def __init__(self, surviving: SurvivingWrites) -> None:
+    def __init__(self, surviving: SurvivingWrites, *, eager_replicas: bool) -> None:
+        self._eager_replicas = eager_replicas
         self._surviving = surviving
         self._wrote: dict[tuple[int, str], list[SurvivingWrite]] = defaultdict(list)
         for writes in surviving.acknowledged.values():
@@ -129,10 +131,13 @@ class _Clients:
         for breach in (*self._of_session(read, shown), *self._out_of_order(shown)):
             first.setdefault(breach.guarantee, breach)
         now = (read.return_ns or read.call_ns, read.id)
+        may_wait = self._eager_replicas and read.f != "get"
         for key, values in shown.items():
             self._seen_by_any[key] |= values
             saw = self._saw[read.process, key]
-            saw.update(dict.fromkeys(values.difference(saw), now))
+            for value in values.difference(saw):
+                if not may_wait or self._surviving.by_element[key, value].return_ns <= now[0]:
+                    saw[value] = now
         return first.values()
 
     def _of_session(self, read: Operation, shown: _Shown) -> Iterator[_Breach]:

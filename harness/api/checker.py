@@ -79,8 +79,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """
     recovered: bool | None
     """A write was acknowledged within `recovery_s` after the last heal. None if the run ended earlier."""
-    settled: bool
-    """After recovery, all nodes had applied the same entries."""
+    settled: bool | None
+    """After recovery, all nodes had applied the same entries. None without offsets, or while nodes catch up."""
     stopped_ns: int
     """When the clients stopped, before the final reads."""
     statuses: Sequence[StatusSample] = ()
@@ -95,6 +95,10 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     recovery_expected: bool = True
     counted: tuple[str, ...] = ()
     """The nodes that said, when recovery timed out, that elections count their logs."""
+    stalled_primary: str | None = None
+    """The primary that acknowledged no write during recovery, although it and enough replicas answered."""
+    catching_up: Mapping[str, int | None] = {}
+    """The nodes that were still catching up when the wait for recovery ended, each with its offset if known."""
     clock_error_ns: int = 0
     """The largest difference between the clocks of two nodes or clients."""
     deaths: tuple[Death, ...] = ()

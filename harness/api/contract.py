@@ -58,6 +58,8 @@ class Promise(enum.StrEnum):
     """What users believe of a system beyond its contract. A scenario can hold the system to it."""
 
     NO_LOSS = "no acknowledged write is lost"
+    READS_LAST = "no acknowledged or read write is lost"
+    """Also forbids every phantom read, on any node."""
 
 
 class Permit(enum.StrEnum):
@@ -94,7 +96,11 @@ class Contract(Struct, frozen=True, kw_only=True):
     At least `copies` nodes, including the primary and all `members`, hold a write when it is acknowledged.
     Replicas hold their copies on `medium`, and the primary always holds its copy on disk. If the system
     `degrades`, it may acknowledge a write with fewer copies, but must mark that write as degraded.
-    With `stale_reads` the system never promises that a read is up to date.
+    With `stale_reads` the system never promises that a read is up to date. With `eager_replicas` a replica may
+    show a write that still waits for its copies, whatever the `visibility` on the primary.
+
+    `reconnect_s` is the sum of the servers' timers for replacing a broken connection, or None if unknown.
+    Replicas may apply a write up to `apply_delay_s` late by design.
     """
 
     mode: Mode
@@ -106,6 +112,9 @@ class Contract(Struct, frozen=True, kw_only=True):
     visibility: Visibility = Visibility.ON_ACK
     failover: Failover = Failover.AUTOMATIC
     stale_reads: bool = False
+    eager_replicas: bool = False
+    reconnect_s: float | None = 0.0
+    apply_delay_s: float = 0.0
     permits: tuple[Permit, ...]
     promise: str
 

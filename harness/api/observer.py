@@ -12,7 +12,7 @@ class StatusSample(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What a node said about itself, `at_ns` after the history's origin. `role` is None if it did not answer.
 
     `offset` is the end of the node's log, in the system's own unit. `lag_s` says for how long, at least, the
-    primary has had data that this replica lacks. It is None if either of the two reported no offset.
+    primary has had data that this replica has not applied. It is None if one of the two reported no offset.
     """
 
     at_ns: Whole

@@ -175,6 +175,14 @@ class ReplicaGroup:
         """Return whether a failover may rely on the node's log (`NodeStatus.counts`)."""
         return self._members[node].caught_up
 
+    def joining(self) -> tuple[str, ...]:
+        """Return the nodes that are taking up their role and have met no error (`NodeStatus.joining`)."""
+        return tuple(
+            name
+            for name, member in self._members.items()
+            if member.joining and not member.joining.done() and not member.problem
+        )
+
     def problems(self) -> str:
         """Return the errors that keep nodes from rejoining, for the primary's `NodeStatus.note`."""
         return "; ".join(member.problem for member in self._members.values() if member.problem)

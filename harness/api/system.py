@@ -47,7 +47,9 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
 
     A primary fills `replicas` with the offset that each replica has confirmed, and sets `degraded` while it
     requires fewer copies than its mode. `counts` says whether an election may rely on the node's log, which is
-    false after a wipe, for example. `note` says what the node is waiting for.
+    false after a wipe, for example. `note` says what the node is waiting for. `applied` counts only what reads
+    can show. `joining` names the nodes, this one or others, that have no offset because they still fetch or load
+    their data.
     """
 
     role: Role
@@ -57,6 +59,7 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
     replicas: Mapping[str, int] = {}
     degraded: bool = False
     counts: bool | None = None
+    joining: tuple[str, ...] = ()
     note: str = ""
 
 

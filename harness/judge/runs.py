@@ -99,6 +99,8 @@ def _for_checkers(recording: Recording, state: RunState, limits: Limits) -> Reco
         counted=state.counted,
         recovery_s=scenario.recovery_s,
         settled=state.settled,
+        catching_up=state.catching_up,
+        stalled_primary=state.stalled_primary,
         deaths=state.deaths,
         strangers=scenario.machines != SIMULATED,
         sealed=state.sealed,

@@ -6,17 +6,22 @@ workload, so they are unique, recorded and judged like all other writes.
 
 import asyncio
 from collections import deque
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from harness.api.system import NodeStatus, System
 from harness.errors import NodeError
 from harness.history.operation import Invocation, Outcome
+from harness.run.catching_up import NodeProgress
 from harness.run.context import RunContext
 from harness.run.session import SURE, CallResult, Session
 from harness.run.status import ask, describe, primary_of
 
 PAUSE_S = 0.1
 """The minimum pause between two attempts."""
+
+CATCH_UP_S = 60.0
+"""The extra time for replicas that still advance at the deadline."""
 
 
 class DataGone(NodeError):
@@ -28,12 +33,19 @@ class DataGone(NodeError):
 
 
 async def write_until_acknowledged(
-    run: RunContext, session: Session, writes: deque[Invocation], deadline_s: float, *, degraded: bool = True
+    run: RunContext,
+    session: Session,
+    writes: deque[Invocation],
+    deadline_s: float,
+    *,
+    degraded: bool = True,
+    progress: NodeProgress | None = None,
 ) -> str:
     """Pop and perform `writes` until the primary acknowledges one, and return that primary.
 
     With `degraded=False`, neither the acknowledgement nor the primary's status may be degraded. The status
     matters because a write can reach all fast replicas even though the primary no longer waits for them.
+    `progress` gets the statuses of each attempt.
 
     Raises NodeError or DataGone after the deadline, with the status of each node and the error of the last write.
     """
@@ -48,6 +60,8 @@ async def write_until_acknowledged(
         try:
             async with asyncio.timeout(left_s):
                 statuses = await ask(run.system, run.nodes)
+                if progress is not None:
+                    progress.take(statuses, loop.time())
                 if (primary := primary_of(statuses)) is not None and writes:
                     answer = await session.perform(writes.popleft())
                     flaw = _flaw(answer, primary)
@@ -91,27 +105,34 @@ def _degradation(answer: CallResult, primary: str, status: NodeStatus) -> str | 
 
 
 class Settling(NamedTuple):
-    """The result of `settle`: why the nodes disagree, and whether they certainly applied the same entries."""
+    """The result of `settle`: why the nodes disagree, and `settled` and `catching_up` of a `RecordedRun`."""
 
     complaint: str | None
-    certain: bool
+    settled: bool | None
+    catching_up: Mapping[str, int | None] = {}
 
 
 async def settle(system: System, nodes: tuple[str, ...], *, deadline_s: float) -> Settling:
-    """Wait until all nodes have applied the same offset, or until the deadline.
+    """Wait until all nodes have applied the same offset, or until one of them has stood still for `deadline_s`.
 
-    If the system has no offsets, the wait ends as soon as every node answers, and the result is not `certain`.
+    The contract's delay of replicas is no standstill. Nodes that advance get up to `CATCH_UP_S` more in all.
+    If the system has no offsets, the wait ends as soon as every node answers.
     """
-    loop = asyncio.get_running_loop()
-    end = loop.time() + deadline_s
+    loop, contract = asyncio.get_running_loop(), system.contract()
+    progress, began_s = NodeProgress(contract), loop.time()
     while True:
         statuses = await ask(system, nodes)
         complaint = _unsettled(statuses, nodes)
         if complaint is None:
-            certain = all(status.applied is not None for status in statuses.values())
-            return Settling(complaint=None, certain=certain)
-        if loop.time() >= end:
-            return Settling(complaint=f"after {deadline_s:g} s {complaint}", certain=False)
+            known = all(status.applied is not None for status in statuses.values())
+            return Settling(complaint=None, settled=True if known else None)
+        progress.take(statuses, now_s := loop.time())
+        apart, complaint = progress.out_of_step(), f"after {now_s - began_s:.0f} s {complaint}"
+        still_s = max(now_s - progress.advanced_s(node, began_s) for node in apart)
+        if still_s >= deadline_s + contract.apply_delay_s:
+            return Settling(complaint, settled=False)
+        if now_s - began_s >= deadline_s + CATCH_UP_S:
+            return Settling(complaint, settled=None, catching_up=apart)
         await asyncio.sleep(PAUSE_S)
 
 

@@ -14,6 +14,7 @@ from harness.api import Compares, Episode, NodeError, NodeStatus, Promotes, runb
 from harness.api.fault import effects_of
 from harness.api.system import MOST_ADVANCED
 from harness.record import node_reports
+from harness.run.catching_up import STILL_S, NodeProgress
 from harness.run.context import RunContext
 from harness.run.faults import INJECT_S
 from harness.run.readiness import DataGone, Settling, settle, write_until_acknowledged
@@ -21,9 +22,6 @@ from harness.run.session import Session, own_session
 from harness.run.status import ask, extremes, primary_of, silences
 from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep
-
-SETTLE_S = 5.0
-"""The nodes get at least this long to agree after the first acknowledged write."""
 
 REACH_S = 10.0
 """The operator waits this long for a silent node, and then compares the others without it."""
@@ -46,7 +44,8 @@ async def _recover(run: RunContext) -> None:
             state.recovered = True
             if run.system.contract().degrades:
                 await _await_protection(run, session, end - loop.time())
-            state.unsettled, state.settled = await _settle(run, session, max(SETTLE_S, end - loop.time()))
+            settling = await _settle(run, session, max(STILL_S, end - loop.time()))
+            state.unsettled, state.settled, state.catching_up = settling
         except NodeError as error:
             state.recovered, state.survivor = False, error.node if isinstance(error, DataGone) else None
             run.doubt(str(error))
@@ -57,11 +56,14 @@ async def _recover(run: RunContext) -> None:
 async def _write_again(run: RunContext, session: Session, *, rescued: bool = False) -> tuple[str, float]:
     """Return the primary that acknowledged a write, and the loop time at which recovery must be complete."""
     wait_s = run.scenario.recovery_s
-    end = asyncio.get_running_loop().time() + wait_s
+    end, progress = asyncio.get_running_loop().time() + wait_s, NodeProgress(run.system.contract())
     try:
-        return await write_until_acknowledged(run, session, run.recovery_writes, wait_s), end
+        primary = await write_until_acknowledged(run, session, run.recovery_writes, wait_s, progress=progress)
+        return primary, end
     except NodeError as error:
         if rescued or isinstance(error, DataGone) or not await _rescue(run):
+            run.state.stalled_primary = progress.able_primary(min(STILL_S, wait_s / 2))
+            run.state.catching_up = progress.catching_up()
             raise
     return await _write_again(run, session, rescued=True)
 
@@ -89,7 +91,7 @@ async def _settle(run: RunContext, session: Session, wait_s: float) -> Settling:
     try:
         await write_until_acknowledged(run, session, run.last_writes, wait_s)
     except NodeError as error:
-        return Settling(complaint=str(error), certain=False)
+        return Settling(complaint=str(error), settled=False)
     return await settle(run.system, run.nodes, deadline_s=wait_s)
 
 

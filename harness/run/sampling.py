@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.api.episode import Effect, Episode
-from harness.api.events import Elected, Started, SteppedDown, Stored, Truncated
+from harness.api.events import Applied, Elected, Started, SteppedDown, Stored, Truncated
 from harness.api.observer import StatusSample
 from harness.api.system import NodeStatus, Reports, Role
 from harness.errors import FolderError
@@ -38,22 +38,22 @@ class LagMeter:
             if status is None:
                 yield StatusSample(at_ns=at_ns, node=node, role=None)
                 continue
-            offset = _offset(status)
+            applied = _applied(status)
             known = head is not None and status.role in (Role.REPLICA, Role.UNKNOWN)
-            lag_s = self._lag_s(at_ns, offset) if known and offset is not None else None
+            lag_s = self._lag_s(at_ns, applied) if known and applied is not None else None
             yield StatusSample(
                 at_ns=at_ns,
                 node=node,
                 role=status.role,
                 epoch=status.epoch,
-                offset=offset,
+                offset=_offset(status),
                 lag_s=lag_s,
                 degraded=status.degraded,
             )
 
     def _note(self, at_ns: int, primary: str, status: NodeStatus) -> int | None:
         """Remember and return the primary's offset."""
-        head, term = _offset(status), (primary, status.epoch)
+        head, term = _applied(status), (primary, status.epoch)
         if head is not None:
             if term != self._term or head < self._reached[-1][0]:
                 self._term, self._reached = term, [(head, at_ns)]
@@ -64,6 +64,11 @@ class LagMeter:
     def _lag_s(self, at_ns: int, offset: int) -> float:
         lacking = bisect.bisect_right(self._reached, offset, key=lambda reached: reached[0])
         return round((at_ns - self._reached[lacking][1]) / 1e9, 3) if lacking < len(self._reached) else 0.0
+
+
+def _applied(status: NodeStatus) -> int | None:
+    """Return how far reads see. A system that does not say so is taken to apply what it stores."""
+    return status.flushed if status.applied is None else status.applied
 
 
 def _offset(status: NodeStatus) -> int | None:
@@ -85,11 +90,13 @@ class ReportedStatus:
             match self._system.report(node, line, 0):
                 case Stored(last=last):
                     statuses[node] = replace(statuses[node], flushed=last)
+                case Applied(offset=offset):
+                    statuses[node] = replace(statuses[node], applied=offset)
                 case Truncated(first=first):
                     statuses[node] = replace(statuses[node], flushed=first - 1)
-                case Started(log_offset=offset):
+                case Started(log_offset=offset, applied=applied):
                     role = Role.REPLICA if node in self._data_nodes else Role.WITNESS
-                    statuses[node] = NodeStatus(role=role, flushed=offset)
+                    statuses[node] = NodeStatus(role=role, flushed=offset, applied=applied)
                 case Elected(epoch=epoch):
                     statuses[node] = replace(statuses[node], role=Role.PRIMARY, epoch=epoch)
                 case SteppedDown():

@@ -8,6 +8,7 @@ from datetime import date
 
 from msgspec import Struct
 
+from harness.api.contract import Promise
 from harness.text import escaped
 from harness.verdict import Verdict
 from harness.verify.calibration import Calibration, CalibrationCase
@@ -25,6 +26,8 @@ COLUMNS = (
     "seconds",
 )
 
+_PROMISES = {None: "contract", Promise.NO_LOSS: "no loss", Promise.READS_LAST: "reads last"}
+
 _INTRODUCTION = """\
 # Track record
 
@@ -32,7 +35,8 @@ Acked should find what a database is documented to lose, and stay silent where t
 safe. [`acked calibrate --repeat {repeat} --table FILE`](calibration.md) wrote this page on {today}.
 
 - **promise**: *contract* is what the settings promise. *No loss* is what users often believe: no acknowledged
-  write is lost. A run can lose writes and still hold, if the contract permits the loss.
+  write is lost. *Reads last* adds the belief that no write is lost once a read has shown it. A run can lose
+  writes and still hold, if the contract permits the loss.
 - **lost of acknowledged**: writes, in the median repetition.
 - **as expected**: how many repetitions had the expected verdict and loss. An *open* case has not been reproduced
   reliably.
@@ -77,7 +81,7 @@ def row(calibration: Calibration, case: CalibrationCase) -> tuple[str, ...]:
     return (
         case.name,
         ", ".join(sorted({run.version for run in ends} - {""})) or "-",
-        "no loss" if case.scenario and case.scenario.promise else "contract",
+        _PROMISES[case.scenario.promise if case.scenario else None],
         known.verdict + {True: ", a loss", False: ", no loss", None: ""}[known.loses],
         _verdicts(Counter(run.verdict for run in ends)),
         "{} of {}".format(*losses[len(losses) // 2]) if losses else "-",

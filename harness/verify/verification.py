@@ -26,6 +26,7 @@ from harness.record.result import RunResult
 from harness.record.summary import FirstTry, RunSummary, VerifyResult
 from harness.report import certainty, overview
 from harness.run.interrupts import Interrupts
+from harness.run.readiness import CATCH_UP_S
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict, exit_code, merge
@@ -298,7 +299,7 @@ def _job(cell: Cell, folder: Path, command: Command) -> processes.Job:
     scenario.write_text(scenario_file.dump(cell.scenario), encoding="utf-8")
     # The recovery time counts twice: before and after an operator's promotion.
     bounds_s = cell.scenario.ready_s + cell.scenario.time_limit_s + 2 * cell.scenario.recovery_s
-    bounds_s += assembly.patience_of_run_s(cell.scenario)
+    bounds_s += assembly.patience_of_run_s(cell.scenario) + CATCH_UP_S
     return processes.Job(
         name=cell.name,
         argv=tuple(command(scenario, _cell_folder(folder, cell))),

@@ -5,7 +5,7 @@ Each element of a list is a key of its own, `LIST/ELEMENT`. The revisions of the
 
 import base64
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -61,15 +61,19 @@ class EtcdClient:
 
     async def get(self, key: str) -> Reply:
         """Make a linearizable read."""
-        return Reply(value=await self._read(key, serializable=False), node=self._machine.name)
+        return Reply(value=_elements(await self.call("kv/range", **_range(key))), node=self._machine.name)
 
     async def get_within(self, key: str, max_lag_ms: int) -> Reply:
         """Make a linearizable read, which meets every bound."""
         return await self.get(key)
 
     async def peek(self, keys: Sequence[str]) -> Reply:
-        """Read the member's own state."""
-        lists = [await self._read(key, serializable=True) for key in keys]
+        """Read the member's own state. All lists are read at the revision of the first."""
+        lists, revision = [], 0
+        for key in keys:
+            answer = await self.call("kv/range", **_range(key), serializable=True, revision=revision)
+            revision = revision or int(answer["header"]["revision"])
+            lists.append(_elements(answer))
         return Reply(value=lists, node=self._machine.name)
 
     async def close(self) -> None:
@@ -86,16 +90,6 @@ class EtcdClient:
         if not response.ok:
             raise NodeError(f"{self._machine.name}: {answer.get('message')}")
         return answer
-
-    async def _read(self, key: str, *, serializable: bool) -> list[int]:
-        answer = await self.call("kv/range", **_range(key), serializable=serializable)
-        entries = sorted(answer.get("kvs", ()), key=lambda entry: int(entry["create_revision"]))
-        # A put that was applied twice has version 2, and shows as a repeated element.
-        return [
-            int(base64.b64decode(entry["key"]).rpartition(b"/")[2])
-            for entry in entries
-            for _ in range(int(entry["version"]))
-        ]
 
 
 class EtcdSystem:
@@ -203,6 +197,16 @@ class EtcdSystem:
                 return await client.call(method, **request)
         finally:
             await client.close()
+
+
+def _elements(answer: Mapping[str, Any]) -> list[int]:
+    entries = sorted(answer.get("kvs", ()), key=lambda entry: int(entry["create_revision"]))
+    # A put that was applied twice has version 2, and shows as a repeated element.
+    return [
+        int(base64.b64decode(entry["key"]).rpartition(b"/")[2])
+        for entry in entries
+        for _ in range(int(entry["version"]))
+    ]
 
 
 def _url(machine: Machine, port: int) -> str:

@@ -111,8 +111,9 @@ class ManagedSystem(api.System, api.Identifies, api.Versioned):
 
     @override
     def contract(self) -> api.Contract:
-        # MANUAL, because nothing is known about the provider's elections and fencing.
+        # MANUAL, because nothing is known about the provider's elections, fencing and timers.
         contract = api.contract_for(self._config.mode, self._config.nodes, failover=api.Failover.MANUAL)
+        contract = replace(contract, eager_replicas=True, reconnect_s=None)
         if contract.mode is Mode.ASYNC:
             return contract
         return replace(contract, promise="on every server that can take over")

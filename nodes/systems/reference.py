@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from harness import interpreter
 from harness.api.contract import Contract, Failover, Mode, Visibility, contract_for
@@ -114,7 +115,7 @@ class ReferenceSystem:
 
     def contract(self) -> Contract:
         settings = self._settings
-        return contract_for(
+        contract = contract_for(
             self._config.mode,
             self._data,
             k=settings.get("k", 1),
@@ -124,6 +125,7 @@ class ReferenceSystem:
             visibility=Visibility(settings.get("visibility", "on_ack")),
             failover=self._failover,
         )
+        return replace(contract, apply_delay_s=settings.get("apply_delay_ms", 0) / 1000)
 
     async def setup(self, cluster: Cluster) -> None:
         """Note the nodes' addresses, and install the store where necessary."""

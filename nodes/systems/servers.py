@@ -5,7 +5,7 @@ import contextlib
 import itertools
 import os
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Protocol, TypeVar
 
@@ -87,6 +87,17 @@ def server_parameters(options: Options, reserved: Collection[str]) -> dict[str, 
         if not isinstance(value, Parameter) or not str(value).isprintable():
             raise SettingError("parameters", f"{name} is a number or one line of text, not {value!r}")
     return parameters
+
+
+def timer_s(
+    parameters: Mapping[str, Parameter], name: str, *, unit_s: float = 1.0, default: str = "0"
+) -> float:
+    """Return a server's timer in seconds. A number without a unit counts in `unit_s`. Raises SettingError."""
+    value = str(parameters.get(name, default))
+    units = {"": unit_s, "us": 1e-6, "ms": 1e-3, "s": 1, "min": 60, "h": 3600, "d": 86400}
+    if not (found := re.fullmatch(rf"\s*([0-9]+(?:\.[0-9]*)?)\s*({'|'.join(units)})\s*", value)):
+        raise SettingError("parameters", f"{name} is a time, not {value!r}")
+    return float(found[1]) * units[found[2]]
 
 
 def require_mode(config: SystemConfig, mode: Mode, subject: str) -> None:

@@ -31,6 +31,7 @@ class _Logs:
     def __init__(self, holders: Sequence[str]) -> None:
         self.states: dict[str, tuple[Role, int, bool]] = {}
         self._ends = dict.fromkeys(holders, 0)
+        self._applied: dict[str, int] = {}
         self._epoch = self._inherited = 0
         self._written: list[tuple[int, int]] = []
         """Offsets of the newest primary's log, each with the time at which a node first had it."""
@@ -44,7 +45,10 @@ class _Logs:
             case events.Stored():
                 epoch = max(epoch, event.epoch)
                 self._reach(event, event.epoch, max(event.last, self._ends.get(event.node, 0)))
+            case events.Applied():
+                self._applied[event.node] = event.offset
             case events.Started():
+                self._applied[event.node] = event.applied
                 role, epoch, degraded = follower, event.log_epoch, False
                 self._reach(event, event.log_epoch, event.log_offset)
             case events.Truncated():
@@ -63,10 +67,16 @@ class _Logs:
         return self.states[event.node] != before
 
     def sample(self, at_ns: int, node: str) -> StatusSample:
-        """Return a node's state. The lag runs from the first entry that the node lacks to the newest entry."""
+        """Return a node's state. The lag runs from the first entry that the node lacks to the newest entry.
+
+        A node also lacks the entries that it has stored but not applied, once another node has applied them.
+        """
         (role, epoch, degraded), lag_s = self.states[node], None
         if role is Role.REPLICA:
-            written, lacking = self._written, self._after(self._ends[node])
+            end, furthest = self._ends[node], max(self._applied.values(), default=0)
+            if (applied := self._applied.get(node, furthest)) < furthest:
+                end = min(end, applied)
+            written, lacking = self._written, self._after(end)
             lag_s = (written[-1][1] - written[lacking][1]) / 1e9 if lacking < len(written) else 0.0
         return StatusSample(at_ns=at_ns, node=node, role=role, epoch=epoch, lag_s=lag_s, degraded=degraded)
 

@@ -8,7 +8,7 @@ from typing_extensions import override
 
 from harness.api import Machine, NodeError, NodeStatus, Process, Role
 from nodes.systems.mariadb.client import CREATE_TABLE, TABLE, MariaDBClient
-from nodes.systems.mariadb.settings import MariaDBSettings
+from nodes.systems.mariadb.settings import CONNECT_RETRY_S, MariaDBSettings
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import WAIT_S, AdminPool
 from nodes.systems.sql.system import SqlServer
@@ -155,7 +155,7 @@ class MariaDBServer(SqlServer):
             "RESET SLAVE ALL",
             f"CHANGE MASTER TO master_host = '{primary.address}', master_port = {self._port},"
             f" master_user = 'operator', master_password = '{self._password}',"
-            " master_use_gtid = slave_pos, master_connect_retry = 1",
+            f" master_use_gtid = slave_pos, master_connect_retry = {CONNECT_RETRY_S}",
             "START SLAVE",
         )
 

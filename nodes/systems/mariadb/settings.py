@@ -1,10 +1,15 @@
 """How a scenario's mode and settings become MariaDB's options, and which contract follows from those."""
 
+from msgspec.structs import replace
+
 from harness.api import Contract, Mode, Options, SettingError, SystemConfig, Visibility, contract_for
 from nodes.systems.releases import Build
+from nodes.systems.servers import timer_s
 from nodes.systems.sql.settings import FAILOVER_SETTINGS, read_failover, read_parameters
 
-SETTINGS = ("parameters", "visibility", "ports", *FAILOVER_SETTINGS, *Build.SETTINGS)
+SETTINGS = ("parameters", "ports", *FAILOVER_SETTINGS, *Build.SETTINGS)
+
+CONNECT_RETRY_S = 1
 
 _MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)
 _WAIT_POINTS = {"AFTER_SYNC": Visibility.ON_ACK, "AFTER_COMMIT": Visibility.ON_APPLY}
@@ -53,9 +58,11 @@ class MariaDBSettings:
         point = self.parameters["rpl_semi_sync_master_wait_point"].upper()
         if point not in _WAIT_POINTS:
             raise SettingError("parameters", f"there is no wait point {point!r}", tuple(_WAIT_POINTS))
-        visibility = Visibility(options.choice("visibility", _WAIT_POINTS[point], tuple(Visibility)))
         self.ports = options.ports(server=3306)
         self.build = Build("mariadb", config.settings)
-        self.contract: Contract = contract_for(
-            mode, config.nodes, visibility=visibility, failover=read_failover(options)
+        timers = ("slave_net_timeout", "rpl_semi_sync_slave_kill_conn_timeout")
+        self.contract: Contract = replace(
+            contract_for(mode, config.nodes, visibility=_WAIT_POINTS[point], failover=read_failover(options)),
+            eager_replicas=True,
+            reconnect_s=CONNECT_RETRY_S + sum(timer_s(self.parameters, name) for name in timers),
         )

@@ -13,10 +13,15 @@ from nodes.systems.sql.connections import AdminPool
 INITDB_OPTIONS = ("data-checksums", "wal-segsize=1", "locale=C", "encoding=UTF8")
 HBA = ("host all all all scram-sha-256", "host replication all all scram-sha-256")
 
+_SEGMENT, _SEGMENT_HEADER, _PAGE, _PAGE_HEADER = 2**20, 40, 8192, 24
+"""Sizes in the WAL, in bytes."""
+
 _STATUS = """
 SELECT pg_is_in_recovery() AS standby,
     (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END
         - '0/0')::bigint AS applied,
+    CASE WHEN current_setting('synchronous_commit') = 'off' AND NOT pg_is_in_recovery()
+        THEN (pg_current_wal_insert_lsn() - '0/0')::bigint END AS inserted,
     (pg_last_wal_receive_lsn() - '0/0')::bigint AS received,
     CASE WHEN pg_is_in_recovery() THEN (SELECT received_tli FROM pg_stat_wal_receiver)
         ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int END AS timeline,
@@ -80,7 +85,8 @@ class PostgresNode:
     async def status(self) -> NodeStatus:
         """Return the role, the timeline as the epoch, and positions in bytes of WAL.
 
-        A restarted standby has no `flushed` until it has replayed the WAL on its own disk.
+        A restarted standby has no `flushed` until it has replayed the WAL on its own disk. With
+        `synchronous_commit=off` a primary shows commits that it has not flushed, so `applied` is ahead.
         """
         contract = self._settings.contract
         (row,) = await self.admin.execute(_STATUS, list(contract.nodes))
@@ -91,7 +97,7 @@ class PostgresNode:
         return NodeStatus(
             role=Role.PRIMARY,
             epoch=epoch,
-            applied=applied,
+            applied=applied if row["inserted"] is None else record_end(row["inserted"]),
             flushed=applied,
             replicas=row["replicas"] or {},
             degraded=row["alone"] and contract.copies > 1,
@@ -110,6 +116,13 @@ class PostgresNode:
         """Return the connection string of the server on a machine, without an account."""
         options = "sslmode=disable gssencmode=disable connect_timeout=3"
         return f"hostaddr={machine.address} port={self._settings.ports['server']} dbname=postgres {options}"
+
+
+def record_end(inserted: int) -> int:
+    """Return where the last WAL record ends. On a new page, the insert position skips the page's header."""
+    if inserted % _SEGMENT == _SEGMENT_HEADER:
+        return inserted - _SEGMENT_HEADER
+    return inserted - _PAGE_HEADER if inserted % _PAGE == _PAGE_HEADER else inserted
 
 
 async def packaged_program(machine: Machine, name: str) -> str:

@@ -2,9 +2,13 @@
 
 import re
 from collections.abc import Mapping
+from functools import partial
+
+from msgspec.structs import replace
 
 from harness.api import Contract, Failover, Mode, Options, SettingError, SystemConfig, contract_for
 from nodes.systems.releases import Build
+from nodes.systems.servers import timer_s
 from nodes.systems.sql.settings import read_parameters
 
 SETTINGS = ("k", "parameters", "warnings", "cancel_after_ms", "ports", *Build.SETTINGS)
@@ -25,6 +29,12 @@ _DEFAULTS = {
     "superuser_reserved_connections": "15",
     "unix_socket_directories": "",
 }
+
+_TCP_S = 120.0
+"""Without a time-out of its own, a standby learns of a dead connection from TCP's next retransmission."""
+
+_IDLE_FLUSH_S = 15.0
+"""An idle primary flushes WAL without a commit only this often. Standbys get no WAL before its flush."""
 
 _STANDBY_NAMES = re.compile(r"(?:(?:ANY|FIRST)\s+)?([0-9]{1,4})\s*\(.+\)", re.IGNORECASE)
 
@@ -59,8 +69,15 @@ class PostgresSettings:
         self.build = Build("postgresql", config.settings)
         self.ignore_warnings = options.choice("warnings", "degraded", ("degraded", "ignore")) == "ignore"
         self.cancel_after_s = options.whole("cancel_after_ms", 0) / 1000 or None
-        self.contract: Contract = contract_for(
-            mode, config.nodes, k=k, degrades=k > 0 and not self.ignore_warnings, failover=failover
+        timer, degrades = partial(timer_s, self.parameters, unit_s=0.001), k > 0 and not self.ignore_warnings
+        delay_s = timer("recovery_min_apply_delay")
+        if self.parameters["synchronous_commit"].lower() == "off":
+            delay_s += 3 * timer("wal_writer_delay", default="200") + _IDLE_FLUSH_S
+        self.contract: Contract = replace(
+            contract_for(mode, config.nodes, k=k, degrades=degrades, failover=failover),
+            eager_replicas=True,
+            reconnect_s=(timer("wal_receiver_timeout") or _TCP_S) + timer("wal_retrieve_retry_interval"),
+            apply_delay_s=delay_s,
         )
 
 

@@ -20,7 +20,7 @@ from nodes.systems.redis.client import RedisClient, ReplicaWait
 from nodes.systems.redis.failover import OperatedGroup, SentinelGroup, node_at
 from nodes.systems.redis.server import RedisServer
 from nodes.systems.releases import Build
-from nodes.systems.servers import require_mode, server_parameters, until
+from nodes.systems.servers import require_mode, server_parameters, timer_s, until
 
 _SETTINGS = ("failover", "failover_after_s", "wait", "wait_ms", "ignore_count", "parameters", "ports")
 _RESERVED = ("bind", "port", "dir", "replicaof", "slaveof", "daemonize")
@@ -41,6 +41,9 @@ class RedisSystem:
             server=6379, **({"sentinel": 26379} if self._failover == "sentinel" else {})
         )
         self._silence_s = options.number("failover_after_s", 2.0, above=0, below=3600)
+        # A replica checks its link once a second, and a full copy begins after the primary's delay.
+        self._reconnect_s = 1 + timer_s(self._parameters, "repl-timeout", default="60")
+        self._reconnect_s += timer_s(self._parameters, "repl-diskless-sync-delay")
         self._wait = ReplicaWait(
             replicas=options.whole("wait", 1 if config.mode is Mode.SEMI_SYNC_MEMORY else 0),
             timeout_ms=options.whole("wait_ms", 200),
@@ -66,7 +69,7 @@ class RedisSystem:
             visibility=Visibility.ON_APPLY,
             failover=Failover.MANUAL if self._failover == "manual" else Failover.AUTOMATIC,
         )
-        return replace(contract, stale_reads=self._failover == "sentinel")
+        return replace(contract, stale_reads=self._failover == "sentinel", reconnect_s=self._reconnect_s)
 
     async def setup(self, cluster: Cluster) -> None:
         """Find the server on each machine."""
@@ -102,7 +105,8 @@ class RedisSystem:
         status = NodeStatus(role=Role.REPLICA, epoch=epoch, counts=counts)
         if info["role"] != "master":
             if info["master_link_status"] != "up":
-                return replace(status, note="not connected to its primary")
+                joining = (node,) if info["master_sync_in_progress"] == "1" else ()
+                return replace(status, joining=joining, note="not connected to its primary")
             return replace(status, applied=int(info["slave_repl_offset"]))
         if node != primary:
             return replace(status, role=Role.UNKNOWN, note=f"does not follow {primary} yet")

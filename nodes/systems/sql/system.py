@@ -97,7 +97,8 @@ class SqlSystem(abc.ABC, Generic[ServerT]):
         status = await self._servers[node].status()
         counts, leads = self._group.caught_up(node), status.role is Role.PRIMARY
         note = self._group.problems() if leads else status.note
-        return replace(status, epoch=self._group.epoch if counts or leads else 0, counts=counts, note=note)
+        epoch = self._group.epoch if counts or leads else 0
+        return replace(status, epoch=epoch, counts=counts, joining=self._group.joining(), note=note)
 
     async def version(self, node: str) -> str:
         """Ask a server for its version."""

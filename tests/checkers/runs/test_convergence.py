@@ -155,3 +155,27 @@ def test_many_differences_are_counted():
     assert len(result.findings) == STORIES + 1
     assert result.summary == "the nodes differ in 14 of 14 keys"
     assert result.findings[-1].title == "the nodes differ in 4 more keys"
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "verdict"),
+    [
+        ("list-0", [1], Verdict.INCONCLUSIVE),
+        ("set-0", [5], Verdict.INCONCLUSIVE),
+        ("put-0", None, Verdict.INCONCLUSIVE),
+        ("counter-0", 8, Verdict.INCONCLUSIVE),
+        ("list-0", [2], Verdict.VIOLATED),
+        ("list-0", [1, 2, 3], Verdict.VIOLATED),
+        ("set-0", [6], Verdict.VIOLATED),
+    ],
+)
+def test_a_node_that_catches_up_may_show_only_an_earlier_state(key, value, verdict):
+    script = ended({"n1": SAME, "n2": SAME, "n3": SAME | {key: value}})
+    assert check(script, settled=None, catching_up={"n3": 1}).verdict is verdict
+    copied = check(script, settled=None, catching_up={"n3": None})
+    assert copied.verdict is Verdict.INCONCLUSIVE, "a node may show its old data while it fetches a copy"
+
+
+def test_the_lag_of_one_node_excuses_no_other():
+    script = ended({"n1": SAME, "n2": SAME | {"list-0": [1]}, "n3": SAME | {"list-0": []}})
+    assert check(script, settled=None, catching_up={"n3": 1}).verdict is Verdict.VIOLATED

@@ -314,3 +314,49 @@ def test_a_cluster_with_a_primary_need_not_say_that_it_waits_for_one():
     assert judged(too_few_disks(elected), recovered=False).verdict is Verdict.HOLDS
     assert judged(too_few_disks(elected, gone), recovered=False).verdict is Verdict.VIOLATED
     assert judged(too_few_disks(elected, anew), recovered=False).verdict is Verdict.VIOLATED
+
+
+def timed(failover, *, reconnect_s=5.0, cut_ms=(0, 1), fault="partition"):
+    """A run whose servers have timers, with one fault."""
+    script = after(mode=Mode.SEMI_SYNC, failover=failover)
+    script.contract = replace(script.contract, reconnect_s=reconnect_s)
+    script.episode(fault, "n1", at=cut_ms[0], until=cut_ms[1])
+    return script
+
+
+STANDSTILLS = ({"recovered": False, "stalled_primary": "n1"}, {"recovered": True, "survivor": "n1"})
+
+
+@pytest.mark.parametrize("standstill", STANDSTILLS)
+@pytest.mark.parametrize("failover", [Failover.MANUAL, Failover.AUTOMATIC])
+def test_a_standstill_under_a_living_primary_is_a_violation_once_the_timers_have_passed(failover, standstill):
+    assert judged(timed(failover), **standstill).verdict is Verdict.VIOLATED
+    waiting = judged(timed(failover, reconnect_s=60), **standstill, stopped_ns=0)
+    assert waiting.verdict is Verdict.INCONCLUSIVE
+    assert waiting.summary.startswith("the servers may need 63 s to reconnect")
+    long_ago = judged(timed(failover, reconnect_s=60), **standstill, stopped_ns=50 * 10**9)
+    assert long_ago.verdict is Verdict.VIOLATED
+
+
+@pytest.mark.parametrize(
+    ("fault", "verdict"), [("partition", Verdict.INCONCLUSIVE), ("kill", Verdict.VIOLATED)]
+)
+def test_tcp_may_pause_for_as_long_as_a_partition_lasted(fault, verdict):
+    script = timed(Failover.MANUAL, cut_ms=(0, 30_000), fault=fault)
+    assert judged(script, **STANDSTILLS[0], stopped_ns=0).verdict is verdict
+
+
+def test_a_primary_whose_timers_are_unknown_is_not_accused():
+    assert judged(timed(Failover.MANUAL, reconnect_s=None), **STANDSTILLS[0]).verdict is Verdict.HOLDS
+
+
+@pytest.mark.parametrize("standstill", STANDSTILLS)
+@pytest.mark.parametrize("failover", [Failover.MANUAL, Failover.AUTOMATIC])
+def test_replicas_that_still_catch_up_are_doubt(failover, standstill):
+    result = judged(timed(failover), **standstill, settled=None, catching_up={"n2": 5})
+    assert result.verdict is Verdict.INCONCLUSIVE
+    assert result.summary.startswith("n2 had not yet caught up")
+
+
+def test_a_system_without_offsets_is_not_accused_of_lag():
+    assert judged(after(), recovered=True, survivor="n1", settled=None).verdict is Verdict.HOLDS

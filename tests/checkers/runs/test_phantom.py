@@ -1,9 +1,13 @@
-from recorded_runs import NODES, Script, told
+import pytest
+from msgspec.structs import replace
+from recorded_runs import NODES, Script, ms, told
 
 from checkers.losses.totals import STORIES
 from checkers.runs.phantom import PhantomReads
-from harness.api.contract import Failover, Mode, Visibility
+from harness.api.contract import Failover, Mode, Promise, Visibility
 from harness.api.events import Cause
+from harness.api.observer import StatusSample
+from harness.api.system import Role
 from harness.history.operation import Outcome
 from harness.verdict import Verdict
 
@@ -175,3 +179,49 @@ def test_a_run_without_reads_is_not_judged():
     script.append(1, at=100)
     script.final("n1", {"list-0": [1]})
     assert not PhantomReads().check(script.run()).applies
+
+
+def shown_early(*reads, roles=(Role.REPLICA, Role.REPLICA), eager=True, promise=None, **settings):
+    """Reads on n2 show write 1, which is never acknowledged and is lost. `roles` are n2's around the reads."""
+    script = Script(Mode.SYNC, reports=False, **settings)
+    script.contract = replace(script.contract, eager_replicas=eager)
+    script.append(0, at=100)
+    script.op("append", "list-0", 1, at=200, outcome=Outcome.INFO)
+    for place, f in enumerate(reads):
+        args, value = ((("list-0",),), [[0, 1]]) if f == "peek" else (("list-0",), [0, 1])
+        script.op(f, *args, at=250 + 10 * place, value=value, node="n2")
+    script.final("n3", {"list-0": [0]})
+    samples = [StatusSample(at_ns=ms(200 + 250 * n), node="n2", role=role) for n, role in enumerate(roles)]
+    return PhantomReads().check(script.run("n3", statuses=samples, promise=promise))
+
+
+def test_an_eager_replica_may_show_a_write_that_still_waits():
+    result = shown_early("peek")
+    assert result.verdict is Verdict.HOLDS
+    assert result.summary.startswith("only replicas showed 1 unacknowledged element that did not last")
+    assert shown_early("peek", eager=False).verdict is Verdict.VIOLATED
+
+
+def test_a_primary_may_not_show_it_even_if_a_replica_was_first():
+    result = shown_early("peek", "get")
+    assert result.verdict is Verdict.VIOLATED
+    assert "0.261 s: read on n2" in told(result)
+
+
+@pytest.mark.parametrize(
+    ("roles", "verdict"),
+    [
+        ((Role.PRIMARY, Role.PRIMARY), Verdict.VIOLATED),
+        ((Role.PRIMARY, Role.REPLICA), Verdict.HOLDS),
+        ((Role.REPLICA, Role.PRIMARY), Verdict.HOLDS),
+        ((Role.PRIMARY,), Verdict.HOLDS),
+    ],
+)
+def test_a_named_node_is_the_primary_if_it_says_so_before_and_after_the_read(roles, verdict):
+    assert shown_early("peek", roles=roles).verdict is verdict
+
+
+@pytest.mark.parametrize("visibility", list(Visibility))
+def test_a_scenario_may_promise_that_reads_last(visibility):
+    assert shown_early("peek", visibility=visibility, promise=Promise.NO_LOSS).verdict is Verdict.HOLDS
+    assert shown_early("peek", visibility=visibility, promise=Promise.READS_LAST).verdict is Verdict.VIOLATED

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from faults.topology import Shape, cut_links
 from harness.api.episode import Effect, Episode, Proof
-from harness.api.events import Cause, Elected, Medium, Started, Stored, Truncated, Waiting
+from harness.api.events import Applied, Cause, Elected, Medium, Started, Stored, Truncated, Waiting
 from harness.api.machine import Death
 from harness.api.observer import StatusSample
 from harness.api.system import Role
@@ -228,3 +228,13 @@ def test_the_origin_is_exact_although_a_reading_was_interrupted():
             return datetime.datetime(2030, 1, 1, microsecond=900, tzinfo=datetime.UTC)
 
     assert Origin.now(Interrupted()) == Origin(utc="2030-01-01T00:00:00.000Z", monotonic_ns=8 * S)
+
+
+def test_reports_give_a_lag_for_entries_that_are_stored_but_not_applied():
+    reported = [
+        started("n1", 0), started("n2", 0), elected("n1", 0, 1),
+        stored("n1", 1, 1), stored("n2", 1, 1), stored("n1", 2, 2), stored("n2", 2, 2),
+        Applied(node="n1", at_ns=3 * S, offset=2), Applied(node="n2", at_ns=4 * S, offset=2),
+    ]  # fmt: skip
+    samples = replay.samples(reported, NODES, range(2 * S, 5 * S, S))
+    assert [s.lag_s for s in samples if s.node == "n2" and s.at_ns] == [0, 1, 0]

@@ -944,7 +944,7 @@ def test_a_node_without_a_status_in_the_end_is_named_with_the_reason(
             raise NodeError("n3: wrong password")
         return await answer(node)
 
-    monkeypatch.setattr(recovery, "SETTLE_S", 0.1)
+    monkeypatch.setattr(recovery, "STILL_S", 0.1)
     monkeypatch.setattr(play.system, "status", status)
     play.act()
     assert "no status from n3: wrong password" in (tmp_path / run_state.FILE).read_text()

@@ -70,3 +70,13 @@ def test_lag_is_the_age_of_the_oldest_data_that_a_replica_lacks() -> None:
         answers = {"n1": primary, "n2": NodeStatus(role=Role.REPLICA, flushed=offset)}
         first, replica = meter.samples(second * 10**9, answers)
         assert (first.role, first.lag_s, replica.lag_s) == (head and Role.PRIMARY, None, lag_s)
+
+
+def test_lag_counts_what_a_replica_has_stored_but_not_applied() -> None:
+    meter = LagMeter()
+    answers = {
+        "n1": NodeStatus(role=Role.PRIMARY, flushed=30, applied=30),
+        "n2": NodeStatus(role=Role.REPLICA, flushed=30, applied=10),
+    }
+    samples = [list(meter.samples(second * 10**9, answers))[1] for second in range(3)]
+    assert [(sample.offset, sample.lag_s) for sample in samples] == [(30, 0), (30, 1), (30, 2)]

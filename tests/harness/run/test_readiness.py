@@ -170,6 +170,6 @@ def test_settling_needs_every_node_and_equal_offsets(tmp_path: Path, monkeypatch
         return settled, unknown, silent
 
     settled, unknown, silent = asyncio.run(main())
-    assert settled == readiness.Settling(complaint=None, certain=True)
-    assert unknown == readiness.Settling(complaint=None, certain=False), "without offsets nothing is certain"
-    assert silent == readiness.Settling(complaint="after 0.01 s n2 did not answer", certain=False)
+    assert settled == readiness.Settling(complaint=None, settled=True)
+    assert unknown == readiness.Settling(complaint=None, settled=None), "without offsets nothing is certain"
+    assert silent.settled is False and str(silent.complaint).endswith(" s n2 did not answer")

@@ -2,16 +2,28 @@
 
 import asyncio
 import socket
+from unittest.mock import AsyncMock, Mock
 
 import aiomysql
 import psycopg
 import pytest
 
-from harness.api import DoesNotExist, Failover, Mode, OperationFailed, SettingError, SystemConfig, Visibility
+from harness.api import (
+    DoesNotExist,
+    Failover,
+    Mode,
+    OperationFailed,
+    Options,
+    SettingError,
+    SystemConfig,
+    Visibility,
+)
 from nodes.systems.mariadb import client as mariadb
 from nodes.systems.mariadb.system import MariaDBSystem
 from nodes.systems.postgresql import client as postgresql
+from nodes.systems.postgresql.node import PostgresNode
 from nodes.systems.postgresql.patroni import PatroniSystem
+from nodes.systems.postgresql.settings import PostgresSettings
 from nodes.systems.postgresql.system import PostgresSystem
 
 
@@ -111,3 +123,36 @@ def test_a_write_without_a_connection_has_failed():
         ):
             with pytest.raises(OperationFailed):
                 asyncio.run(client.append("key", 1))
+
+
+@pytest.mark.parametrize("system", [PostgresSystem, PatroniSystem, MariaDBSystem])
+def test_replicas_may_show_commits_that_still_wait(system):
+    assert contract(system, "semi_sync").eager_replicas
+
+
+@pytest.mark.parametrize(
+    ("system", "parameters", "reconnect_s", "apply_delay_s"),
+    [
+        (PostgresSystem, {}, 5.2, 0),
+        (PostgresSystem, {"wal_receiver_timeout": "1min", "wal_retrieve_retry_interval": 5000}, 65, 0),
+        (PostgresSystem, {"wal_receiver_timeout": 0, "recovery_min_apply_delay": "1h"}, 120.2, 3600),
+        (PostgresSystem, {"synchronous_commit": False, "wal_writer_delay": "10s"}, 5.2, 45),
+        (MariaDBSystem, {"slave-net-timeout": 60}, 62, 0),
+    ],
+)
+def test_the_contract_knows_the_timers_of_the_servers(system, parameters, reconnect_s, apply_delay_s):
+    made = contract(system, "async", parameters=parameters)
+    assert (made.reconnect_s, made.apply_delay_s) == pytest.approx((reconnect_s, apply_delay_s))
+
+
+@pytest.mark.parametrize(
+    ("flushed", "inserted", "applied"),
+    [(9000, None, 9000), (9000, 9400, 9400), (8000, 8192 + 24, 8192), (9000, 2**20 + 40, 2**20)],
+)
+def test_a_primary_has_applied_its_unflushed_commits(flushed, inserted, applied):
+    config = SystemConfig(mode=Mode.ASYNC, nodes=("n1",), settings={}, seed=0)
+    node = PostgresNode(Mock(), PostgresSettings(config, Options({}, ()), Failover.MANUAL), "")
+    row = {"standby": False, "applied": flushed, "inserted": inserted, "timeline": 1, "alone": True}
+    node.admin = AsyncMock(**{"execute.return_value": [row | {"replicas": None}]})
+    status = asyncio.run(node.status())
+    assert (status.flushed, status.applied) == (flushed, applied)

@@ -1,9 +1,13 @@
 """The contracts that follow from the settings of NATS, etcd, ZooKeeper, Redis, Valkey and Litestream."""
 
+import asyncio
+from unittest.mock import AsyncMock, Mock
+
 import pytest
 
 from harness import plugins
 from harness.api import Failover, Mode, Reads, SettingError, SystemConfig
+from nodes.systems.etcd import EtcdClient
 
 
 def contract(name, mode, nodes, settings):
@@ -56,3 +60,19 @@ def test_a_setting_that_the_system_cannot_honour_is_refused(scenario, field):
     with pytest.raises(SettingError) as refused:
         contract(*scenario)
     assert refused.value.field == field
+
+
+def test_the_contract_of_redis_knows_when_a_replica_reconnects():
+    assert contract("redis", "async", 3, {}).reconnect_s == 61
+    assert contract("redis", "async", 3, {"parameters": {"repl-timeout": 5}}).reconnect_s == 6
+
+
+def test_etcd_reads_several_lists_at_one_revision():
+    async def revisions():
+        client = EtcdClient(Mock(address="127.0.0.1"), port=1)
+        client.call = AsyncMock(side_effect=[{"header": {"revision": str(n)}} for n in (7, 8, 9)])
+        await client.peek(["a", "b", "c"])
+        await client.close()
+        return [call.kwargs.get("revision") for call in client.call.call_args_list]
+
+    assert asyncio.run(revisions()) == [0, 7, 7]

@@ -1,9 +1,10 @@
 name: 11a-mariadb-after-commit
 system: mariadb
 mode: semi_sync
-settings: {visibility: on_ack, parameters: {rpl_semi_sync_master_wait_point: AFTER_COMMIT}}
+settings: {parameters: {rpl_semi_sync_master_wait_point: AFTER_COMMIT}}
 ready_s: 180
 recovery_s: 90
+promise: no acknowledged or read write is lost
 workload: {name: append, clients: 16, rate: 50, reads: 0.7}
 time_limit_s: 8
 faults:

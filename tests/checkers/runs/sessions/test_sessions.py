@@ -3,6 +3,7 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from recorded_runs import Script, told
 
 from checkers.runs.sessions import STORIES, Sessions
@@ -314,3 +315,14 @@ def test_clients_of_one_log_that_all_nodes_apply_in_order_are_satisfied(data):
     assert result.verdict is Verdict.HOLDS, told(result)
     assert not {name for name in result.figures if name.startswith("primary_") and name != "primary_reads"}
     assert not result.figures.get("replica_prefix")
+
+
+@pytest.mark.parametrize(("eager", "verdict"), [(True, Verdict.HOLDS), (False, Verdict.VIOLATED)])
+def test_an_eager_replica_may_show_a_write_before_the_primary_does(eager, verdict):
+    script = clients()
+    script.contract = replace(script.contract, eager_replicas=eager)
+    script.wrote(0, 1, at=100, returned=400)
+    script.peeked(1, "n2", {"list-0": [1]}, at=200)
+    script.got(1, at=300)
+    script.final("n1", {"list-0": [1]})
+    assert judged(script).verdict is verdict

@@ -152,7 +152,7 @@ def _due_contract(run: RecordedRun) -> Contract:
 def _may_still_recover(run: RecordedRun) -> str | None:
     """Return why a sound cluster may have needed more time, or None."""
     if run.catching_up:
-        return f"{names(run.catching_up)} had not yet caught up with the primary"
+        return f"{names(run.catching_up)} had not yet caught up"
     healed = [(each, each.until_ns / 1e9) for each in run.episodes if each.until_ns and not each.idle]
     if not (run.contract.reconnect_s and healed and _has_primary(run)):
         return None

@@ -18,7 +18,7 @@ class NodeProgress:
         self._statuses: Mapping[str, NodeStatus] = {}
         self._joining: set[str] = set()
         self._goal = 0
-        """The primary's offset one round ago. A replica that keeps up has reached it."""
+        """The primary's offset one round ago, or without a primary the longest log. A node that keeps up has it."""
         self._highest: dict[str, int] = {}
         self._advanced_s: dict[str, float] = {}
         self._able: tuple[str | None, float] = (None, 0.0)
@@ -26,7 +26,8 @@ class NodeProgress:
 
     def take(self, statuses: Mapping[str, NodeStatus], now_s: float) -> None:
         """Note the answers of one round."""
-        self._goal = self._applied(primary_of(self._statuses)) or 0
+        longest = max((each.flushed or 0 for each in self._statuses.values()), default=0)
+        self._goal = self._applied(primary_of(self._statuses)) or longest
         self._statuses, self._now_s = statuses, now_s
         named = (node for status in statuses.values() for node in status.joining)
         self._joining = {node for node in named if self._applied(node) is None}
@@ -47,7 +48,7 @@ class NodeProgress:
         return primary if self._now_s - since_s >= for_s else None
 
     def catching_up(self) -> dict[str, int | None]:
-        """Return the offsets of the nodes that are behind the primary and do not stand still."""
+        """Return the offsets of the nodes that are behind and do not stand still."""
         recent = (node for node, at_s in self._advanced_s.items() if self._now_s - at_s < STILL_S)
         behind = (node for node in recent if node in self._joining or (self._applied(node) or 0) < self._goal)
         return {node: self._applied(node) for node in sorted(behind)}

@@ -94,9 +94,9 @@ class ReportedStatus:
                     statuses[node] = replace(statuses[node], applied=offset)
                 case Truncated(first=first):
                     statuses[node] = replace(statuses[node], flushed=first - 1)
-                case Started(log_offset=offset, applied=applied):
+                case Started(log_offset=offset):
                     role = Role.REPLICA if node in self._data_nodes else Role.WITNESS
-                    statuses[node] = NodeStatus(role=role, flushed=offset, applied=applied)
+                    statuses[node] = NodeStatus(role=role, flushed=offset)
                 case Elected(epoch=epoch):
                     statuses[node] = replace(statuses[node], role=Role.PRIMARY, epoch=epoch)
                 case SteppedDown():

@@ -32,6 +32,7 @@ class _Logs:
         self.states: dict[str, tuple[Role, int, bool]] = {}
         self._ends = dict.fromkeys(holders, 0)
         self._applied: dict[str, int] = {}
+        """Only for nodes that report it. The others are taken to apply what they store."""
         self._epoch = self._inherited = 0
         self._written: list[tuple[int, int]] = []
         """Offsets of the newest primary's log, each with the time at which a node first had it."""
@@ -48,7 +49,7 @@ class _Logs:
             case events.Applied():
                 self._applied[event.node] = event.offset
             case events.Started():
-                self._applied[event.node] = event.applied
+                self._applied.pop(event.node, None)
                 role, epoch, degraded = follower, event.log_epoch, False
                 self._reach(event, event.log_epoch, event.log_offset)
             case events.Truncated():

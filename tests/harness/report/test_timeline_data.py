@@ -232,9 +232,9 @@ def test_the_origin_is_exact_although_a_reading_was_interrupted():
 
 def test_reports_give_a_lag_for_entries_that_are_stored_but_not_applied():
     reported = [
-        started("n1", 0), started("n2", 0), elected("n1", 0, 1),
+        started("n1", 0), started("n2", 0), elected("n1", 0, 1), Applied(node="n2", at_ns=0, offset=0),
         stored("n1", 1, 1), stored("n2", 1, 1), stored("n1", 2, 2), stored("n2", 2, 2),
         Applied(node="n1", at_ns=3 * S, offset=2), Applied(node="n2", at_ns=4 * S, offset=2),
     ]  # fmt: skip
     samples = replay.samples(reported, NODES, range(2 * S, 5 * S, S))
-    assert [s.lag_s for s in samples if s.node == "n2" and s.at_ns] == [0, 1, 0]
+    assert [s.lag_s for s in samples if s.node == "n2"][-3:] == [0, 1, 0]

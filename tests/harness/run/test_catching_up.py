@@ -75,6 +75,16 @@ def test_a_replica_that_keeps_up_with_a_growing_log_does_not_catch_up():
     assert progress.catching_up() == {"n3": 10}
 
 
+def test_a_replica_that_applies_its_log_before_a_promotion_catches_up():
+    progress = NodeProgress(contract_for(Mode.ASYNC, NODES))
+    for second in range(11):
+        applied = {"n2": second, "n3": min(2, second)}
+        progress.take(
+            {n: NodeStatus(role=Role.REPLICA, flushed=HEAD, applied=applied[n]) for n in applied}, second
+        )
+    assert progress.catching_up() == {"n2": 10}
+
+
 @pytest.mark.parametrize(
     ("mode", "offsets", "primary"),
     [

@@ -121,3 +121,19 @@ def test_a_write_that_he_could_have_kept_is_a_violation(tmp_path: Path) -> None:
     durability = check(result, "durability")
     assert durability.verdict is Verdict.VIOLATED
     assert "as the most advanced, but n3 had the write" in "\n".join(durability.findings[0].lines)
+
+
+@pytest.mark.parametrize(
+    ("mode", "summary"),
+    [(Mode.QUORUM, "no write was acknowledged"), (Mode.ASYNC, "the nodes did not converge")],
+)
+def test_a_living_primary_needs_no_operator(tmp_path: Path, mode: Mode, summary: str) -> None:
+    before = "if core.disk_full or core.log.epoch_at("
+    stuck = changed(tmp_path, "replica.py", before, before.replace("if", "if core.log.last > 20 or"))
+    liveness = check(simulate(tmp_path, mode=mode, failover="manual", code=stuck), "liveness")
+    assert liveness.verdict is Verdict.VIOLATED
+    assert liveness.summary.startswith(summary)
+
+
+def test_replicas_that_apply_late_on_purpose_are_awaited(tmp_path: Path) -> None:
+    assert simulate(tmp_path, apply_delay_ms=25_000).verdict is Verdict.HOLDS

@@ -18,7 +18,7 @@ class NodeProgress:
         self._statuses: Mapping[str, NodeStatus] = {}
         self._joining: set[str] = set()
         self._goal = 0
-        """The primary's offset one round ago, or without a primary the longest log. A node that keeps up has it."""
+        """The primary's offset one round ago, or else the longest log. A node that keeps up has reached it."""
         self._highest: dict[str, int] = {}
         self._advanced_s: dict[str, float] = {}
         self._able: tuple[str | None, float] = (None, 0.0)
@@ -64,4 +64,4 @@ class NodeProgress:
         return self._advanced_s.get(node, default)
 
     def _applied(self, node: str | None) -> int | None:
-        return self._statuses[node].applied if node in self._statuses else None
+        return self._statuses[node].applied if node and node in self._statuses else None

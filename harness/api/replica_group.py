@@ -176,11 +176,9 @@ class ReplicaGroup:
         return self._members[node].caught_up
 
     def joining(self) -> tuple[str, ...]:
-        """Return the nodes that are taking up their role and have met no error (`NodeStatus.joining`)."""
+        """Return the nodes that are still taking up their role (`NodeStatus.joining`)."""
         return tuple(
-            name
-            for name, member in self._members.items()
-            if member.joining and not member.joining.done() and not member.problem
+            name for name, member in self._members.items() if member.joining and not member.joining.done()
         )
 
     def problems(self) -> str:

@@ -21,6 +21,7 @@ class NodeProgress:
         """The primary's offset one round ago, or else the longest log. A node that keeps up has reached it."""
         self._highest: dict[str, int] = {}
         self._advanced_s: dict[str, float] = {}
+        self._in_step_s: dict[str, float] = {}
         self._able: tuple[str | None, float] = (None, 0.0)
         """The primary that has enough replicas for a write, and since when."""
 
@@ -36,6 +37,10 @@ class NodeProgress:
             applied = self._applied(node)
             if applied is not None and applied > self._highest.setdefault(node, applied):
                 self._highest[node], self._advanced_s[node] = applied, now_s
+        apart = self.out_of_step()
+        for node in self._contract.nodes:
+            if node not in apart or node not in self._in_step_s:
+                self._in_step_s[node] = now_s
         primary, present = primary_of(statuses), statuses.keys() & self._contract.nodes
         if primary is not None and not self._contract.enough(primary=primary, on_disk=present):
             primary = None
@@ -59,9 +64,10 @@ class NodeProgress:
         head = applied.get(primary_of(self._statuses) or "", max(filter(None, applied.values()), default=0))
         return {node: own for node, own in applied.items() if node not in self._statuses or own != head}
 
-    def advanced_s(self, node: str, default: float) -> float:
-        """Return when a node last advanced."""
-        return self._advanced_s.get(node, default)
+    def standstill_s(self) -> float:
+        """Return the longest time for which a node has been out of step without advancing."""
+        since = (max(at_s, self._advanced_s.get(node, at_s)) for node, at_s in self._in_step_s.items())
+        return self._now_s - min(since)
 
     def _applied(self, node: str | None) -> int | None:
         return self._statuses[node].applied if node and node in self._statuses else None

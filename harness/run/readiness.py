@@ -127,12 +127,11 @@ async def settle(system: System, nodes: tuple[str, ...], *, deadline_s: float) -
             known = all(status.applied is not None for status in statuses.values())
             return Settling(complaint=None, settled=True if known else None)
         progress.take(statuses, now_s := loop.time())
-        apart, complaint = progress.out_of_step(), f"after {now_s - began_s:.0f} s {complaint}"
-        still_s = max(now_s - progress.advanced_s(node, began_s) for node in apart)
-        if still_s >= deadline_s + contract.apply_delay_s:
+        complaint = f"after {now_s - began_s:.0f} s {complaint}"
+        if progress.standstill_s() >= deadline_s + contract.apply_delay_s:
             return Settling(complaint, settled=False)
         if now_s - began_s >= deadline_s + CATCH_UP_S:
-            return Settling(complaint, settled=None, catching_up=apart)
+            return Settling(complaint, settled=None, catching_up=progress.out_of_step())
         await asyncio.sleep(PAUSE_S)
 
 

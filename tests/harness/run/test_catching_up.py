@@ -75,6 +75,10 @@ def test_a_replica_that_keeps_up_with_a_growing_log_does_not_catch_up():
     assert progress.catching_up() == {"n3": 10}
 
 
+def test_a_node_that_was_in_step_a_moment_ago_does_not_stand_still():
+    assert watched(Mode.ASYNC, lambda s: {"n1": HEAD + s // 10, "n2": HEAD, "n3": s}).standstill_s() == 1
+
+
 def test_a_replica_that_applies_its_log_before_a_promotion_catches_up():
     progress = NodeProgress(contract_for(Mode.ASYNC, NODES))
     for second in range(11):

@@ -175,6 +175,12 @@ class ReplicaGroup:
         """Return whether a failover may rely on the node's log (`NodeStatus.counts`)."""
         return self._members[node].caught_up
 
+    def joining(self) -> tuple[str, ...]:
+        """Return the nodes that are still taking up their role (`NodeStatus.joining`)."""
+        return tuple(
+            name for name, member in self._members.items() if member.joining and not member.joining.done()
+        )
+
     def problems(self) -> str:
         """Return the errors that keep nodes from rejoining, for the primary's `NodeStatus.note`."""
         return "; ".join(member.problem for member in self._members.values() if member.problem)

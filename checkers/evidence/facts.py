@@ -20,7 +20,8 @@ from harness.history.history import History
 class RunFacts:
     """The writes, elections, reports and faults of one run.
 
-    `tolerance_ns` is the largest difference between two clocks of the run.
+    `tolerance_ns` is the largest difference between two clocks of the run. At `forced_ns` an operator first
+    overrode the system's refusal to promote. From then on two primaries may answer, whatever their leases.
     """
 
     def __init__(self, run: RecordedRun) -> None:
@@ -30,6 +31,8 @@ class RunFacts:
         self.destructions = destructions(run.episodes)
         self.lying_disks = lying_disks(run.episodes)
         self.first_fault_ns = min((each.from_ns for each in run.episodes if not each.idle), default=FOREVER)
+        forced = (each.from_ns for each in run.episodes if each.has_effect(Effect.FORCED))
+        self.forced_ns = min(forced, default=FOREVER)
         self.promotions = [episode for episode in run.episodes if episode.has_effect(Effect.PROMOTED)]
 
     @cached_property

@@ -1,7 +1,8 @@
 """Finds the nodes that held each write at its acknowledgement, and decides whether they were enough.
 
 At that moment a node's copy is on disk, in memory, absent or unknown. Reports show the copies that certainly
-existed. Reports, cut links and dead nodes show those that did not. `checkers.runs.copies` gives the rules. Rows with the same states on all nodes share a pattern, and the contract is consulted once per pattern. So a million
+existed. Reports, cut links and dead nodes show those that did not. `checkers.runs.copies` gives the rules. Rows
+with the same states on all nodes share a pattern, and the contract is consulted once per pattern. So a million
 rows cost a few array operations per node.
 """
 
@@ -136,7 +137,7 @@ def holder_sets(
 
 
 def _origins(facts: RunFacts, node: str | None, call_ns: int, until_ns: int) -> Sequence[str]:
-    """Return the nodes at which a write may have begun. A promoted node may answer for a write that it inherited."""
+    """Return the nodes at which a write may have begun. A promoted node may answer for an inherited one."""
     promotions = facts.run.derived(Terms).promotions
     inherited = any(
         each.node == node and each.from_ns <= until_ns and each.until_ns >= call_ns for each in promotions

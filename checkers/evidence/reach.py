@@ -108,7 +108,7 @@ class Reach:
 @cache
 def _descendants(sources: Nodes, nodes: Nodes, closed: Iterable[Link]) -> Nodes:
     """Return the sources, and the nodes to which a path of open links leads from them."""
-    import networkx  # noqa: PLC0415 - it takes long to import
+    import networkx
 
     graph = networkx.DiGraph(link for link in permutations(nodes | sources, 2) if link not in closed)
     return sources.union(*(networkx.descendants(graph, each) for each in sources if each in graph))

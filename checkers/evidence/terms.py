@@ -31,7 +31,7 @@ class Term(Struct, frozen=True, kw_only=True):
 
 
 class Promotion(Struct, frozen=True, kw_only=True):
-    """An operator promoted `node` between `from_ns` and `until_ns`. Unless it is `shown`, the attempt may have failed.
+    """An operator promoted `node` between `from_ns` and `until_ns`, or tried to if that is not `shown`.
 
     `compared` are the nodes whose logs the operator compared, to take the most advanced.
     """
@@ -48,12 +48,16 @@ class Promotion(Struct, frozen=True, kw_only=True):
 
 
 class Terms:
-    """The terms of the primaries and the promotions of one run, by time. Use `run.derived(Terms)`."""
+    """The terms of the primaries and the promotions of one run, by time. Use `run.derived(Terms)`.
+
+    `changes_ns` are the starts and ends of the promotions. At `degraded_ns` a sample first shows a degraded node.
+    """
 
     def __init__(self, run: RecordedRun) -> None:
         facts = RunFacts(run)
         self.terms = sorted((*_elected(facts), *_sampled(run)), key=lambda term: term.first_ns)
         self.promotions = sorted(_promotions(facts), key=lambda promotion: promotion.from_ns)
+        self.degraded_ns = min((each.at_ns for each in run.statuses if each.degraded), default=FOREVER)
         self.changes_ns = {at_ns for each in self.promotions for at_ns in (each.from_ns, each.until_ns + 1)}
         self._answers: dict[str, list[StatusSample]] = defaultdict(list)
         self._as_replica: dict[str, list[int]] = defaultdict(list)
@@ -84,7 +88,7 @@ class Terms:
         return place < len(times) and times[place] <= until_ns
 
     def heard_of(self, node: str, promotion: Promotion, by_ns: int) -> bool:
-        """Return whether a node had certainly learned of a promotion by a time: by its epoch, or else by its role."""
+        """Return whether a node had learned of a promotion by a time. Its epoch shows that, or else its role."""
         own, promoted = self._answers[node], self._answers[promotion.node]
         after = bisect_left(promoted, promotion.until_ns, key=attrgetter("at_ns"))
         before = bisect_right(own, by_ns, key=attrgetter("at_ns"))

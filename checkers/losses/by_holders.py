@@ -1,8 +1,8 @@
 """Classifies a loss without reports, in a mode that promises copies on several nodes.
 
 The holders of the write are unknown, so the rules work with bounds on them. The node that acknowledged the write
-*certainly* held it, and so did the members of the sync set. A node *may* have held it if the write could reach that
-node in time. A system that keeps its promise had one of the *holder sets* between these bounds. A loss is
+*certainly* held it, and so did the members of the sync set. A node *may* have held it if the write could reach
+that node in time. A system that keeps its promise had one of the *holder sets* between these bounds. A loss is
 
 - **forbidden** if no holder set has an excuse. Without any holder set, the write had too few copies;
 - **permitted** if a holder set has an excuse, and evidence shows that this excuse is what happened;
@@ -38,7 +38,7 @@ def classify(loss: UnreportedLoss) -> Classification:
 
 
 def _excuses(loss: UnreportedLoss) -> Iterator[Classification]:
-    """Yield the excuses that some holder set has. Each is permitted if evidence shows it, and otherwise unproved."""
+    """Yield the excuses that some holder set has. Each stays unproved unless evidence shows it."""
     owing = loss.owing()
     if not all(owing):
         yield _destroyed(loss)

@@ -58,14 +58,14 @@ class UnreportedLoss:
     def destroyed(self, primary: str | None, until_ns: int | None = None) -> Nodes:
         """Return the nodes whose promised copy a fault may have destroyed by a time, or else by the horizon.
 
-        The primary has its copy on disk in every mode. Damage can strike the middle of a log, so it has no horizon.
+        The primary has its copy on disk in every mode. Damage has no horizon: it can make holes in a log.
         """
         in_memory = self.contract.medium is Medium.MEMORY
         return frozenset(
             gone.node
             for gone in self.facts.destructions
             if gone.until_ns >= self.call_ns
-            and gone.from_ns <= (until_ns or (FOREVER if gone.damage else self.horizon_ns))
+            and max(gone.from_ns, self.call_ns) <= (until_ns or (FOREVER if gone.damage else self.horizon_ns))
             and (gone.disk or (in_memory and gone.node != primary))
         )
 

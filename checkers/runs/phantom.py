@@ -22,6 +22,7 @@ from checkers.evidence.keys import NODE_READS
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.sightings import Sighting, Sightings
 from checkers.evidence.steps import fault_step, last_fault, write_steps
+from checkers.evidence.terms import SAMPLE_NS, Terms
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at
 from checkers.losses.classification import LossStatus
 from checkers.losses.classifier import LossClassifier, LostElement
@@ -99,7 +100,7 @@ def _phantoms(facts: RunFacts) -> Iterator[LostElement]:
         if outcome == OK:
             acknowledged.append(write.row)
         elif outcome == INFO:
-            degraded = facts.reports.degraded_by(seen.return_ns)
+            degraded = _perhaps_degraded(facts, seen)
             trace = WriteTrace(write=replace(write, node=None), existed_ns=seen.return_ns, degraded=degraded)
             classification = replace(classifier.classify_trace(trace), how=_UNACKNOWLEDGED)
             if (promise := facts.run.promise) is Promise.READS_LAST:
@@ -109,6 +110,19 @@ def _phantoms(facts: RunFacts) -> Iterator[LostElement]:
                 )
             yield LostElement(write=write, classification=classification)
     yield from classifier.classify(acknowledged)
+
+
+def _perhaps_degraded(facts: RunFacts, seen: Sighting) -> bool:
+    """Return whether a primary may have gone on with fewer copies by the time of a read.
+
+    Without reports, only the next sample of the node that answered as the primary can rule that out.
+    """
+    run = facts.run
+    if run.reports:
+        return facts.reports.degraded_by(seen.return_ns)
+    terms = run.derived(Terms)
+    sampled = not run.statuses or terms.serves(seen.node or run.contract.nodes[0], seen.return_ns)
+    return not sampled or terms.degraded_ns <= seen.return_ns + 2 * SAMPLE_NS
 
 
 def _judged_sightings(run: RecordedRun) -> dict[Element, Sighting]:

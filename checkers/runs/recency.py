@@ -4,11 +4,13 @@ A lease lets only one node at a time answer as the primary. A deposed primary th
 primary that has not caught up, returns an old state. Each such read looks valid on its own.
 
 The checker compares each `get` with the surviving writes. Reads of a named node (`peek`) may be stale. With manual
-failover there is no lease, so nothing is promised.
+failover there is no lease, so nothing is promised. A forced promotion overrides the lease, so after it a node need
+only show the writes that it acknowledged itself.
 """
 
 from collections.abc import Iterator, Sequence
 
+from checkers.evidence.facts import RunFacts
 from checkers.evidence.surviving import (
     SurvivingWrite,
     SurvivingWrites,
@@ -47,8 +49,14 @@ class Recency:
         if result := without_final_state(self.name, run):
             return result
         surviving = SurvivingWrites(run)
+        forced_ns = RunFacts(run).forced_ns
         reads = (op for op in run.history if op.f == "get" and op.outcome is Outcome.OK)
-        stale = [(read, write) for read in reads for write in surviving.missed(read, before_ns=read.call_ns)]
+        stale = [
+            (read, write)
+            for read in reads
+            for write in surviving.missed(read, before_ns=read.call_ns)
+            if write.return_ns < forced_ns or (read.node is not None and read.node == write.node)
+        ]
         answered = int((run.history.outcome[run.history.rows("get")] == OK).sum())
         if not answered:
             return not_judged(self.name, "the primary answered no read")

@@ -10,6 +10,7 @@ may still hold its lease, so nothing is promised.
 
 from operator import attrgetter
 
+from checkers.evidence.facts import RunFacts
 from checkers.evidence.surviving import (
     SurvivingWrite,
     SurvivingWrites,
@@ -19,10 +20,8 @@ from checkers.evidence.surviving import (
 )
 from checkers.evidence.text import seconds
 from harness.api import (
-    Cause,
     CheckResult,
     Diagnosis,
-    Elected,
     Finding,
     Operation,
     Reads,
@@ -52,9 +51,7 @@ class Staleness:
         reads = run.history.at((run.history.called("get_within") & (run.history.outcome == OK)).nonzero()[0])
         if not reads:
             return not_judged(self.name, "no bounded read was answered")
-        if run.contract.replica_reads is not Reads.BOUNDED or any(
-            isinstance(event, Elected) and event.cause is Cause.OPERATOR for event in run.events
-        ):
+        if run.contract.replica_reads is not Reads.BOUNDED or RunFacts(run).operator_promoted:
             return not_judged(self.name, "leases don't hold when an operator promotes a node")
         if result := without_final_state(self.name, run):
             return result

@@ -42,7 +42,7 @@ def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = 
     killed = not live and not (recording.folder / RESULTS_FILE).exists()
     with recording.blaming_scenario(), memory.limited(limits.memory_limit_mb or memory.available_mb()):
         try:
-            run = _for_checkers(recording, state, limits)
+            run = for_checkers(recording, state, limits)
         except MemoryError:
             check = out_of_memory("reading", MemoryError("the recorded run does not fit"))
             verdict = Verdict.ERROR if state.error else check.verdict
@@ -78,7 +78,8 @@ def with_checks(result: RunResult, new: Sequence[CheckResult]) -> RunResult:
     return replace(result, verdict=verdict, checks=checks, causes=causes)
 
 
-def _for_checkers(recording: Recording, state: RunState, limits: Limits) -> RecordedRun:
+def for_checkers(recording: Recording, state: RunState, limits: Limits) -> RecordedRun:
+    """Return the evidence of a recorded run, as checkers take it."""
     scenario, stopped_ns = recording.scenario, state.stopped_ns
     if stopped_ns is None:
         stopped_ns = max((each.return_ns or each.call_ns for each in recording.history), default=0)

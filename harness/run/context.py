@@ -103,7 +103,7 @@ class RunContext:
 
     @property
     def observed(self) -> bool:
-        """Whether the harness asks the nodes while the clients work. A request would change a simulated history."""
+        """Whether the harness asks the nodes while the clients work. That would change a simulated history."""
         return not self.simulated
 
     def open_files(self, spool: Spool) -> None:

@@ -1,4 +1,4 @@
-"""Judges simulated runs twice, and prints the table of docs/blind.md.
+"""Judges simulated runs twice, and prints the tables of docs/blind.md.
 
     python -m tests.detection.blind RUNS [FIRST_SEED]
 
@@ -7,15 +7,28 @@ gets only what the adapter of a real database gives: a history without log posit
 evidence of faults, and the final reads.
 """
 
+import sys
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ProcessPoolExecutor
 from unittest import mock
 
+import numpy as np
+from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.api import Mode, RecordedRun
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.holders import count_copies
+from checkers.losses.classification import Breach, LossStatus
+from checkers.losses.classifier import LossClassifier
+from harness.api import Mode, RecordedRun, Verdict
 from harness.api.checker import Limits
 from harness.draws import Draws, derive
-from harness.judge import runs
+from harness.history.history import History
+from harness.judge import checking, runs
 from harness.record.recording import Recording
+from harness.record.result import RunResult
+from harness.record.run_state import RunState
 from harness.run import running
 from harness.run.context import RunContext
 from harness.scenario.scenario import FaultStep, Scenario
@@ -64,17 +77,143 @@ def _accident(draws: Draws) -> list[FaultStep]:
 
 
 def simulate(seed: int) -> RecordedRun:
-    """Return the run of a seed, with both the reports and the samples."""
+    """Return the run of a seed. The harness asks the simulated nodes as it asks real ones."""
+
+    def unjudged(recording: Recording, live: bool) -> RunResult:
+        return runs.unjudged(recording.scenario, RunState(), Verdict.INCONCLUSIVE)
+
     with (
         Scratch(in_memory()) as folder,
         mock.patch.object(RunContext, "observed", True),
-        mock.patch.object(
-            runs,
-            "_judge",
-            lambda run, scenario, state, killed: runs.unjudged(scenario, state, runs.Verdict.HOLDS),
-        ),
+        mock.patch.object(running, "analyse", unjudged),
     ):
         running.perform(Recording(folder, scenario(seed)))
         recording = Recording(folder)
         assert recording.state is not None, "the run has saved its state"
-        return replace(runs._for_checkers(recording, recording.state, Limits()), statuses=recording.statuses)
+        return replace(runs.for_checkers(recording, recording.state, Limits()), statuses=recording.statuses)
+
+
+def blinded(run: RecordedRun, *, named: bool) -> RecordedRun:
+    """Return a run without reports and log positions. Unless `named`, no reply to a write names its node."""
+    operations = (
+        replace(
+            each, epoch=None, offset=None, node=each.node if named or not run.workload.writes(each) else None
+        )
+        for each in run.history
+    )
+    return replace(run, history=History.of(operations), events=(), reports=False)
+
+
+class Comparison(Struct, frozen=True, kw_only=True):
+    """Both judgements of one run.
+
+    `losses` counts the lost writes by their true status, their blind status, and their true breach or permit.
+    `short` counts the writes with too few copies by the truth, and `found` those of them that the blind judge
+    finds. `accusations` are the blind judge's findings that the truth contradicts.
+    """
+
+    seed: int
+    mode: Mode
+    named: bool
+    losses: Counter[tuple[LossStatus, LossStatus, str]]
+    short: int
+    found: int
+    accusations: tuple[str, ...]
+
+    @property
+    def undecided(self) -> bool:
+        """Whether the blind judge calls the run's losses inconclusive."""
+        blind = {status for _, status, _ in self.losses}
+        return LossStatus.UNPROVED in blind and LossStatus.FORBIDDEN not in blind
+
+    @property
+    def missed(self) -> set[str]:
+        """The breaches that the blind judge permits."""
+        return {how for *both, how in self.losses if both == [LossStatus.FORBIDDEN, LossStatus.PERMITTED]}
+
+
+def compare(seed: int) -> list[Comparison]:
+    """Judge the run of a seed write by write: by the truth, and blind with and without names in the replies."""
+    run = simulate(seed)
+    facts = RunFacts(replace(run, statuses=()))
+    rows, copies = np.flatnonzero(facts.ledger.lost()).tolist(), count_copies(facts)
+    truth = {lost.write.row: lost.classification for lost in LossClassifier(facts).classify(rows)}
+    compared = []
+    for named in (True, False):
+        blind = RunFacts(blinded(run, named=named))
+        pairs = [
+            (truth[lost.write.row], lost.classification) for lost in LossClassifier(blind).classify(rows)
+        ]
+        short = count_copies(blind).short
+        accusations = {
+            own.reason
+            for true, own in pairs
+            if (true.status, own.status) == (LossStatus.PERMITTED, LossStatus.FORBIDDEN)
+        }
+        if (short & ~copies.short & ~copies.unproved).any():
+            accusations.add("too few copies")
+        if rows and named and not seed % 2:
+            checks = checking.judge_run(blind.run, (), ())
+            accusations.update(each.summary for each in checks if each.verdict is Verdict.VIOLATED)
+        compared.append(
+            Comparison(
+                seed=seed,
+                mode=run.contract.mode,
+                named=named,
+                losses=Counter((true.status, own.status, true.how) for true, own in pairs),
+                short=int(copies.short.sum()),
+                found=int((short & copies.short).sum()),
+                accusations=tuple(sorted(accusations)),
+            )
+        )
+    return compared
+
+
+def tables(compared: Sequence[Comparison]) -> Iterator[str]:
+    """Yield the lines of the tables in Markdown."""
+    for named in (True, False):
+        yield f"\nReplies {'name' if named else 'do not name'} their node:\n"
+        yield "| mode | runs | with losses | undecided | lost writes | same | undecided | missed | accused |"
+        yield "| --- " * 9 + "|"
+        for mode in Mode:
+            yield _row(mode, [each for each in compared if (each.mode, each.named) == (mode, named)])
+    some = [each for each in compared if each.named]
+    yield "\n| breach | runs | runs with a missed write | seeds |\n| --- | --- | --- | --- |"
+    for breach in Breach:
+        if true := [each for each in some if any(how == breach for _, _, how in each.losses)]:
+            seeds = [str(each.seed) for each in true if breach in each.missed]
+            yield f"| `{breach}` | {len(true)} | {len(seeds)} | {', '.join(seeds[:3])} |"
+    found, short = (
+        sum(map(bool, counts)) for counts in zip(*((each.found, each.short) for each in some), strict=True)
+    )
+    yield f"\nToo few copies, with or without a loss: in {short} runs. The blind judge finds {found} of these."
+    yield from (f"seed {each.seed}: FALSE: {text}" for each in compared for text in each.accusations)
+
+
+def _row(mode: Mode, compared: Sequence[Comparison]) -> str:
+    lossy = [each for each in compared if each.losses]
+    undecided, writes = sum(each.undecided for each in lossy), Counter[str]()
+    for each in lossy:
+        for (true, own, _), count in each.losses.items():
+            if LossStatus.UNPROVED in (true, own):
+                writes["undecided"] += count
+            else:
+                writes["same" if true is own else "missed" if own is LossStatus.PERMITTED else "false"] += (
+                    count
+                )
+    cells = (len(compared), len(lossy), f"{undecided} ({undecided / max(1, len(lossy)):.0%})", writes.total())
+    kinds = (writes[kind] for kind in ("same", "undecided", "missed", "false"))
+    return f"| `{mode}` | {' | '.join(map(str, (*cells, *kinds)))} |"
+
+
+def main(count: str, first: str = "0") -> int:
+    """Compare `count` seeds on all cores. Return 1 if the blind judge made a false accusation."""
+    with ProcessPoolExecutor() as pool:
+        seeds = range(int(first), int(first) + int(count))
+        compared = [each for both in pool.map(compare, seeds, chunksize=10) for each in both]
+    print(*tables(compared), sep="\n")
+    return int(any(each.accusations for each in compared))
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

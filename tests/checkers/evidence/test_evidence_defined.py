@@ -247,8 +247,8 @@ class Told:
         during = [each for each in log if self.write.call_ns < each.at_ns <= self.write.return_ns]
         return [set(each.in_sync) for each in (*before, *during)] or [set()]
 
-    def enough(self, disk, memory):
-        contract, primary = self.run.contract, self.primary()
+    def enough(self, primary, disk, memory):
+        contract = self.run.contract
         if self.write.degraded and contract.degrades:
             held = disk | memory if contract.medium is Medium.MEMORY else disk
             return primary in disk and any(nodes <= held for nodes in self.in_sync())
@@ -259,11 +259,14 @@ class Told:
         disk = {node for node in NODES if self.reported(node, Medium.DISK) or self.deceived(node)}
         memory = {node for node in NODES if self.reported(node, Medium.MEMORY)} | disk
         unknown = {n for n in NODES if n not in disk and self.silent(n) and not self.down(n)}
-        if self.primary() is None:
-            return "perhaps"
-        if self.enough(disk, memory):
+        if self.primary() and self.enough(self.primary(), disk, memory):
             return "enough"
-        return "perhaps" if self.enough(disk | unknown, memory | unknown) else "short"
+        primaries = [self.primary()] if self.primary() else NODES
+        return (
+            "perhaps"
+            if any(self.enough(each, disk | unknown, memory | unknown) for each in primaries)
+            else "short"
+        )
 
 
 @pytest.mark.parametrize("tolerance_ms", [0, 3])
@@ -280,7 +283,7 @@ def test_the_copies_of_every_acknowledgement(tolerance_ms):
             assert bool(copies.judged[row]) is judged, seed
             assert bool(copies.untraced[row]) is (write.outcome is Outcome.OK and not judged)
             if not judged:
-                assert not copies.short[row] and not copies.unproved[row]
+                assert not copies.unproved[row]
                 continue
             epoch = write.epoch
             if epoch in forks and write.offset <= forks[epoch].log_offset and epoch > 1:

@@ -1,6 +1,7 @@
+from msgspec.structs import replace
 from recorded_runs import Script, effects, ms
 
-from checkers.evidence.incidents import active_episodes, destructions, lying_disks, suspects
+from checkers.evidence.incidents import active_episodes, destructions, lying_disks, proved_during, suspects
 from harness.api.episode import Episode, Proof
 
 
@@ -72,15 +73,16 @@ def test_an_injection_that_failed_may_have_destroyed_until_its_heal():
     assert (gone.from_ns, gone.until_ns) == (10, 50)
 
 
-def test_a_node_is_down_from_the_proof_of_injection_to_the_beginning_of_the_heal():
-    assert down([episode("kill", "n1", times=(10, 20, 50, 60))], "n1") == ((20, 50),)
-    assert down([episode("kill", "n1", times=(10, 20, 50, 60))], "n2") == ()
-    assert down([episode("partition", "n1", times=(10, 20, 50, 60))], "n1") == ()
+def test_a_fault_is_certain_from_the_start_of_its_probe_to_the_start_of_its_heal():
+    fault = episode("partition", "n1", times=(10, 2_000_020, 3_000_000, 4_000_000))
+    assert proved_during(fault) == (2_000_020, 3_000_000)
+    probed = replace(fault, injected=(Proof(what="no answer", shown=True, observed_ms=2),))
+    assert proved_during(probed) == (20, 3_000_000)
 
 
-def test_a_node_is_not_known_to_be_down_without_evidence():
-    assert down([episode("kill", "n1", times=(10, 20, 50, 60), shown=False)], "n1") == ()
-    assert down([episode("kill", "n1", times=(10, None, 50, 60))], "n1") == ()
+def test_a_fault_is_never_certain_without_evidence():
+    assert proved_during(episode("kill", "n1", times=(10, 20, 50, 60), shown=False)) is None
+    assert proved_during(episode("kill", "n1", times=(10, None, 50, 60))) is None
 
 
 def test_only_faults_that_act_within_an_interval_unsettle_it():

@@ -79,22 +79,18 @@ def test_a_fault_that_ended_before_the_write_excuses_nothing():
     assert status(lost_run(faults=[("promote", ("n2",), 10)], successor="n1"))[0] == "forbidden"
 
 
-@pytest.mark.parametrize(("mode", "excused"), [(Mode.ASYNC, "permitted"), (Mode.SEMI_SYNC, "unproved")])
-def test_under_manual_failover_nothing_fences_a_primary_that_is_out_of_reach(mode, excused):
+@pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SEMI_SYNC])
+def test_under_manual_failover_nothing_fences_a_primary_that_is_out_of_reach(mode):
     fields = {"faults": [("promote", ("n2",), 10)], "failover": Failover.MANUAL}
-    assert status(lost_run(mode, by="n1", survivor="n2", **fields))[0] == excused
+    assert status(lost_run(mode, by="n1", survivor="n2", **fields))[0] == "permitted"
     assert status(lost_run(mode, by="n2", survivor="n2", **fields))[0] == "forbidden"
     assert status(lost_run(mode, by="n1", survivor="n1", **fields))[0] == "forbidden"
 
 
-def test_where_nodes_are_not_named_a_promotion_before_the_write_excuses_it_only_under_manual_failover():
-    for failover, found in ((Failover.MANUAL, "permitted"), (Failover.AUTOMATIC, "forbidden")):
-        run = lost_run(by=None, survivor="n2", faults=[("promote", ("n2",), 10)], failover=failover)
-        assert status(run)[0] == found
-
-
-def test_where_nodes_are_not_named_a_fault_a_fault_may_have_led_to_a_failover():
-    assert status(lost_run(by=None, faults=[("kill", ("n1",), 300)]))[0] == "permitted"
+def test_a_fault_that_may_have_led_to_a_failover_is_no_evidence_of_one():
+    found, text = status(lost_run(by=None, faults=[("kill", ("n1",), 300)]))
+    assert found == "unproved"
+    assert "kill in episode 1 may have led to a failover, but nothing shows one" in text
     assert status(lost_run(by=None))[0] == "forbidden"
 
 
@@ -119,11 +115,14 @@ class TestCopiesOnDisks:
         assert status(run)[0] == "forbidden"
 
 
-def test_who_had_it_is_not_known_if_enough_disks_are_lost():
-    faults = [("disk-loss", ("n1", "n2"), 300)]
-    found, text = status(lost_run(Mode.SEMI_SYNC, faults=faults, successor="n3", survivor="n3"))
+def test_lost_disks_are_an_excuse_once_every_other_node_is_known_to_have_lacked_the_write():
+    wiped = ("disk-loss", ("n1", "n2"), 300)
+    fields = {"successor": "n3", "survivor": "n3"}
+    assert status(lost_run(Mode.SEMI_SYNC, faults=[wiped], **fields))[0] == "permitted"
+    found, text = status(lost_run(Mode.SEMI_SYNC, faults=[wiped, ("kill", ("n3",), 500)], **fields))
     assert found == "unproved"
-    assert "the write's holders are unknown" in text
+    assert "but n3 may have kept a copy" in text
+    assert status(lost_run(Mode.SEMI_SYNC, faults=[wiped], nodes=(*NODES, "n4"), **fields))[0] == "unproved"
 
 
 def test_the_primary_itself_is_known_to_have_had_it():
@@ -136,10 +135,16 @@ def test_members_of_the_sync_set_are_known_to_have_had_it():
     assert status(lost_run(Mode.HYBRID, faults=faults, successor="n2", survivor="n2"))[0] == "forbidden"
 
 
-def test_a_promoted_node_need_not_have_had_it():
-    faults = [("promote", ("n3",), 300)]
-    assert status(lost_run(Mode.SEMI_SYNC, faults=faults, successor="n3", survivor="n3"))[0] == "unproved"
-    assert status(lost_run(Mode.HYBRID, faults=faults, successor="n3", survivor="n3"))[0] == "unproved"
+@pytest.mark.parametrize("mode", [Mode.SEMI_SYNC, Mode.HYBRID])
+def test_a_promoted_node_that_lacks_a_write_never_held_it_unless_it_has_crashed_since(mode):
+    promotion, fields = ("promote", ("n3",), 500), {"successor": "n3", "survivor": "n3"}
+    assert status(lost_run(mode, faults=[promotion], **fields))[0] == "permitted"
+    found, text = status(lost_run(mode, faults=[("kill", ("n3",), 300), promotion], **fields))
+    if mode is Mode.HYBRID:
+        assert found == "permitted", "nobody promises a copy on the third site"
+    else:
+        assert found == "unproved"
+        assert "n3 had crashed, and may have lost a confirmed copy" in text
 
 
 def promoted(mode, aim, *, also_down=(), at=400):
@@ -157,7 +162,9 @@ def promoted(mode, aim, *, also_down=(), at=400):
 def test_who_promotes_the_least_advanced_answers_for_the_loss():
     found, text = promoted(Mode.QUORUM, "least-advanced")
     assert found == "permitted"
-    assert "an operator promoted n2, the least advanced (clause operator_promoted_non_holder)" in text
+    assert (
+        "an operator promoted n2, which did not hold the write (clause operator_promoted_non_holder)" in text
+    )
 
 
 def test_a_loss_after_the_promotion_of_the_most_advanced_is_not_the_operators():
@@ -165,8 +172,8 @@ def test_a_loss_after_the_promotion_of_the_most_advanced_is_not_the_operators():
     assert found == "permitted"
     assert "after a failover to n2, the most advanced replica (clause failover_suffix)" in text
     assert promoted(Mode.QUORUM, "most-advanced")[0] == "forbidden"
-    assert promoted(Mode.QUORUM, "most-advanced", also_down=("n3",))[0] == "unproved", "n3 was not asked"
-    assert promoted(Mode.QUORUM, "n2")[0] == "unproved"
+    assert promoted(Mode.QUORUM, "most-advanced", also_down=("n3",))[0] == "permitted", "n3 was not asked"
+    assert promoted(Mode.QUORUM, "n2")[0] == "permitted"
 
 
 def test_an_operator_could_not_ask_a_holder_whose_server_process_was_killed():
@@ -176,11 +183,11 @@ def test_an_operator_could_not_ask_a_holder_whose_server_process_was_killed():
     holder = replace(holder, effects=Kill({"process": "server"}).effects)
     promotion = replace(promotion, aim="most-advanced")
     assert status(replace(run, episodes=(primary, promotion)))[0] == "forbidden"
-    assert status(replace(run, episodes=(primary, holder, promotion)))[0] == "unproved"
+    assert status(replace(run, episodes=(primary, holder, promotion)))[0] == "permitted"
 
 
 def test_a_former_primary_may_take_writes_after_the_promotion_of_the_most_advanced():
-    assert promoted(Mode.QUORUM, "most-advanced", at=150)[0] == "unproved"
+    assert promoted(Mode.QUORUM, "most-advanced", at=150)[0] == "permitted"
 
 
 def test_a_promoted_node_must_have_had_it_where_all_do():
@@ -194,8 +201,8 @@ def test_a_promoted_node_must_have_had_it_where_all_do():
 def test_who_is_promoted_after_its_disk_was_lost_has_it_no_longer():
     lost, promoted = ("disk-loss", ("n2",), 300), ("promote", ("n2",), 500)
     found, text = status(lost_run(Mode.SYNC, faults=[lost, promoted], successor="n2", survivor="n2"))
-    assert found == "unproved"
-    assert "an operator promoted n2, which may have lost its data" in text
+    assert found == "permitted"
+    assert "an operator promoted n2, which did not hold the write" in text
     for faults in (
         [("promote", ("n2",), 300), ("disk-loss", ("n2",), 500)],
         [("disk-loss", ("n3",), 300), promoted],
@@ -207,14 +214,15 @@ def test_who_is_promoted_after_its_disk_was_lost_has_it_no_longer():
         assert status(run)[0] == "forbidden", faults
     pair, cut = ("n1", "n2"), ("power-cut", ("n2",), 300)
     run = lost_run(Mode.SEMI_SYNC_MEMORY, nodes=pair, faults=[cut, promoted], successor="n2", survivor="n2")
-    assert status(run)[0] == "unproved", "what was in memory went with the power"
+    assert status(run)[0] == "permitted", "what was in memory went with the power"
 
 
 @pytest.mark.parametrize(
     ("faults", "expected"),
     [
         ([("disk-loss", ("n1",), 300), ("power-cut", ("n2", "n3"), 300)], "permitted"),
-        ([("disk-loss", ("n1",), 300), ("power-cut", ("n2",), 300)], "unproved"),
+        ([("disk-loss", ("n1",), 300), ("power-cut", ("n2",), 300)], "permitted"),
+        ([("disk-loss", ("n1",), 300), ("power-cut", ("n3",), 300)], "unproved"),
         ([("kill", ("n1",), 300), ("power-cut", ("n2", "n3"), 300)], "forbidden"),
         ([("power-cut", NODES, 300)], "forbidden"),
         ([("disk-loss", ("n1",), 300)], "forbidden"),
@@ -241,6 +249,7 @@ def test_an_election_that_gave_up_on_a_primary_may_have_left_out_a_write_of_whic
         script = Script(Mode.SEMI_SYNC_MEMORY, gives_up=True)
         script.bootstrap()
         script.append(1, at=200)
+        script.episode("power-cut", "n2", at=300, until=400)
         script.elected("n2", 2, at=500, heard=("n2", "n3"), gave_up_on=gave_up_on)
         script.final("n2", {"list-0": []})
         assert status(script.run("n2"))[0] == expected
@@ -274,7 +283,7 @@ def test_reports_without_log_entries_are_judged_the_same_way():
     script.final("n2", {"list-0": []})
     found, text = status(script.run("n2"))
     assert found == "permitted"
-    assert "n2 was elected for epoch 2" in text
+    assert "n2 took over in epoch 2" in text
     quiet = Script(Mode.ASYNC)
     quiet.bootstrap()
     quiet.append(1, at=200)

@@ -120,9 +120,9 @@ class TestAFaultWithoutEffects:
     def test_does_not_turn_a_loss_that_is_permitted_anyway_into_doubt(self):
         script = lossy(Mode.ASYNC, "n1")
         script.append(3, at=950, by="n2")
-        script.final("n2", {"list-0": [0, 2, 3]})
+        script.final("n2", {"list-0": [0, 3]})
         result = Durability().check(called(script, "mishap", None).run("n2"))
-        assert (result.verdict, result.figures["permitted"]) == (Verdict.HOLDS, 1)
+        assert (result.verdict, result.figures["permitted"]) == (Verdict.HOLDS, 2)
 
     def test_costs_a_run_in_which_nothing_is_amiss_nothing(self):
         script = lossy(Mode.SYNC, *NODES, final=(0, 1, 2))

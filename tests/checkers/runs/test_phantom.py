@@ -77,8 +77,11 @@ def test_async_may_not_take_back_what_it_showed_without_a_failover():
     assert check(phantom_run(Mode.ASYNC, cause=None), "n1").verdict is Verdict.VIOLATED
 
 
-def test_after_a_promotion_it_is_not_known_who_had_an_unacknowledged_write():
-    assert check(phantom_run(cause=Cause.OPERATOR)).verdict is Verdict.INCONCLUSIVE
+def test_an_operator_may_promote_a_node_that_lacks_an_unacknowledged_write():
+    script = phantom_run(cause=Cause.OPERATOR)
+    assert check(script).figures["permitted"] == 1
+    script.episode("kill", "n2", at=300, until=400)
+    assert check(script).verdict is Verdict.INCONCLUSIVE
 
 
 def after_promotion(mode, *, shown_by, failover=Failover.MANUAL, survivor="n2", promotion="n2"):
@@ -96,7 +99,7 @@ def after_promotion(mode, *, shown_by, failover=Failover.MANUAL, survivor="n2", 
 def test_a_primary_that_did_not_hear_of_its_successor_may_show_what_is_lost():
     for shown_by in ("n1", "n3", None):
         assert after_promotion(Mode.ASYNC, shown_by=shown_by).figures["permitted"] == 1
-        assert after_promotion(Mode.SEMI_SYNC, shown_by=shown_by).figures["unproved"] == 1
+        assert after_promotion(Mode.SEMI_SYNC, shown_by=shown_by).figures["permitted"] == 1
         assert after_promotion(Mode.SYNC, shown_by=shown_by).figures["forbidden"] == 1
 
 

@@ -54,7 +54,7 @@ def test_lost_disks_are_an_excuse_as_ever(mode):
     assert ("primary_disk_lost" if mode is Mode.ASYNC else "holders_disks_lost") in text
 
 
-@pytest.mark.parametrize(("mode", "excused"), [(Mode.ASYNC, "permitted"), (Mode.QUORUM, "unproved")])
-def test_without_reports_nobody_knows_whether_he_reached_a_holder(mode, excused):
+@pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.QUORUM])
+def test_without_reports_the_promoted_node_shows_that_he_reached_no_holder(mode):
     ruling, _, _ = rescued(mode, wiped=COPIES[mode][1:], reached=("n2", "n3"), reports=False)
-    assert ruling == excused
+    assert ruling == "permitted"

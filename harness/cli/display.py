@@ -133,13 +133,13 @@ class Display:
             self._logged_s = time.monotonic()
             self.say(text)
 
-    def follow(self, view: Callable[[], LiveView], *, err: bool = True) -> None:
-        """Keep a view up to date until the `with` block ends. Plain lines go to standard error if `err` is set."""
+    def follow(self, view: Callable[[], LiveView]) -> None:
+        """Keep a view up to date until the `with` block ends. Plain lines go to standard error."""
         if self._animated:
             self._screen = lambda: view().screen
         elif not self._quiet:
             stop = threading.Event()
-            thread = threading.Thread(target=_log, args=(view, stop, err), daemon=True)
+            thread = threading.Thread(target=_log, args=(view, stop), daemon=True)
             thread.start()
             self._exit.callback(thread.join)
             self._exit.callback(stop.set)
@@ -208,7 +208,7 @@ class Display:
         return Text("\n".join(parts))
 
 
-def _log(view: Callable[[], LiveView], stop: threading.Event, err: bool) -> None:
+def _log(view: Callable[[], LiveView], stop: threading.Event) -> None:
     """Print a view's plain lines whenever its state changes, and at least every `LOG_EVERY_S`."""
     state, logged_s = None, time.monotonic()
     while not stop.wait(_LOOK_EVERY_S):
@@ -216,7 +216,7 @@ def _log(view: Callable[[], LiveView], stop: threading.Event, err: bool) -> None
         if now.state != state or time.monotonic() - logged_s >= LOG_EVERY_S:
             state, logged_s = now.state, time.monotonic()
             for line in now.log:
-                say(line, err=err)
+                say(line, err=True)
 
 
 def _text(value: object) -> "Text":

@@ -1,4 +1,4 @@
-"""The live views of a run and of a set of cells. Both read only folders, so `acked watch` shows the same."""
+"""The live views of a run and of a set of cells. Both read folders, because other processes make the runs."""
 
 import math
 import time
@@ -35,7 +35,6 @@ def run_view(folder: Path) -> LiveView:
     rows = [
         ("rate", f"{now.rate:,.0f} operations/s"),
         ("acknowledged", f"{plural(now.acknowledged, 'write')}; {now.failed} failed, {now.unknown} unknown"),
-        ("lost so far", _lost(now)),
         ("latency", _latency(now)),
         ("active faults", ", ".join(now.faults) or "none"),
         *((each.node, _role(each, ", ")) for each in now.nodes),
@@ -43,7 +42,7 @@ def run_view(folder: Path) -> LiveView:
     return LiveView(
         screen=[_head(now.name, now), *(f"  {label:<13}  {text}" for label, text in rows)],
         log=["; ".join(_in_short(now.name, now))],
-        state=(now.phase, now.faults, bool(now.missing), [each.role for each in now.nodes]),
+        state=(now.phase, now.faults, [each.role for each in now.nodes]),
     )
 
 
@@ -51,21 +50,20 @@ class CellsView:
     """The view of the runs in `folder/cells`. `head` words the first line from the number of finished runs."""
 
     def __init__(self, folder: Path, head: Callable[[int], str]) -> None:
-        self.ended: dict[Path, None] = {}
-        """The folders of the finished runs, in the order in which this view noticed them."""
+        self._ended: set[Path] = set()
         self._cells, self._head = folder / "cells", head
 
     def __call__(self) -> LiveView:
         """Look at the folders again."""
         running = []
-        for cell in sorted(set(self._cells.glob("*/")).difference(self.ended)):
+        for cell in sorted(set(self._cells.glob("*/")).difference(self._ended)):
             if not (cell / "run.json").is_file():
                 continue
             if not run_folder.in_progress(cell):
-                self.ended[cell] = None
+                self._ended.add(cell)
             elif now := progress.latest(cell):
                 running.append(list(_in_short(cell.name, now)))
-        head = self._head(len(self.ended))
+        head = self._head(len(self._ended))
         screen = [line for first, *rest in running for line in (first, *(f"  {each}" for each in rest))]
         return LiveView(screen=[head, *screen], log=[head, *("; ".join(parts) for parts in running)])
 
@@ -107,7 +105,6 @@ def _in_short(name: str, now: RunProgress) -> Iterator[str]:
     yield _head(name, now)
     if now.acknowledged:
         yield f"{now.rate:,.0f} operations/s, {now.acknowledged} acknowledged, latency {_latency(now)}"
-        yield f"lost so far: {_lost(now)}"
         yield f"active faults: {', '.join(now.faults) or 'none'}"
     if now.nodes:
         yield ", ".join(f"{each.node} {_role(each, ' ')}" for each in now.nodes)
@@ -116,14 +113,6 @@ def _in_short(name: str, now: RunProgress) -> Iterator[str]:
 def _head(name: str, now: RunProgress) -> str:
     left = "" if now.left_s is None else f", {duration(now.left_s)} left"
     return f"{name}: {_PHASES.get(now.phase, now.phase)}{left}"
-
-
-def _lost(now: RunProgress) -> str:
-    if now.missing:
-        return f"{now.missing} missing (provisional)"
-    if now.found:
-        return f"none seen (provisional; reads have shown {now.found} of {now.acknowledged})"
-    return "not known (no read has checked a write yet)"
 
 
 def _latency(now: RunProgress) -> str:

@@ -18,8 +18,7 @@ class RunProgress(Struct, frozen=True, kw_only=True):
     """The state of a run at one moment. Nothing in it is a verdict.
 
     `left_s` is the time that the clients still have, and None while they don't run. `rate` counts successful
-    operations a second, and `latency` is that of acknowledged writes; both cover about the last second. Of the
-    `acknowledged` writes, `missing` seem to be lost, and `found` were there at the latest read of their key.
+    operations a second, and `latency` is that of acknowledged writes; both cover about the last second.
     """
 
     name: str
@@ -29,8 +28,6 @@ class RunProgress(Struct, frozen=True, kw_only=True):
     acknowledged: int = 0
     failed: int = 0
     unknown: int = 0
-    missing: int = 0
-    found: int = 0
     latency: Latency = Latency()
     faults: tuple[str, ...] = ()
     nodes: tuple[StatusSample, ...] = ()

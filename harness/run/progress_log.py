@@ -8,9 +8,8 @@ from collections.abc import Callable, Iterator
 import msgspec
 from typing_extensions import override
 
-from harness.api import Effect, Episode, Reports, Role
+from harness.api import Effect, Episode, Reports
 from harness.api.observer import Observer, StatusSample
-from harness.api.workload import ChoosesCheckers
 from harness.clock import Clock
 from harness.errors import FolderError
 from harness.history.operation import Operation, Outcome
@@ -19,7 +18,6 @@ from harness.record import progress
 from harness.record.progress import RunProgress
 from harness.record.recording import Recording
 from harness.record.result import Latency
-from harness.run.missing_writes import MissingWrites
 from harness.run.sampling import EVERY_S, ReportedStatus
 
 _WINDOW_NS = 10**9
@@ -49,8 +47,6 @@ class ProgressLog(Observer):
         self._done = 0
         self._done_at = deque([(0, 0)])
         self._latencies: deque[tuple[int, int]] = deque(maxlen=_MOST_LATENCIES)
-        self._standard = not isinstance(run.workload, ChoosesCheckers)
-        self._losses = MissingWrites(one_log=isinstance(run.system, Reports))
         self._faults: dict[int, Episode] = {}
         self._nodes: dict[str, StatusSample] = {}
         self._reported: ReportedStatus | None = None
@@ -76,9 +72,6 @@ class ProgressLog(Observer):
             self._done += 1
             if elements:
                 self._latencies.append((operation.return_ns, operation.return_ns - operation.call_ns))
-                self._losses.acknowledged(operation, elements)
-            elif self._standard:
-                self._note_read(operation)
         self._write_if_due()
 
     @override
@@ -106,16 +99,6 @@ class ProgressLog(Observer):
     def on_warning(self, text: str) -> None:
         self._warn(text)
 
-    def _note_read(self, read: Operation) -> None:
-        """Use reads of the primary only. A replica may lag, and before the final reads any `peek` may be stale."""
-        match read.f, read.args, read.value:
-            case "get", [str(key)], value:
-                self._losses.read(key, value, read.call_ns)
-            case "peek", [[*keys]], [*values] if self._phase == "read":
-                if [node for node, each in self._nodes.items() if each.role is Role.PRIMARY] == [read.node]:
-                    for key, value in zip(keys, values, strict=False):
-                        self._losses.read(key, value, read.call_ns)
-
     def _write_if_due(self) -> None:
         if time.monotonic() - self._written_s >= EVERY_S:
             self._write()
@@ -133,8 +116,6 @@ class ProgressLog(Observer):
             acknowledged=self._writes[Outcome.OK],
             failed=self._writes[Outcome.FAIL],
             unknown=self._writes[Outcome.INFO],
-            missing=self._losses.missing,
-            found=self._losses.found,
             latency=Latency(p50=p50, p99=p99),
             faults=tuple(map(_describe, self._faults.values())),
             nodes=tuple(

@@ -1,1 +1,1 @@
-"""`acked site` and `acked serve`: an index of all runs, and the pages that show them over time."""
+"""`acked site`: an index of all runs, and the pages that show them over time."""

@@ -25,7 +25,7 @@ from harness.verify.track_record import TrackRecord
 NIGHT = "night"
 
 MOST_EXAMPLES = 3
-"""A page links to this many runs of a cell in one night. The comparison offers all runs."""
+"""A page links to this many runs of a cell in one night."""
 
 _DAY, _MINUTE, _SECOND = 10, 16, 19
 
@@ -74,8 +74,8 @@ class KeySighting(Struct, frozen=True, kw_only=True):
 class RunBatch(Struct, frozen=True, kw_only=True):
     """One folder among the results. `kind` is `NIGHT` or the name of a command; `about` is the plan or the argv.
 
-    `kept` has the folders of the linked runs that still exist, by id. `facts` is for `comparing.unpacked`. `open`
-    has cell and key of the findings that are open after a night, and says whether each lost writes.
+    `kept` has the folders of the linked runs that still exist, by id. `open` has cell and key of the findings
+    that are open after a night, and says whether each lost writes.
     """
 
     id: str
@@ -97,7 +97,6 @@ class RunBatch(Struct, frozen=True, kw_only=True):
     marks: tuple[CellMark, ...] = ()
     sightings: tuple[KeySighting, ...] = ()
     kept: Mapping[str, str] = {}
-    facts: bytes = b""
     shortest: tuple[Shortest, ...] = ()
     previous: str | None = None
     changes: tuple[NightChange, ...] = ()

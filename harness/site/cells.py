@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from harness.nights.states import CellState
-from harness.site.batches import CellMark, RunBatch, RunLink
+from harness.site.batches import CellMark, RunBatch
 from harness.text import plural
 
 FLAKY_NIGHTS = 10
@@ -57,17 +57,6 @@ class CellHistory(Struct, frozen=True, kw_only=True):
         """Whether the last good night ran none of the seeds that were bad in the first bad night."""
         good, bad = self.last_good, self.first_bad
         return bool(good and bad and set(good.mark.seeds).isdisjoint(bad.mark.seeds))
-
-    @property
-    def pair(self) -> list[tuple[RunBatch, RunLink]]:
-        """The last good and the first bad run, or else runs of the two newest nights. Equal seeds come first."""
-        nights = [each for each in self.nights if each.mark.runs][1::-1]
-        if self.last_good and self.first_bad:
-            nights = [self.last_good, self.first_bad]
-        return [
-            (night, min(mark.examples, key=lambda run: run.seed != nights[-1].mark.examples[0].seed))
-            for night, mark in nights
-        ]
 
 
 def histories(nights: Iterable[RunBatch], planned: Container[str]) -> list[CellHistory]:

@@ -1,6 +1,5 @@
-"""The pages of the site. `acked site` writes these pages, and `acked serve` answers with them."""
+"""The pages that `acked site` writes."""
 
-import base64
 import functools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
@@ -11,12 +10,11 @@ from harness.nights.states import CellState
 from harness.report import pages
 from harness.report.html import REPORT_FILE
 from harness.search import aims
-from harness.site import batches, cells, comparing, groups, trends
+from harness.site import batches, cells, groups, trends
 from harness.site.batches import NIGHT, RunBatch, RunLink, median
 from harness.site.cells import CellHistory
 from harness.site.index import RunIndex
 from harness.site.run_pages import SiteRun
-from harness.text import escaped
 from harness.verdict import Verdict
 from harness.verify import calibration
 
@@ -38,7 +36,7 @@ class Site:
     """The site of some indexes, as they are now. All lists of batches come newest first.
 
     `pages` has a function for each address. `runs` has the runs with a page of their own, by "batch/run", the most
-    important first. If the caller removes a run there, its links lead to the run's summary instead.
+    important first. If the caller removes a run there, no page links to that run.
     """
 
     def __init__(self, indexes: Iterable[RunIndex]) -> None:
@@ -55,10 +53,10 @@ class Site:
         self.slug = functools.cache(batches.slug)
         self.pages = dict(self._pages())
 
-    def link(self, batch: RunBatch, run: RunLink) -> str:
-        """Return the address of a run's page, or else of its summary."""
+    def link(self, batch: RunBatch, run: RunLink) -> str | None:
+        """Return the address of a run's page, or None if the site has no page for the run."""
         name = f"{batch.id}/{run.id}"
-        return f"runs/{name}/{REPORT_FILE}" if name in self.runs else f"compare.html#b={name}"
+        return f"runs/{name}/{REPORT_FILE}" if name in self.runs else None
 
     def label_of(self, name: str) -> str:
         """Return the label of the night with this name."""
@@ -94,7 +92,6 @@ class Site:
             yield f"findings/{self.slug(key)}.html", partial(self._render, "finding", "../", group=group)
         yield "findings.html", partial(self._render, "findings")
         yield "runs.html", partial(self._render, "runs")
-        yield "compare.html", self._comparison
         yield "planted-bugs.html", self._planted_bugs
         yield "track-record.html", self._track_record
         grids = [HOME, *(f"nights-{start}.html" for start in range(COLUMNS, len(self.nights), COLUMNS))]
@@ -136,20 +133,6 @@ class Site:
             (group, each) for group in self.groups.values() for each in group.cells if each.name == cell.name
         ]
         return self._render("cell", "../", cell=cell, trends=trends.of(figures), findings=found)
-
-    def _comparison(self) -> str:
-        with_runs = [batch for batch in self.batches if batch.runs]
-        pair = next((pair for cell in self.cells.values() if len(pair := cell.pair) == 2), None)
-        newest = [(batch, run) for batch in with_runs[:2] for mark in batch.marks for run in mark.examples]
-        data = [
-            (batch.id, escaped(f"{batch.kind} {batch.label}"), base64.b64encode(batch.facts).decode())
-            for batch in with_runs
-        ]
-        sides = [
-            (batch, run, comparing.unpacked(batch.facts)[run.id])
-            for batch, run in pair or (newest * 2)[1::-1]
-        ]
-        return self._render("compare", sides=sides, data={"batches": data, "pages": list(self.runs)})
 
     def _planted_bugs(self) -> str:
         """A self-test with a blinded checker is meant to fail, so the page leaves it out."""

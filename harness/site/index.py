@@ -69,37 +69,31 @@ def stamp_of(paths: Iterable[Path], earlier: str = "") -> str:
 
 
 class RunIndex:
-    """The index of the folder `root`. `warn` receives a line when the index is rebuilt or can't be saved."""
+    """The index of the folder `root`. Opening it brings the file and `entries` up to date.
 
-    def __init__(self, root: Path, warn: Callable[[str], None]) -> None:
+    `warn` receives a line when the index is rebuilt or can't be saved.
+    """
+
+    def __init__(self, root: Path, warn: Callable[[str], None], *, rebuild: bool = False) -> None:
         self.root = root
         self.entries: dict[Path, IndexEntry] = {}
         self.folders_read = 0
-        self._seen: dict[Path, str] | None = None
         self._warn = warn
         self._file = root / FILE
+        if root.is_dir():
+            self._refresh(dict(self._stamps()), rebuild=rebuild)
 
-    def refresh(self, *, rebuild: bool = False) -> bool:
-        """Bring the file and `entries` up to date, and return whether anything has changed."""
-        if not self.root.is_dir():
-            changed, self.entries, self._seen = bool(self.entries), {}, None
-            return changed
-        stamps = dict(self._stamps())
-        if not rebuild and stamps == self._seen:
-            return False
+    def _refresh(self, stamps: dict[Path, str], *, rebuild: bool) -> None:
         try:
             with opening.locked(self.root, "index", wait=True):
                 self._refuse_foreign_file()
                 if rebuild or not self._try_update(stamps):
-                    self.entries = {}
                     self._file.unlink(missing_ok=True)  # SQLite discards the journal of an empty database
                     self._update(stamps)
         except (AckedError, OSError, sqlite3.Error) as error:
             reason = getattr(error.__cause__ or error, "strerror", error)
             self._warn(f"{self._file}: not saved, so the next start reads the runs again: {reason}")
             self._update_in_memory(stamps)
-        self._seen = stamps
-        return True
 
     def _stamps(self) -> Iterator[tuple[Path, str]]:
         nights, earlier = night_folder.nights_in(self.root), ""
@@ -129,26 +123,24 @@ class RunIndex:
         return True
 
     def _update_in_memory(self, stamps: dict[Path, str]) -> None:
-        entries, past = {}, b""
+        past = b""
         for folder, stamp in stamps.items():
-            if (entry := self.entries.get(folder)) is None or entry.stamp != stamp:
-                entry, _ = _read(folder, stamp, past)
-                self.folders_read += 1
-            entries[folder], past = entry, entry.past or past
-        self.entries = entries
+            entry, _ = _read(folder, stamp, past)
+            self.folders_read += 1
+            self.entries[folder], past = entry, entry.past or past
 
     def _update(self, stamps: dict[Path, str]) -> None:
         with contextlib.closing(sqlite3.connect(self._file)) as database:
-            _prepare(database, check=not self.entries)
+            _prepare(database)
             saved = dict(database.execute("SELECT name, stamp FROM folders"))
             entries, past = {}, b""
             for folder, stamp in stamps.items():
-                name, entry = escaped(folder.name), self.entries.get(folder)
+                name = escaped(folder.name)
                 if saved.pop(name, None) != stamp:
                     entry, runs = _read(folder, stamp, past)
                     _save(database, name, entry, runs)
                     self.folders_read += 1
-                elif entry is None or entry.stamp != stamp:
+                else:
                     (data,) = database.execute("SELECT entry FROM folders WHERE name = ?", (name,)).fetchone()
                     entry = msgspec.msgpack.decode(zlib.decompress(data), type=IndexEntry)
                 entries[folder], past = entry, entry.past or past
@@ -157,7 +149,7 @@ class RunIndex:
         self.entries = entries
 
 
-def _prepare(database: sqlite3.Connection, *, check: bool) -> None:
+def _prepare(database: sqlite3.Connection) -> None:
     database.execute("PRAGMA foreign_keys = ON")
     schema = [text for (text,) in database.execute("SELECT sql FROM sqlite_master") if text]
     if not schema:
@@ -167,7 +159,7 @@ def _prepare(database: sqlite3.Connection, *, check: bool) -> None:
         raise DamagedError("another version of Acked made it")
     elif not {each.strip() for each in _SCHEMA.split(";")[:-1]} <= set(schema):
         raise DamagedError("its tables were changed")
-    elif check and database.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
+    elif database.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
         raise DamagedError("it was damaged")
 
 

@@ -25,7 +25,7 @@ from harness.scenario.scenario import Scenario
 from harness.search import search_folder
 from harness.search.fuzzing import FuzzResult
 from harness.search.selftest import SELFTEST_FILE, SelfTest
-from harness.site import batches, comparing
+from harness.site import batches
 from harness.site.batches import CellMark, RunBatch, run_id
 from harness.text import escaped, plural
 from harness.verdict import Verdict, merge
@@ -189,7 +189,6 @@ class BatchReader:
         linked = {link.id for mark in marks for link in mark.examples} | {
             each.example.id for each in sightings
         }
-        facts = {name: comparing.facts(run, batch.harness, scenarios.get(name)) for name, run in runs.items()}
         as_they_ran = (
             shortening.measured(scenario, cause.key, system=scenario.system, cell=name)
             for name, scenario in scenarios.items()
@@ -205,7 +204,6 @@ class BatchReader:
             marks=tuple(sorted(marks, key=lambda mark: mark.state.rank())),
             sightings=sightings,
             kept={name: folder for name, folder in kept.items() if name in linked},
-            facts=comparing.packed(facts),
             shortest=batch.shortest if batch.kind == batches.NIGHT or not sightings else tuple(as_they_ran),
         )
 

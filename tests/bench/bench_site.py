@@ -79,19 +79,15 @@ def main(folder, nights=365, cells=200):
     for number in range(nights - 1):
         write_night(root, number, cells, *examples)
     with timed("build the index"):
-        RunIndex(root, print).refresh()
+        RunIndex(root, print)
     write_night(root, nights - 1, cells, *examples)
-    index = RunIndex(root, print)
     with timed("open the index, and add a night"):
-        index.refresh()
-        site = Site([index])
-    with timed("look for new runs"):
-        index.refresh()
+        site = Site([RunIndex(root, print)])
     with timed("draw the first page"):
         site.pages[HOME]()
     with timed(f"write {len(site.pages)} pages"):
         publishing.publish(site, out, most_bytes=0, trust=False, progress=lambda *_: None)
-    for path in (root / "index.sqlite", out / HOME, out / "compare.html", out):
+    for path in (root / "index.sqlite", out / HOME, out):
         print(f"{path.name}: {sum(each.stat().st_size for each in (path, *path.rglob('*'))) / 1e6:.1f} MB")
     print(f"memory: {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024:.0f} MB")
 

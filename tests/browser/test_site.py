@@ -1,12 +1,9 @@
-"""The site in a browser: the first bad night, filters, the comparison, and the live server."""
-
-import json
-import subprocess
+"""The site in a browser: the first bad night, filters, and hostile text."""
 
 import pytest
 from night_records import run
 from playwright.sync_api import expect
-from site_results import ACKED, BUG, CELL, publish, real_nights, save
+from site_results import BUG, CELL, publish, real_nights, save
 
 from harness.nights.known import KnownFinding
 
@@ -52,8 +49,6 @@ def test_the_first_screen_leads_from_the_first_bad_night_to_the_evidence_without
     page.get_by_role("link", name="night bad").click()
     page.locator(".changes a").first.click()
     expect(page.locator(".scenario")).to_contain_text(BUG)
-    page.get_by_role("link", name="Compare").click()
-    expect(values(page, "Verdict")).to_have_text(["holds", "violated"])
 
 
 def test_the_grid_is_filtered_by_keyboard_printed_and_paged(visit, month):
@@ -76,46 +71,12 @@ def test_the_grid_is_filtered_by_keyboard_printed_and_paged(visit, month):
     expect(page.locator(".nights thead a")).to_have_text(["n1", "n0"])
 
 
-def test_any_two_runs_stand_side_by_side(visit, month):
-    page = visit(month / "index.html")
-    page.get_by_role("link", name="side by side").click()
-    expect(page.get_by_label("Left run")).to_have_value("n28/broken-s1")
-    page.get_by_label("Left run").select_option("n28/steady-s5")
-    page.get_by_label("Left night").select_option("n0")
-    page.get_by_label("Right run").select_option("n29/steady-s2")
-    expect(values(page, "RTO")).to_have_text(["0.50 s", "29.20 s"])
-    page.reload()
-    page.get_by_label("only differences").check()
-    expect(page.locator("tbody th:visible")).to_have_text(["Seed", "RTO"])
-    page.evaluate("location.hash = 'b=n7/steady-s3'")
-    expect(values(page, "RTO")).to_have_text(["6.30 s", "7.30 s"])
-    page.evaluate("location.hash = 'b=__proto__/gone'")
-    expect(page.locator("output")).to_contain_text("lacks the run")
-
-
 def test_the_pages_are_accessible_and_show_hostile_text_as_text(visit, audit, month):
     (finding,) = month.glob("findings/script*")
     page = visit(month / "index.html")
-    for name in ("index", "batches/n29", "cells/excused", f"findings/{finding.stem}", "findings", "compare"):
+    for name in ("index", "batches/n29", "cells/excused", f"findings/{finding.stem}", "findings"):
         page.goto((month / f"{name}.html").as_uri())
-        expect(page.locator("select[hidden], img, a[href^=javascript]")).to_have_count(0)
+        expect(page.locator("img, a[href^=javascript]")).to_have_count(0)
         expect(page.locator("main")).to_contain_text("onerror=alert(1)>\"'\\u202e\\x1b")
         assert "\u202e" not in page.content()
         audit(page)
-
-
-def test_the_server_shows_a_night_while_it_runs_and_ends_on_a_signal(visit, tmp_path):
-    with subprocess.Popen(
-        (*ACKED, "serve", "--port", "0", "--json"), cwd=tmp_path, stdout=subprocess.PIPE
-    ) as server:
-        try:
-            page = visit(json.loads(server.stdout.readline())["url"])
-            expect(page.locator(".verdict")).to_contain_text("No night has run yet")
-            save(tmp_path / "nights", 0, run("a"), cells="ab", finished=False)
-            page.reload()
-            expect(page.locator(".verdict")).to_contain_text("has not finished")
-            expect(page.locator(".nights .badge")).to_contain_text(["not reached", "passing"])
-            server.terminate()
-            assert server.wait(60) == 0
-        finally:
-            server.kill()

@@ -1,11 +1,9 @@
 """A system repeats its secrets in errors and logs. Nothing that is made to be handed on shows them."""
 
-import base64
 import json
 import re
 import subprocess
 import sys
-import zlib
 from pathlib import Path
 
 SECRETS = ("m4ster-w0rd", "open-sesame", "typed-w0rd")
@@ -80,9 +78,7 @@ def test_only_the_raw_record_keeps_the_secrets(tmp_path: Path) -> None:
     for path in tmp_path.glob("*/**/*"):
         if path.is_file() and not raw.fullmatch(name := str(path.relative_to(tmp_path))):
             shown[name] = path.read_text(errors="replace")
-    packed = re.findall(r'"(eJ[\w+/=]+)"', shown["site/compare.html"])
-    shown["facts"] = "".join(zlib.decompress(base64.b64decode(each)).decode() for each in packed)
-    assert "innocent" in shown["facts"]
+    assert any("innocent" in text for name, text in shown.items() if name.startswith("site/"))
     assert [name for name, text in shown.items() if any(secret in text for secret in SECRETS)] == []
     assert all(secret in (tmp_path / "runs/latest/scenario.yaml").read_text() for secret in SECRETS)
     assert all(SECRETS[0] in path.read_text() for path in tmp_path.glob("nights/latest/shortest/*.yaml"))

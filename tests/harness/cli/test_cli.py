@@ -141,7 +141,6 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
         (["faults", "kil"], "no fault is called 'kil'; did you mean 'kill'?"),
         (["modes", "semi-sync"], "did you mean 'semi_sync'?"),
         (["checkers", "bnak"], "did you mean 'bank'?"),
-        (["watch", "."], "not the folder of a run, a verification or a night"),
         (["verify", "--nodes", "2"], "2 is not allowed; allowed: 3 to 99"),
         (["check", "gone"], "acked: gone: there is no such run folder\n"),
         (["report", "."], "it has neither results.json nor verify.json"),

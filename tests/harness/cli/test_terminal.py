@@ -6,7 +6,6 @@ import os
 import pty
 import re
 import select
-import shutil
 import subprocess
 import sys
 import termios
@@ -15,9 +14,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from waiting import wait_until
 
-from harness.cli.command_line import main
-from harness.record import progress, pruning
+from harness.record import progress, pruning, run_folder
 from harness.record.recording import Recording
 
 pytestmark = pytest.mark.slow
@@ -106,10 +105,9 @@ def lost(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Output]:
 def test_a_run_ends_with_its_finding_and_its_page(lost: tuple[Path, Output]) -> None:
     folder, output = lost
     result = json.loads((folder / "kept/latest/results.json").read_text())
-    live, ending = output.text.split("VIOLATED: ")
+    _, ending = output.text.split("VIOLATED: ")
     words = " ".join(ending.split())
     assert output.process.returncode == 1
-    assert f"{result['lost']} missing (provisional)" in live
     assert '"node":"n3","role":"primary"' in (folder / "kept/latest" / progress.FILE).read_text()
     assert words.startswith(f"{result['lost']} of {result['acknowledged']} acknowledged writes were lost")
     assert words.count(result["causes"][0]["sentence"]) == 1
@@ -126,44 +124,26 @@ def test_the_live_view_does_not_change_a_simulated_history(lost: tuple[Path, Out
     assert watched.read_bytes() == unwatched.read_bytes()
 
 
-def test_a_finished_verification_and_a_killed_one(
-    lost: tuple[Path, Output], capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_verification_counts_its_cells(lost: tuple[Path, Output]) -> None:
     folder, _ = lost
     with acked(folder, "verify", "s.yaml", "--machines", "sim") as output:
         assert not too_wide(output.until())
     assert "1 of 1 cell done" in output.text
-    assert main(["watch", str(folder / "runs")]) == 1
-    assert re.fullmatch(r"losing: violated: .*\nVIOLATED: .*\npage: .*\n", capsys.readouterr().out)
-    (folder / "runs/latest/verify.json").unlink()
-    shutil.rmtree(folder / "runs/latest/cells/losing")
-    assert main(["watch", str(folder / "runs")]) == 2
-    assert "stopped early, after 0 runs" in capsys.readouterr().out
-
-
-def test_a_finished_run_is_watched_at_once(
-    lost: tuple[Path, Output], capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert main(["watch", str(lost[0] / "kept/latest")]) == 1
-    assert capsys.readouterr().out.startswith("VIOLATED: ")
 
 
 @pytest.mark.cluster
-def test_a_real_run_is_logged_and_watched_until_it_is_killed(tmp_path: Path) -> None:
+def test_a_real_run_is_logged_until_it_is_killed(tmp_path: Path) -> None:
     (tmp_path / "s.yaml").write_text(ENDLESS)
     shown = (
-        r"running, \d+ min \d+ s left", r"[1-9]\d* operations/s", r"p99 [\d.]+ ms", r"lost so far:? +none seen",
+        r"running, \d+ min \d+ s left", r"[1-9]\d* operations/s", r"p99 [\d.]+ ms",
         "partition of n3, kill of n2", "n1 +primary", "n2 +does not answer", r"n3 .* lag [1-9]",
     )  # fmt: skip
     with acked(tmp_path, "run", "s.yaml", terminal=False) as run:
         run.until(*shown)
         assert b"\x1b" not in run.raw
-        with acked(tmp_path, "watch") as watch:
-            watch.until(*shown)
-            run.process.kill()
-            assert re.search("(?s)INCONCLUSIVE: the run ended before.*`acked check ", watch.until())
-    assert watch.process.returncode == 2
-    assert not too_wide(watch.text)
+    wait_until(
+        lambda: not run_folder.in_progress((tmp_path / "runs/latest").resolve()), "the killed run ends"
+    )
     last = {sample.node: sample.role for sample in Recording(tmp_path / "runs/latest").statuses}
     assert (last["n2"], len(last)) == (None, 3)
     assert [run.spared for run in pruning.kept_in(tmp_path / "runs")] == [None]

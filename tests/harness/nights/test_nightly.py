@@ -69,7 +69,6 @@ def test_a_killed_night_resumes_and_the_next_night_finds_a_planted_bug():
         finally:
             first.kill()
     (finished,) = night_folder.read(Path("nights/latest")).runs
-    assert main(["watch", "nights"]) == 2
     Path("hang").unlink()
     good = nightly(code=0)
     assert (good["resumed"], good["runs"], good["headline"]) == (1, 2, "2 cells: 2 passing")
@@ -78,7 +77,6 @@ def test_a_killed_night_resumes_and_the_next_night_finds_a_planted_bug():
     planted = {"settings": {"bug": "ack-before-replica-flush"}}
     plan(planted, keep={"passed": "0s"})
     bad = nightly(code=1)
-    assert main(["watch", "nights"]) == 1
     assert bad["previous"] == good["night"]
     assert {each["kind"] for each in bad["changes"]} == {"new finding", "version", "worse", "cell removed"}
     assert list(Path("nights", good["night"], "cells").iterdir()) == []

@@ -53,14 +53,12 @@ def save(root, number, *runs, commit="", **more):
     return folder
 
 
-def indexed(root, warnings=None):
+def indexed(root, warnings=None, *, rebuild=False):
     def warn(line):
         assert warnings is not None, line
         warnings.append(line)
 
-    index = RunIndex(root, warn)
-    index.refresh()
-    return index
+    return RunIndex(root, warn, rebuild=rebuild)
 
 
 def site_of(*roots):
@@ -93,6 +91,6 @@ def assert_whole(out):
         for url in (urlsplit(href) for href in page.hrefs if not href.startswith(("https://", "http://"))):
             target = (path.parent / (url.path or path.name)).resolve()
             assert target in pages and not url.path.startswith("/"), (path, url)
-            assert url.fragment in pages[target].ids or target.name == "compare.html", (path, url)
+            assert url.fragment in pages[target].ids, (path, url)
             reached.add(target)
     assert reached == set(pages)

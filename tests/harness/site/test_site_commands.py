@@ -1,17 +1,14 @@
-"""`acked site` and `acked serve`, on the folders of real nights and runs."""
+"""`acked site`, on the folders of real nights and runs."""
 
-import contextlib
 import errno
-import http.client
 import json
 import shutil
-import threading
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 from night_records import day, run
-from site_results import BUG, CELL, assert_whole, indexed, publish, real_nights, save, site_of
+from site_results import BUG, CELL, assert_whole, publish, real_nights, save, site_of
 
 from harness import files
 from harness.cli import command_line
@@ -19,7 +16,6 @@ from harness.errors import FolderError, UsageError
 from harness.record import run_folder
 from harness.record.summary import VerifyResult
 from harness.search.selftest import Hunt, SelfTest
-from harness.site.serving import SiteServer
 from harness.verdict import Verdict
 from harness.verify.track_record import CaseOutcome, TrackRecord
 
@@ -175,48 +171,3 @@ def test_the_latest_selftest_and_calibration_fill_in_the_catalogues(tmp_path):
     )
     first, second, *_ = rows("track-record.html")
     assert "✔ as documented" in first and "version: 15.1" in first and "not run here" in second
-
-
-@pytest.fixture
-def server(root):
-    with SiteServer([indexed(root)], 0, trust=False) as server:
-        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
-        thread.start()
-        yield server
-        server.shutdown()
-        thread.join()
-
-
-def get(server, address, **headers):
-    with contextlib.closing(http.client.HTTPConnection(*server.server_address)) as connection:
-        connection.request("GET", address, headers=headers)
-        response = connection.getresponse()
-        return response.status, response.read().decode(), response.headers
-
-
-def test_the_server_has_the_same_files_as_the_static_site(server, root, out):
-    publish(out, root)
-    for path in filter(Path.is_file, out.rglob("[!.]*")):
-        assert get(server, f"/{path.relative_to(out)}")[:2] == (200, path.read_text())
-
-
-def test_the_server_answers_only_on_loopback_and_to_its_own_name(server):
-    host, port = server.server_address
-    assert host == "127.0.0.1" and get(server, "/?state=flaky", Host="localhost:1")[0] == 200
-    for name in ("", "evil.example", f"localhost.evil.example:{port}", "127.0.0.1@evil.example"):
-        assert get(server, "/", Host=name)[0] == 403
-    with pytest.raises(UsageError, match="in use; --port 0"):
-        SiteServer([], port, trust=False)
-
-
-def test_the_server_sends_only_linked_files_and_only_as_text(server, bad, tmp_path):
-    for tail in ("../../../index.sqlite", "..%2f..%2fnight.json", "run.json", "", "%00", __file__):
-        assert get(server, f"/runs/{BAD}/{tail}")[0] == get(server, f"/../{tail}")[0] == 404
-    address = f"/runs/{BAD}/history.jsonl.txt"
-    headers = get(server, address)[2]
-    assert (headers.get_content_type(), headers["X-Content-Type-Options"]) == ("text/plain", "nosniff")
-    (tmp_path / "secret").write_text("swordfish")
-    (bad / "history.jsonl").unlink()
-    (bad / "history.jsonl").symlink_to(tmp_path / "secret")
-    status, text, _ = get(server, address)
-    assert status == 500 and "not a regular file" in text and "swordfish" not in text

@@ -29,10 +29,9 @@ def test_only_new_and_changed_folders_are_read(root):
     assert [indexed(root).folders_read, indexed(root).folders_read] == [2, 0]
     save(root, 2, run("a"))
     index = indexed(root)
-    assert index.folders_read == 1 and not index.refresh()
-    entries = index.entries
-    assert index.refresh(rebuild=True) and index.folders_read == 4
-    assert index.entries == entries
+    rebuilt = indexed(root, rebuild=True)
+    assert (index.folders_read, rebuilt.folders_read) == (1, 3)
+    assert rebuilt.entries == index.entries
     assert sql(root, "SELECT batch, seed, findings FROM runs WHERE verdict = 'violated'") == [
         ("n1", 1, "lost")
     ]
@@ -77,18 +76,16 @@ def test_a_file_of_somebody_else_stays_as_it_is(root, linked):
     else:
         sql(root, "CREATE TABLE theirs (x)")
     before = file.read_bytes()
-    index = indexed(root, warnings)
-    index.refresh(rebuild=True)
+    index = indexed(root, warnings, rebuild=True)
     assert len(Site([index]).nights) == 2 and "not saved" in warnings[0]
     save(root, 2, run("a"))
-    assert index.refresh() and index.folders_read == 3
+    assert indexed(root, warnings).folders_read == 3
     assert file.read_bytes() == before
 
 
 def test_several_users_at_once_see_every_run_once(root):
     def use(number):
-        index = indexed(root)
-        index.refresh(rebuild=number % 2 == 0)
+        index = indexed(root, rebuild=number % 2 == 0)
         return sum(night.runs for night in Site([index]).nights)
 
     with ThreadPoolExecutor(6) as pool:

@@ -9,8 +9,10 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
+from waiting import wait_until
 
 from harness.history import json_lines
+from harness.record import run_folder
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.scenario import scenario_file
@@ -190,8 +192,9 @@ def test_a_cluster_finishes_if_pytest_is_killed(tmp_path: Path) -> None:
         "    threading.Timer(0.3, os.kill, (os.getpid(), 9)).start()\n"
         "    cluster.wait(600)\n",
     )
-    watch = (sys.executable, "-m", "harness", "watch", run_of(tmp_path, "killed"))
-    assert "HOLDS" in subprocess.check_output(watch, text=True, timeout=120)
+    folder = run_of(tmp_path, "killed")
+    wait_until(lambda: not run_folder.in_progress(folder), "the run ends")
+    assert json_lines.read_record(folder / "results.json", RunResult).verdict == "holds"
 
 
 @pytest.mark.parametrize(

@@ -27,7 +27,6 @@ FOLDER = click.Path(path_type=Path, file_okay=False)
 COUNT = click.IntRange(min=1)
 SEED = click.IntRange(min=0)
 SECONDS = Finite(min=0, min_open=True)
-OUTPUT_FORMAT = click.Choice(("edn", "json", "jsonl", "parquet"))
 
 as_json = click.option("--json", "as_json", is_flag=True, help="Print one JSON object on standard output.")
 results = click.option("--results", type=FOLDER, default=Path("runs"), help="The folder that holds the runs.")
@@ -40,7 +39,7 @@ faults = click.option(
 input_format = click.option(
     "--format",
     "format_name",
-    type=click.Choice(("acked", "edn", "json", "log", "txt", "parquet")),
+    type=click.Choice(("acked", "edn", "json", "log", "txt")),
     help="Format of the history. [default: detected]",
 )
 assignments = click.option(

@@ -174,10 +174,10 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
                 value=value, epoch=epoch, offset=offset, degraded=degraded, error=error, final=final,
             )
             for id_, process, f, args, node, call, end, outcome, value, epoch, offset, degraded, error, final
-            in zip(*self.fields(rows).values(), strict=True)
+            in zip(*self._fields(rows).values(), strict=True)
         ]  # fmt: skip
 
-    def fields(self, rows: "Ints") -> dict[str, list[Any]]:
+    def _fields(self, rows: "Ints") -> dict[str, list[Any]]:
         """Return the given rows as one list for each field of `Operation`, in the order of those fields."""
         names, texts, logged = self.names, self.values.texts, self.logged
 

@@ -1,6 +1,6 @@
 """How fast histories are read and judged, and in how much memory.
 
-    python tests/bench/bench_check.py [SCALE]
+    PYTHONPATH=tests/support python tests/bench/bench_check.py [SCALE]
 
 SCALE 1 (the default) is the table's size: a million operations, and ten million adds. Each row is a process of its
 own that finds its history ready: in memory for a check (its time is that of the check alone, its peak that of the
@@ -16,10 +16,11 @@ import tempfile
 import time
 from pathlib import Path
 
+from synthetic.catalogue import HistorySpec, generate
+
 from harness.api.checker import BareHistory
 from harness.history.history import History
 from harness.history.reading.read import read
-from harness.history.synthetic.catalogue import HistorySpec, generate
 from harness.history.writing.write import export
 from harness.judge import checking
 
@@ -39,7 +40,6 @@ CHECKS = {
 }
 READINGS = {
     "cas-register, JSON lines": ("cas-register", "jsonl"),
-    "cas-register, Parquet": ("cas-register", "parquet"),
     "cas-register, EDN": ("cas-register", "edn"),
     "cas-register, JSON": ("cas-register", "json"),
     "list-append, JSON lines": ("list-append", "jsonl"),

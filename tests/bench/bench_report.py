@@ -1,6 +1,6 @@
 """How large and how fast the page of a million operations is, for a violated run and for `acked check`.
 
-    python tests/bench/bench_report.py [OPERATIONS [FOLDER]]
+    PYTHONPATH=tests/support python tests/bench/bench_report.py [OPERATIONS [FOLDER]]
 
 The goals are 5 MB, 20 s to make the page and 3 s to open it. The run is a simulated run with a planted bug, whose
 history, reports and faults are repeated with new times. A FOLDER keeps the inputs and the pages.
@@ -19,6 +19,7 @@ from pathlib import Path
 
 import msgspec
 from playwright.sync_api import sync_playwright
+from synthetic.catalogue import generated
 
 SCENARIO = """
 name: million
@@ -128,18 +129,7 @@ def main() -> None:
         if not history.exists():
             folder.mkdir(exist_ok=True)
             make_run(run, operations)
-            acked(
-                "generate",
-                "set-full",
-                "--operations",
-                operations,
-                "--unknown",
-                0.01,
-                "--anomaly",
-                "lost",
-                "--out",
-                history,
-            )
+            generated(history, "set-full", operations, unknown=0.01, anomaly="lost")
         measure("acked report", acked("report", run), run / "report.html")
         measure("acked check", acked("check", history, "--out", checked), checked / "report.html")
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from synthetic.catalogue import generated
 
 from checkers.linearizability import MODELS, CallsBuilder, check, objects
 from harness import memory
@@ -62,13 +63,8 @@ class Finds:
         return CheckResult(checker=self.name, verdict=Verdict.VIOLATED, summary="bad")
 
 
-def made(folder: Path, *options: str) -> Path:
-    assert command_line.main(["generate", *options, "--out", str(folder / "h.jsonl")]) == 0
-    return folder / "h.jsonl"
-
-
 def test_who_has_not_enough_memory_hides_nobody_elses_violation(tmp_path: Path) -> None:
-    table = read(made(tmp_path, "counter")).history
+    table = read(generated(tmp_path / "h.jsonl", "counter")).history
     told = judge_history(BareHistory(table, Request(memory_limit_mb=10**6)), named=[Hungry(), Finds()])
     assert [check.verdict for check in told.checks] == [Verdict.INCONCLUSIVE, Verdict.VIOLATED]
     assert told.verdict is Verdict.VIOLATED and "so much" in told.checks[0].summary
@@ -98,7 +94,7 @@ def test_an_object_without_enough_memory_hides_no_other_object(monkeypatch: pyte
 
 @pytest.mark.parametrize("limit_mb,code", [(80, 2), (2_000, 1)])
 def test_the_command_keeps_to_the_limit(tmp_path: Path, limit_mb: int, code: int) -> None:
-    path = made(tmp_path, "counter", "--operations", "60000", "--anomaly", "impossible-read")
+    path = generated(tmp_path / "h.jsonl", "counter", 60_000, anomaly="impossible-read")
     argv = [sys.executable, "-m", "harness", "check", str(path), "--json", "--memory-limit", str(limit_mb)]
     ended = subprocess.run(argv, capture_output=True, text=True, check=False)
     told = json.loads(ended.stdout)

@@ -21,11 +21,11 @@ from effort import size
 from history_files import HEADER, op
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from synthetic.catalogue import generated
 
 from checkers.verifier import Refused, read_history, verify
 from harness import memory
 from harness.api.contract import Mode
-from harness.cli import command_line
 from harness.errors import AckedError
 from harness.history.reading.read import read
 from harness.judge import runs
@@ -84,14 +84,6 @@ def in_one_line(*refusals: type[Exception]) -> Iterator[None]:
             assert "\n" not in str(error)
 
 
-def generated(folder: Path, workload: str, form: str) -> bytes:
-    """Return a small history in one of the formats."""
-    path = folder / f"{workload}.{form}"
-    command = ["generate", workload, "--operations", "12", "--unknown", "0.2", "--out", str(path)]
-    assert command_line.main(command) == 0
-    return path.read_bytes()
-
-
 LOG = b"""INFO [2026-01-02 03:04:05,678] jepsen worker 0 - jepsen.util 0\t:invoke\t:write\t3
 INFO [2026-01-02 03:04:05,679] jepsen worker 1 - jepsen.util 1\t:invoke\t:read\tnil
 INFO [2026-01-02 03:04:05,680] jepsen worker 0 - jepsen.util 0\t:ok\t:write\t3
@@ -105,8 +97,8 @@ def histories(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[bytes]
     folder = tmp_path_factory.mktemp("good")
     kinds = ("list-append", "cas-register", "set-full", "bank")
     found = {
-        form: [generated(folder, kind, form) for kind in kinds]
-        for form in ("edn", "json", "jsonl", "parquet")
+        form: [generated(folder / f"{kind}.{form}", kind, 12, unknown=0.2).read_bytes() for kind in kinds]
+        for form in ("edn", "json", "jsonl")
     }
     return {
         **found,
@@ -117,7 +109,7 @@ def histories(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[bytes]
     }
 
 
-@pytest.mark.parametrize("form", ["edn", "json", "jsonl", "log", "txt", "parquet", "edn.gz", "jsonl.zst"])
+@pytest.mark.parametrize("form", ["edn", "json", "jsonl", "log", "txt", "edn.gz", "jsonl.zst"])
 def test_histories(form: str, histories: dict[str, list[bytes]], tmp_path: Path) -> None:
     path = tmp_path / f"history.{form}"
 
@@ -129,13 +121,6 @@ def test_histories(form: str, histories: dict[str, list[bytes]], tmp_path: Path)
             read(path, jobs=1)
 
     each()
-
-
-def test_a_column_name_that_is_not_text(histories: dict[str, list[bytes]], tmp_path: Path) -> None:
-    path = tmp_path / "history.parquet"
-    path.write_bytes(histories["parquet"][0].replace(b"process", b"pr\xffcess"))
-    with pytest.raises(AckedError, match="can't be read"):
-        read(path, jobs=1)
 
 
 @pytest.mark.parametrize("form", ["json", "jsonl"])

@@ -1,4 +1,4 @@
-"""Convert a history to EDN, JSON, JSON lines or Parquet."""
+"""Convert a history to EDN, JSON or JSON lines."""
 
 import time
 from pathlib import Path
@@ -13,10 +13,12 @@ from harness.history.writing.write import export
 from harness.text import plural
 from harness.verdict import ExitCode
 
+_FORMAT = click.Choice(("edn", "json", "jsonl"))
+
 
 @click.command(help=__doc__)
 @click.argument("history", metavar="FILE|RUN", type=options.PATH)
-@click.option("--to", "target", type=options.OUTPUT_FORMAT, required=True, help="The format to write.")
+@click.option("--to", "target", type=_FORMAT, required=True, help="The format to write.")
 @click.option("--out", type=options.FILE, help="Write to this file. [default: beside the history]")
 @options.input_format
 @options.jobs

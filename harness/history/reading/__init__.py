@@ -1,1 +1,1 @@
-"""Readers for Acked's own history format, Jepsen's formats and Parquet. Start with `read`."""
+"""Readers for Acked's own history format and Jepsen's formats. Start with `read`."""

@@ -33,10 +33,6 @@ def read(
     DamagedError, with file and line, if the history is damaged. Secrets in errors and in the nemesis's entries
     are masked.
     """
-    if format_name == "parquet" or (format_name is None and _is_parquet(path)):
-        from harness.history.reading import parquet
-
-        return HistoryFile(_masked(parquet.read(path)), "parquet")
     from harness.history.reading import text
 
     history, format_, notes = text.read(path, format_name, jobs, progress)
@@ -65,11 +61,3 @@ def _masked(history: History) -> History:
         values = replace(history.values, texts=[*texts, *changed.values()])
         history = replace(history, values=values, error=moved[history.error])
     return replace(history, nemesis=mask.record(history.nemesis))
-
-
-def _is_parquet(path: Path) -> bool:
-    try:
-        with path.open("rb") as file:
-            return file.read(4) == b"PAR1"
-    except OSError:
-        return False  # the text reader reports the error

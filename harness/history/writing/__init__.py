@@ -1,1 +1,1 @@
-"""Writers for Acked's own history format, Jepsen's formats and Parquet. Start with `write`."""
+"""Writers for Acked's own history format and Jepsen's formats. Start with `write`."""

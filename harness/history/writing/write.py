@@ -13,7 +13,7 @@ from harness.clock import Origin
 from harness.history.columns.values import Tagged
 from harness.history.history import CHUNK, History
 from harness.history.operation import Operation, Outcome
-from harness.history.reading import edn, parquet
+from harness.history.reading import edn
 from harness.history.recorder import FORMAT, VERSION, CallLine, Header, ReturnLine
 from harness.history.writing import jepsen
 
@@ -22,20 +22,15 @@ NO_ORIGIN = Origin(utc="1970-01-01T00:00:00.000Z", monotonic_ns=0)
 
 CALL, RETURN = range(2)
 
-_ROW_GROUP = 2**17
 _encode = msgspec.json.Encoder().encode
 
 
 def export(history: History, path: Path, target: str) -> None:
-    """Write a history as `edn`, `json`, `jsonl` (Acked's own format) or `parquet`.
+    """Write a history as `edn`, `json` or `jsonl` (Acked's own format).
 
-    Raises MissingError if a library is missing, FolderError if the disk is full, and UsageError if the file
-    cannot be written for another reason.
+    Raises FolderError if the disk is full, and UsageError if the file cannot be written for another reason.
     """
     with files.storing(path):
-        if target == "parquet":
-            _write_parquet(history, path)
-            return
         lines = {
             "edn": map(_edn_line, _jepsen_maps(history)),
             "json": map(_encode, map(plain, _jepsen_maps(history))),
@@ -126,17 +121,3 @@ def _events(history: History) -> Iterator[tuple[int, Operation]]:
             if kind == RETURN or operation.return_ns is None:
                 del open_[row]
             yield kind, operation
-
-
-def _write_parquet(history: History, path: Path) -> None:
-    arrow = parquet.pyarrow()
-    text = arrow.dictionary(arrow.int32(), arrow.string())
-    types = {"int": arrow.int64(), "text": text, "json": arrow.string(), "bool": arrow.bool_()}
-    metadata = {} if history.origin is None else {parquet.ORIGIN: _encode(history.origin)}
-    schema = arrow.schema([(name, types[kind]) for name, kind in parquet.COLUMNS.items()], metadata)
-    with arrow.parquet.ParquetWriter(path, schema, compression="zstd") as file:
-        for first in range(0, max(1, len(history)), _ROW_GROUP):
-            columns = history.fields(np.arange(first, min(first + _ROW_GROUP, len(history))))
-            for name in ("args", "value"):
-                columns[name] = [None if each is None else _encode(plain(each)) for each in columns[name]]
-            file.write_table(arrow.Table.from_pydict(columns, schema))

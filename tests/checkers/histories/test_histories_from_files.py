@@ -22,10 +22,8 @@ def judged(history, **request):
 
 
 @pytest.mark.parametrize("compiled", [False, scanned.COMPILED])
-@pytest.mark.parametrize("target", ["edn", "json", "jsonl", "parquet"])
+@pytest.mark.parametrize("target", ["edn", "json", "jsonl"])
 def test_a_mark_as_final_in_either_map_survives_an_export(tmp_path, monkeypatch, target, compiled):
-    if target == "parquet":
-        pytest.importorskip("pyarrow")
     monkeypatch.setattr(scanned, "COMPILED", compiled)
     marks = ("", "", ", :final? true", "", "", ", :final? true", ", :final? false", ", :final? nil")
     lines = edn("0 add 1; 0 read nil = 1; 0 read nil = 1; 0 read nil = 0").splitlines()

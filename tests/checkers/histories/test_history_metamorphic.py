@@ -4,12 +4,12 @@ from functools import cache
 
 import pytest
 from msgspec.structs import replace
+from synthetic.catalogue import WORKLOADS, HistorySpec, generate
 
 from harness.api.checker import BareHistory
 from harness.history.columns.values import Members
 from harness.history.history import History
 from harness.history.operation import Operation, Outcome
-from harness.history.synthetic.catalogue import WORKLOADS, HistorySpec, generate
 from harness.judge import checking
 from harness.verdict import Verdict
 

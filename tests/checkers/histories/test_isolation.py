@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 from small import FAIL, check, op, table, titles
+from synthetic.catalogue import generated
 
 from checkers.histories.isolation import ListAppendIsolation, RwRegisterIsolation
 from checkers.transactions import MODELS, NAMES
@@ -96,7 +97,7 @@ ASKED = (
 @pytest.mark.parametrize("name", ASKED)
 def test_models_are_known_by_the_names_of_the_literature(name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert command_line.main(["generate", "list-append", "--operations", "40", "--out", "h.edn"]) == 0
+    generated("h.edn", "list-append", 40)
     assert command_line.main(["check", "h.edn", "--consistency", name]) == 0
 
 
@@ -127,8 +128,7 @@ def test_a_made_up_history_is_judged_and_its_certificate_checked_independently(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    made = ["list-append", "--isolation", "snapshot", "--operations", "600", "--out", "h.jsonl"]
-    assert command_line.main(["generate", *made]) == 0
+    generated("h.jsonl", "list-append", 600, snapshots=True)
     assert command_line.main(["check", "h.jsonl", "--out", "kept"]) == 1
     assert 'class="cycle"' in Path("kept", "report.html").read_text()
     certificate = Path("kept", "certificate-list-append.json")

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from history_files import op, write
+from synthetic.catalogue import generated
 
 from harness.cli import command_line
 
@@ -212,10 +213,7 @@ def test_registers_that_are_written_together_are_judged_by_their_name(capsys):
 
 
 def test_an_order_is_certified_on_request(capsys):
-    assert (
-        command_line.main(["generate", "register", "--operations", "200", "--keys", "4", "--out", "h.jsonl"])
-        == 0
-    )
+    generated("h.jsonl", "register", 200, keys=4)
     assert command_line.main(["check", "h.jsonl", "--set", "linearizable.orders=true", "--out", "kept"]) == 0
     assert command_line.main(["verify-certificate", "kept", "h.jsonl"]) == 0
     assert capsys.readouterr().out.count("an order of") == 4

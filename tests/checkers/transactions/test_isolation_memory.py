@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 from small_transactions import a, columns, r, t, w
+from synthetic.catalogue import generated
 
 from checkers.transactions import check, components
 from checkers.transactions.findings import summary
 from harness import memory
-from harness.cli import command_line
 from harness.extras import pip_command
 from harness.history.operation import Outcome
 from harness.verdict import Verdict
@@ -140,9 +140,7 @@ def test_memory_that_runs_out_in_the_search(monkeypatch):
 
 def test_the_limit_of_the_command_is_kept_in_the_search(tmp_path: Path):
     """Wherever the limit is hit, the command ends, and what was seen before stands."""
-    path = tmp_path / "h.jsonl"
-    made = ["generate", "list-append", "--operations", "20000", "--isolation", "snapshot"]
-    assert command_line.main([*made, "--anomaly", "lost-update", "--out", str(path)]) == 0
+    path = generated(tmp_path / "h.jsonl", "list-append", 20_000, snapshots=True, anomaly="lost-update")
     told = {}
     for limit_mb in (150, 170, 190, 400):
         argv = [sys.executable, "-m", "harness", "check", str(path), "--json", "--memory-limit", str(limit_mb),

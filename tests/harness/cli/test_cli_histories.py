@@ -2,6 +2,7 @@ import json
 from pathlib import Path
 
 import pytest
+from synthetic.catalogue import generated
 
 from harness.cli import command_line
 
@@ -90,17 +91,14 @@ def test_options_of_histories_are_not_for_runs(acked, tmp_path):
     )
 
 
-@pytest.mark.parametrize("target", ["edn", "json", "jsonl", "parquet"])
-def test_histories_are_made_judged_and_exported(acked, tmp_path, target):
-    code, out, err = acked(
-        "generate", "set-full", "--operations", "300", "--out", f"made.{target}", "--seed", "4"
-    )
-    assert (code, out, err) == (0, f"made.{target}: 300 operations of set-full, seed 4\n", "")
+@pytest.mark.parametrize("target", ["edn", "json", "jsonl"])
+def test_histories_are_judged_and_exported(acked, tmp_path, target):
+    generated(f"made.{target}", "set-full", 300, seed=4)
     assert acked("check", f"made.{target}")[0] == 0
     code, out, _ = acked("export", f"made.{target}", "--to", "edn", "--out", "again.edn", "--json")
     assert (code, json.loads(out)["operations"]) == (0, 300)
     assert acked("check", "again.edn")[0] == 0
-    acked("generate", "set-full", "--out", f"bad.{target}", "--anomaly", "lost", "--unknown", "0.1")
+    generated(f"bad.{target}", "set-full", anomaly="lost", unknown=0.1)
     assert acked("check", f"bad.{target}")[0] == 1
 
 
@@ -115,24 +113,13 @@ def test_an_export_replaces_nothing_by_itself(acked, tmp_path):
 
 
 def test_a_runs_history_is_exported_from_its_folder(acked, tmp_path):
-    acked("generate", "counter", "--out", "history.jsonl")
+    generated("history.jsonl", "counter")
     assert acked("export", ".", "--to", "json")[0] == 0
     assert Path("history.json").exists()
 
 
-def test_mistakes_of_generate_are_told(acked):
-    code, _, err = acked("generate", "bank", "--out", "h.txt")
-    assert (code, err) == (
-        64, "acked: h.txt: the suffix is not a known format; choose one with --to: edn, json, jsonl, parquet\n"
-    )  # fmt: skip
-    code, _, err = acked("generate", "bank", "--out", "h.edn", "--anomaly", "lost")
-    assert (code, err) == (
-        64, "acked: --anomaly lost: bank does not have it; allowed: wrong-total, negative-balance\n"
-    )  # fmt: skip
-
-
 def test_logs_are_searched_beside_a_history(acked):
-    acked("generate", "counter", "--out", "h.edn")
+    generated("h.edn", "counter")
     code, _, err = acked("check", "h.edn", "--log-pattern", "panic")
     assert (code, err) == (64, "acked: logs: no such folder; name the folder of the logs with --logs\n")
     Path("logs").mkdir()

@@ -1,5 +1,4 @@
 import json
-import sys
 from pathlib import Path
 
 import numpy as np
@@ -10,7 +9,7 @@ from msgspec.structs import replace
 from test_history import histories, json_values
 
 from checkers.histories.objects import objects
-from harness.errors import FolderError, MissingError, UsageError
+from harness.errors import FolderError, UsageError
 from harness.history.columns.values import Keyword, Members, Tagged
 from harness.history.history import History
 from harness.history.operation import Operation, Outcome
@@ -124,15 +123,14 @@ def test_names_that_are_no_keywords_come_back_from_edn(tmp_path, name):
 
 
 @given(operations=histories())
-@pytest.mark.parametrize("target", ["jsonl", "parquet"])
-def test_our_histories_come_back_as_they_were(tmp_path_factory, operations, target):
+def test_our_histories_come_back_as_they_were(tmp_path_factory, operations):
     table = History.of(operations)
-    found = written(tmp_path_factory.mktemp("x") / "h", table, target)
+    found = written(tmp_path_factory.mktemp("x") / "h", table, "jsonl")
     assert sorted(found, key=lambda each: each.id) == sorted(operations, key=lambda each: each.id)
 
 
 @given(table=foreign())
-@pytest.mark.parametrize("target", ["json", "jsonl", "parquet"])
+@pytest.mark.parametrize("target", ["json", "jsonl"])
 def test_foreign_histories_come_back_from_json_but_for_what_it_lacks(tmp_path_factory, table, target):
     if not len(table):
         return
@@ -217,6 +215,3 @@ def test_what_can_not_be_written_is_told(tmp_path, monkeypatch):
         export(table, tmp_path / "no" / "h.edn", "edn")
     with pytest.raises(FolderError, match="No space left"):
         export(table, Path("/dev/full"), "edn")
-    monkeypatch.setitem(sys.modules, "pyarrow.parquet", None)
-    with pytest.raises(MissingError, match="pip install"):
-        export(table, tmp_path / "h.parquet", "parquet")

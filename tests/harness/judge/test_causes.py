@@ -5,6 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
+from synthetic.catalogue import WORKLOADS, HistorySpec, generate
 
 from harness.api import (
     BareHistory,
@@ -22,7 +23,6 @@ from harness.api import (
     violation,
 )
 from harness.history.history import History
-from harness.history.synthetic.catalogue import WORKLOADS, HistorySpec, generate
 from harness.judge import checking, expectations
 from harness.judge.folding import fold
 from harness.record.causes import RootCause, packed, ranges

@@ -19,7 +19,7 @@ from harness.verdict import Verdict
 pytestmark = pytest.mark.slow
 
 TEXTBOOK = Path(scenario_file.__file__).parent / "textbook"
-COPIES = ("edn", "json", "jsonl", "parquet")
+COPIES = ("edn", "json", "jsonl")
 
 
 def unshape(workload: str, mode: Mode = Mode.QUORUM, **settings: str) -> Scenario:

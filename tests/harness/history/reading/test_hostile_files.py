@@ -2,11 +2,8 @@
 
 import gzip
 
-import pyarrow
 import pytest
-from pyarrow import parquet
 
-from harness.cli import command_line
 from harness.errors import AckedError, DamagedError
 from harness.history.reading import source
 from harness.history.reading.read import read
@@ -22,7 +19,6 @@ LINE = '{{"type":"invoke","process":0,"f":"{f}","value":{value}}}\n'
         ("deep.edn", "{:type :invoke, :process 0, :f :w, :value " + "[" * 10**5 + "]" * 10**5 + "}", "too deeply"),
         ("cut.zst", b"\x28\xb5\x2f\xfd" + b"\x99" * 100, "can't be decompressed"),
         ("cut.xz", b"\xfd7zXZ\0" + b"\x99" * 100, "can't be decompressed"),
-        ("cut.parquet", b"PAR1" + bytes(100) + b"PAR1", "can't be read"),
     ],
 )  # fmt: skip
 def test_one_line_says_what_is_wrong(tmp_path, name, content, complaint):
@@ -32,18 +28,6 @@ def test_one_line_says_what_is_wrong(tmp_path, name, content, complaint):
         read(path)
     assert str(caught.value).startswith(str(path))
     assert complaint in str(caught.value)
-    assert "\n" not in str(caught.value)
-
-
-@pytest.mark.parametrize("column,kind", [("value", "binary"), ("process", "string"), ("outcome", "int64")])
-def test_a_column_of_another_kind_is_damage(tmp_path, column, kind):
-    path = tmp_path / "history.parquet"
-    assert command_line.main(["generate", "register", "--operations", "5", "--out", str(path)]) == 0
-    table = parquet.read_table(path)
-    odd = pyarrow.array([None] * len(table), kind)
-    parquet.write_table(table.set_column(table.column_names.index(column), column, odd), path)
-    with pytest.raises(DamagedError) as caught:
-        read(path)
     assert "\n" not in str(caught.value)
 
 

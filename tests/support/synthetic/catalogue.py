@@ -1,18 +1,20 @@
-"""The workloads that `acked generate` offers, and the anomalies that it can plant in each."""
+"""The workloads of generated histories, and the anomalies that can be planted in each."""
 
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
+from pathlib import Path
+from typing import Any, NamedTuple
 
 from harness.errors import UsageError
 from harness.history.history import History
-from harness.history.synthetic.collections import causal_reverse, growing_set, queue
-from harness.history.synthetic.draft import HistorySpec, PlantingError
-from harness.history.synthetic.numbers import bank, counter, unique_ids
-from harness.history.synthetic.registers import registers
-from harness.history.synthetic.transactions import long_fork, transactions
+from harness.history.writing.write import export
+from synthetic.collections import causal_reverse, growing_set, queue
+from synthetic.draft import HistorySpec, PlantingError
+from synthetic.numbers import bank, counter, unique_ids
+from synthetic.registers import registers
+from synthetic.transactions import long_fork, transactions
 
-__all__ = ["WORKLOADS", "HistorySpec", "generate"]
+__all__ = ["WORKLOADS", "HistorySpec", "generate", "generated"]
 
 
 class _Workload(NamedTuple):
@@ -44,8 +46,15 @@ def generate(spec: HistorySpec) -> History:
     workload = WORKLOADS[spec.workload]
     if spec.anomaly is not None and spec.anomaly not in workload.anomalies:
         allowed = ", ".join(workload.anomalies)
-        raise UsageError(f"--anomaly {spec.anomaly}: {spec.workload} does not have it; allowed: {allowed}")
+        raise UsageError(f"anomaly {spec.anomaly}: {spec.workload} does not have it; allowed: {allowed}")
     try:
         return workload.generate(spec)
     except PlantingError as error:
-        raise UsageError(f"--anomaly {spec.anomaly}: {error}") from error
+        raise UsageError(f"anomaly {spec.anomaly}: {error}") from error
+
+
+def generated(file: Path | str, workload: str, operations: int = 1000, **shape: Any) -> Path:
+    """Write a generated history in the format that the file's suffix names, and return the file."""
+    path = Path(file)
+    export(generate(HistorySpec(workload=workload, operations=operations, **shape)), path, path.suffix[1:])
+    return path

@@ -15,7 +15,7 @@ from numpy.typing import ArrayLike
 
 from harness.history.columns.values import Ints, Kind, Mask
 from harness.history.history import FAIL, OK, History
-from harness.history.synthetic.draft import Draft, HistorySpec, PlantingError
+from synthetic.draft import Draft, HistorySpec, PlantingError
 
 ACTIVE_KEYS = 10
 WRITES_PER_KEY = 32
@@ -118,7 +118,7 @@ def _plant_aborted_read(draft: Draft, run: _Execution, owner: Ints, reads: Ints)
             run.uncommitted[int(draft.random.choice(candidates))] = [int(run.value[write])]
             draft.outcome[owner[write]] = FAIL
             return
-    raise PlantingError("no failed transaction has a write to read: use --unknown or --isolation snapshot")
+    raise PlantingError("no failed transaction has a write to read: set `unknown` or `snapshots`")
 
 
 def _plant_lost_update(draft: Draft, run: _Execution, owner: Ints, reads: Ints) -> None:

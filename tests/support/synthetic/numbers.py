@@ -5,7 +5,7 @@ from numpy.typing import ArrayLike
 
 from harness.history.columns.values import NONE, Ints, Kind, Mask
 from harness.history.history import FAIL, OK, History
-from harness.history.synthetic.draft import Draft, HistorySpec
+from synthetic.draft import Draft, HistorySpec
 
 ACCOUNTS = 8
 BALANCE = 10

@@ -5,12 +5,11 @@ import pytest
 from effort import size
 from hypothesis import given
 from hypothesis import strategies as st
+from synthetic.catalogue import WORKLOADS, HistorySpec, generate
 
 from harness.api.checker import BareHistory, Request
-from harness.cli.commands.generate import command
 from harness.errors import UsageError
 from harness.history.operation import Outcome
-from harness.history.synthetic.catalogue import WORKLOADS, HistorySpec, generate
 from harness.judge import checking
 from harness.verdict import Verdict
 
@@ -24,10 +23,6 @@ shares = st.sampled_from([0.0, 0.1, 0.4])
 def verdict(workload, table, consistency=None):
     (checker,) = checking.for_histories([workload], {})[0]
     return checker.check(BareHistory(table, Request(consistency=consistency)))
-
-
-def test_the_command_line_knows_what_there_is():
-    assert tuple(WORKLOADS) == tuple(command.params[0].type.choices)
 
 
 @pytest.mark.parametrize("workload", JUDGED)
@@ -89,7 +84,7 @@ def test_an_anomaly_that_does_not_exist_is_a_mistake():
 
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_an_anomaly_that_finds_no_place_is_a_mistake(workload):
-    with pytest.raises(UsageError, match="--anomaly"):
+    with pytest.raises(UsageError, match="anomaly"):
         generate(
             HistorySpec(
                 workload=workload, operations=1, anomaly=WORKLOADS[workload].anomalies[0], unknown=0.999

@@ -10,7 +10,7 @@ from numpy.random import Generator
 
 from harness.history.columns.values import NONE, Ints, Kind, Mask
 from harness.history.history import OK, History
-from harness.history.synthetic.draft import Draft, HistorySpec, PlantingError
+from synthetic.draft import Draft, HistorySpec, PlantingError
 
 GET, PUT, CAS = range(3)
 

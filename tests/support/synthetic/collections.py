@@ -4,7 +4,7 @@ import numpy as np
 
 from harness.history.columns.values import NONE, Ints, Kind, Mask
 from harness.history.history import OK, History
-from harness.history.synthetic.draft import Draft, HistorySpec, PlantingError
+from synthetic.draft import Draft, HistorySpec, PlantingError
 
 ENQUEUE, DEQUEUE, DRAIN = range(3)
 

@@ -13,7 +13,6 @@ from harness.api.checker import (
     CheckResult,
     Descriptive,
     Evidence,
-    Exclusive,
     Finding,
     FitsWorkloads,
     HasHistoryOptions,

@@ -242,13 +242,6 @@ class Ordered(Protocol):
 
 
 @runtime_checkable
-class Exclusive(Protocol):
-    """A checker that covers everything in the histories that it fits, so Acked chooses no other."""
-
-    exclusive: Literal[True]
-
-
-@runtime_checkable
 class Descriptive(Protocol):
     """A checker that describes a history. It runs beside the others, and its pass alone proves nothing."""
 

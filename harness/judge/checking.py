@@ -23,7 +23,6 @@ from harness.api.checker import (
     CheckResult,
     Descriptive,
     Evidence,
-    Exclusive,
     FitsWorkloads,
     KnowsLevels,
     KnowsOperations,
@@ -130,9 +129,13 @@ def judge_history(
     """
     began = time.monotonic()
     descriptive = [each for each in available if isinstance(each, Descriptive) and _fits(each, evidence)]
-    chosen = () if named else _choose(available, evidence)
+    needs_folder = not named and _is_of_a_run(evidence)
+    chosen = () if named or needs_folder else _choose(available, evidence)
     results: dict[str, CheckResult] = {}
-    if not named and not chosen:
+    if needs_folder:
+        why = "this is the history of a run, and only the run's folder says which losses are permitted"
+        results[CHOICE] = undecided(CHOICE, f"{why}: check that folder, or name a checker with --checker")
+    elif not named and not chosen:
         why = f"no checker is known for these operations ({_operations(evidence)})"
         results[CHOICE] = undecided(CHOICE, f"{why}: name one with --checker or --model")
     for name, checker in {each.name: each for each in (*named, *chosen, *descriptive)}.items():
@@ -247,11 +250,17 @@ def _built_in() -> Checkers:
     return sorted(of_runs, key=lambda checker: checker.position if isinstance(checker, Ordered) else math.inf)
 
 
+def _is_of_a_run(evidence: BareHistory) -> bool:
+    """Return whether one of Acked's runs recorded the history. It may have been exported since."""
+    history = evidence.history
+    by_harness = bool((history.process < 0).any())  # the harness's own clients have negative numbers
+    return by_harness and (history.origin is not None or bool(history.called("peek").any()))
+
+
 def _choose(available: Checkers, evidence: BareHistory) -> Checkers:
-    """Return the checkers that fit. Prefer exclusive ones, and then those that know every operation."""
+    """Return the checkers that fit. Prefer those that know every operation."""
     fitting = [each for each in available if not isinstance(each, Descriptive) and _fits(each, evidence)]
-    exclusive = [each for each in fitting if isinstance(each, Exclusive)]
-    return exclusive or [each for each in fitting if _knows_all(each, evidence)] or fitting
+    return [each for each in fitting if _knows_all(each, evidence)] or fitting
 
 
 def _fits(checker: Checker[Any], evidence: Evidence) -> bool:

@@ -22,12 +22,11 @@ from harness.api import (
     undecided,
     violation,
 )
-from harness.history.history import History
 from harness.judge import checking, expectations
 from harness.judge.folding import fold
 from harness.record.causes import RootCause, packed, ranges
 from harness.record.result import RunResult
-from tests.checkers.recorded_runs import NODES, STOPPED, Script, ms
+from tests.checkers.recorded_runs import NODES, Script, ms
 
 
 def failover(mode=Mode.SEMI_SYNC, holders=("n1", "n2"), final=(0, 3), **options):
@@ -216,19 +215,6 @@ def test_an_anomaly_in_a_bare_history_has_a_sentence_and_one_decisive_step(workl
     assert cause.clause and cause.sentence
     assert cause.operation in history.id
     assert sum(step.decisive for step in cause.steps) == 1
-
-
-def test_the_history_of_a_run_alone_gets_a_story_without_made_up_faults_or_modes():
-    script = failover(final=(0, 3, 3, 4))
-    script.op("append", "list-0", 4, at=STOPPED + 10, node="n3")
-    history = History.of(
-        replace(each, process=-1) if each.call_ns > ms(STOPPED) else each for each in script.operations
-    )
-    twice, *_ = checking.judge_history(
-        BareHistory(history), available=checking.for_histories((), {})[1]
-    ).causes
-    assert twice.key == "recorded/durability/exactly-once"
-    assert (twice.episodes, len(twice.steps)) == ((), 3)
 
 
 @given(st.sets(st.integers(0, 40)))

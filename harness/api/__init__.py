@@ -3,7 +3,7 @@
     from harness.api import Machine, NodeError, Reply
 
 Other packages should import from here only, because the modules behind these names may move. The functions that
-combine generators are in `generators`.
+limit and pace a generator are in `generators`.
 """
 
 from harness.api import generators

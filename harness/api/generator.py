@@ -34,16 +34,6 @@ class Context(Struct, frozen=True, kw_only=True):
         """Return how many workers this generator serves."""
         return self.members.bit_count()
 
-    def among(self, mask: int) -> "Context":
-        """Return this context as seen by a generator that serves only the workers in `mask`."""
-        return Context(
-            now_ns=self.now_ns,
-            worker=self.worker,
-            process=self.process,
-            members=self.members & mask,
-            busy=self.busy & mask,
-        )
-
 
 class Wait(Struct, frozen=True):
     """The worker has nothing to do before `until_ns`, regardless of the other workers."""
@@ -139,16 +129,15 @@ class _Stateful(Struct, frozen=True, kw_only=True):
         return step, _Stateful(step=self.step, state=state, seed=seed)
 
 
-def in_order(sources: Sequence[Source], *, barriers: bool = False) -> Generator:
-    """Run each source until it is exhausted. With `barriers`, also wait for its operations to return."""
-    return _InOrder(items=tuple(sources), index=0, current=EMPTY, barriers=barriers)
+def in_order(sources: Sequence[Source]) -> Generator:
+    """Run each source until it is exhausted."""
+    return _InOrder(items=tuple(sources), index=0, current=EMPTY)
 
 
 class _InOrder(Struct, frozen=True, kw_only=True):
     items: tuple[Source, ...]
     index: int
     current: Generator
-    barriers: bool
 
     def next(self, context: Context) -> tuple[Step, Generator]:
         current, index = self.current, self.index
@@ -158,10 +147,8 @@ class _InOrder(Struct, frozen=True, kw_only=True):
                 return step, self._at(index, current)
             if index == len(self.items):
                 return None, EMPTY
-            if self.barriers and context.busy and index:
-                return BLOCKED, self._at(index, EMPTY)
             current = lift(self.items[index])
             index += 1
 
     def _at(self, index: int, current: Generator) -> "_InOrder":
-        return _InOrder(items=self.items, index=index, current=current, barriers=self.barriers)
+        return _InOrder(items=self.items, index=index, current=current)

@@ -49,11 +49,6 @@ def test_a_long_list_costs_the_same_at_its_end() -> None:
     assert generator.next(context())[0] is None
 
 
-def test_context_seen_by_a_subset() -> None:
-    inner = context(1, workers=4, busy=0b1101).among(0b0110)
-    assert (inner.members, inner.busy, inner.workers) == (0b0110, 0b0100, 2)
-
-
 def counter(ctx: Context, count: int, draws: Draws) -> tuple[Step, int]:
     if count == 20:
         return None, count

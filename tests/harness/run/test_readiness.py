@@ -5,8 +5,7 @@ from pathlib import Path
 import pytest
 from fakes import Appends, FakeClient, FakeCluster, FakeSystem, open_run
 
-from harness.api.generator import stateful
-from harness.api.generators import mix, repeat
+from harness.api.generator import lift, stateful
 from harness.api.machine import ClusterConfig
 from harness.api.system import NodeStatus, Role
 from harness.api.workload import reserve
@@ -29,7 +28,7 @@ def writes(count: int) -> tuple[Invocation, ...]:
 
 def test_reserved_writes_are_not_given_to_the_clients() -> None:
     workload = Appends()
-    source = mix([workload.generator(("n1",), seed=0), repeat(READ)], seed=3)
+    source = lift([READ, READ, workload.generator(("n1",), seed=0)])
     first, rest = reserve(workload, source, 5)  # type: ignore[arg-type]
     more, _ = reserve(workload, rest, 5)  # type: ignore[arg-type]
     assert [write.args[1] for write in (*first, *more)] == list(range(10))
@@ -37,7 +36,7 @@ def test_reserved_writes_are_not_given_to_the_clients() -> None:
 
 def test_a_workload_that_does_not_write_is_refused() -> None:
     with pytest.raises(UsageError, match="does not write"):
-        reserve(Appends(), repeat(READ), 5)  # type: ignore[arg-type]
+        reserve(Appends(), lift(lambda _: READ), 5)  # type: ignore[arg-type]
     with pytest.raises(UsageError, match="does not write"):
         reserve(Appends(), stateful(lambda c, s, d: (None, s), 0, seed=0), 5)  # type: ignore[arg-type]
 

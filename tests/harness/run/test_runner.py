@@ -10,7 +10,7 @@ from fakes import open_run, with_clients
 from test_spool import SmallDisk
 
 from harness.api.generator import BLOCKED, Context, Source, Step
-from harness.api.generators import limit, on_workers, phases, rate, repeat, sequence, time_limit
+from harness.api.generators import rate, time_limit
 from harness.api.observer import Observer
 from harness.errors import FolderError, OperationFailed, UsageError
 from harness.history.operation import Invocation, Operation, Outcome, Reply
@@ -20,6 +20,10 @@ from harness.history.spool import Spool
 from harness.run.clients import LONGEST_BACKOFF_S, Runner
 
 Behaviour = Callable[..., Awaitable[Reply]]
+
+
+def always_call(_: Context) -> Invocation:
+    return CALL
 
 
 class Client:
@@ -128,7 +132,8 @@ def test_an_unknown_outcome_retires_the_process_and_a_failure_does_not(path: Pat
         return Reply()
 
     made = Made(behaviour)
-    done = drive(on_workers(numbered(5), [1]), made, path, workers=4)
+    calls = iter(numbered(5))
+    done = drive(lambda asking: next(calls, None) if asking.worker == 1 else BLOCKED, made, path, workers=4)
     assert [(op.process, op.outcome.value, op.error) for op in done] == [
         (1, "ok", None),
         (1, "fail", "refused"),
@@ -201,7 +206,7 @@ def test_a_full_disk_ends_the_run(tmp_path: Path) -> None:
             context.recorder = Recorder(
                 spool.adopt(tmp_path / "history.jsonl", SmallDisk(room=3000)), context.clock.origin
             )
-            await asyncio.wait_for(Runner(repeat(CALL), run=context, workers=4).run(), 20)
+            await asyncio.wait_for(Runner(always_call, run=context, workers=4).run(), 20)
 
     with pytest.raises(FolderError, match="No space left"):
         asyncio.run(main())
@@ -223,7 +228,7 @@ def test_stop_lets_calls_end_and_begins_none(path: Path) -> None:
         runner.stop()
         gate.set()
 
-    done = drive(repeat(CALL), Made(behaviour), path, steer=steer)
+    done = drive(always_call, Made(behaviour), path, steer=steer)
     assert [op.outcome.value for op in done] == ["ok", "ok"]
 
 
@@ -232,7 +237,7 @@ def test_stop_wakes_those_who_wait(path: Path) -> None:
         await asyncio.sleep(0.05)
         runner.stop()
 
-    done = drive(rate(repeat(CALL), 0.001), Made(fine), path, workers=3, steer=steer)
+    done = drive(rate(always_call, 0.001), Made(fine), path, workers=3, steer=steer)
     assert len(done) == 1
     assert drive(lambda _: BLOCKED, Made(fine), path, steer=steer) == []
 
@@ -242,7 +247,7 @@ def test_calls_under_way_at_the_end_time_out(path: Path) -> None:
         await asyncio.Event().wait()
         return Reply()
 
-    done = drive(time_limit(repeat(CALL), 10_000_000), Made(behaviour), path, timeout_s=0.1)
+    done = drive(time_limit(always_call, 10_000_000), Made(behaviour), path, timeout_s=0.1)
     assert [(op.outcome.value, op.error) for op in done] == [("info", "timeout")] * 2
 
 
@@ -269,7 +274,7 @@ def test_a_client_that_ignores_its_time_out_cannot_hold_up_the_end(
     async def main() -> None:
         with Spool() as spool:
             context = open_run(spool, path.parent, with_clients(Made(behaviour)), 0.05)
-            runner = Runner(repeat(CALL), run=context, workers=1)
+            runner = Runner(always_call, run=context, workers=1)
             async with asyncio.timeout(20):
                 await asyncio.gather(runner.run(), steer(runner))
             release.set()
@@ -289,12 +294,11 @@ def test_being_cancelled_keeps_the_history(path: Path) -> None:
         return Reply()
 
     made = Made(behaviour)
-    steps = iter(range(10**6))
 
     async def main() -> None:
         with Spool() as spool:
             context = open_run(spool, path.parent, with_clients(made), 60.0)
-            source = limit(lambda _: Invocation(f="call", args=(next(steps),)), 12)
+            source = numbered(12)
             task = asyncio.create_task(Runner(source, run=context, workers=2).run())
             while next(iter(made.clients[::-1]), None) is None or len(path.read_bytes().splitlines()) < 23:
                 await asyncio.sleep(0.01)
@@ -364,7 +368,7 @@ def test_calls_that_fail_at_once_are_slowed_down(path: Path) -> None:
         raise OperationFailed("connection refused")
 
     span_ns = 300_000_000
-    done = drive(time_limit(repeat(CALL), span_ns), Made(refuse), path, workers=1)
+    done = drive(time_limit(always_call, span_ns), Made(refuse), path, workers=1)
     # 2, 4, 8, 16, 32 ms, then 50 ms each
     assert 5 <= len(done) <= 6 + span_ns / 1e9 / LONGEST_BACKOFF_S
 
@@ -377,15 +381,22 @@ def test_a_success_ends_the_slowing_down(path: Path) -> None:
             raise OperationFailed("refused")
         return Reply()
 
-    done = drive(time_limit(repeat(CALL), 300_000_000), Made(sometimes), path, workers=1)
+    done = drive(time_limit(always_call, 300_000_000), Made(sometimes), path, workers=1)
     assert len(done) > 40  # with pauses of 2 ms; with 50 ms each it would be twelve
 
 
 def test_blocked_workers_ask_again_when_something_has_changed(path: Path) -> None:
-    source = phases(sequence(*numbered(6)), sequence(*numbered(6)), limit(repeat(CALL), 3))
-    done = drive(source, Made(fine), path, workers=3)
-    assert len(done) == 15
-    assert [op.args for op in done[12:]] == [()] * 3
+    calls = iter(numbered(15))
+
+    def one_at_a_time(context: Context) -> Step:
+        return BLOCKED if context.busy else next(calls, None)
+
+    async def slow(client: Client, number: int) -> Reply:
+        await asyncio.sleep(0.001)
+        return Reply()
+
+    done = drive(one_at_a_time, Made(slow), path, workers=3)
+    assert [op.args for op in done] == [(number,) for number in range(15)]
 
 
 def test_the_context_tells_who_asks_and_who_is_busy(path: Path) -> None:
@@ -420,4 +431,4 @@ def test_observers_see_every_return(path: Path) -> None:
 
 
 def test_no_workers_no_operations(path: Path) -> None:
-    assert drive(repeat(CALL), Made(fine), path, workers=0) == []
+    assert drive(always_call, Made(fine), path, workers=0) == []

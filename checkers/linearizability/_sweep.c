@@ -1,7 +1,10 @@
-/* The breadth-first search of search.py, for objects with few states.
+/* The breadth-first search, for objects with few states. It advances all configurations together from return to
+ * return, and drops the dominated ones.
  *
- * The configurations, moves and dominance rule are those of moves.py and search.py, which explain why they are
- * correct. Here states and operations are small integers. Register operations are built in, and other models look
+ * moves.py explains the configurations, the moves and the dominance rule. The tests have the same search in Python
+ * (tests/checkers/linearizability/breadth_first.py).
+ *
+ * Here states and operations are small integers. Register operations are built in, and other models look
  * their steps up in a table. The search runs without the GIL. Another thread can end it by setting the byte `stop`.
  */
 #define Py_LIMITED_API 0x030B0000

@@ -1,6 +1,6 @@
 """Chooses the fastest available search for one object.
 
-The compiled searches and the Python ones give the same verdicts. `COMPILED` says whether the former were built.
+The compiled searches and the one in Python give the same verdicts. `COMPILED` says whether the former were built.
 """
 
 from itertools import chain
@@ -52,16 +52,18 @@ def answer(
         events = events_of(calls.call_ns, return_ns)
         if excused is None:
             excused = np.zeros(len(calls), dtype=np.bool_)
+        if not COMPILED:
+            return interpreted(model, calls, events, excused, budget)
         register = is_register(model.model if isinstance(model, FromState) else model)
-        encoded = code(model, calls) if COMPILED and not register else None
+        encoded = None if register else code(model, calls)
         encoded = None if encoded is None or encoded.partial else encoded
         found = program(model, calls, budget) if encoded is None or width is not None else None
-        if found is not None and COMPILED:
+        if found is not None:
             return compiled(found, events, excused, budget, width=width)
         if encoded is not None:
             most = None if width is None else STEPS * width
             return depth.answer(encoded, events, excused, budget, most=most, ends=ends)
-        return interpreted(model, calls, events, excused, budget, wide=found is not None)
+        return interpreted(model, calls, events, excused, budget)
     except MemoryError as error:
         raise budget.over("memory") from error
 
@@ -102,10 +104,8 @@ def compiled(
     raise budget.over(LIMITS[status])
 
 
-def interpreted(
-    model: Model, calls: CallTable, events: Rows, excused: Mask, budget: Budget, *, wide: bool
-) -> SearchResult:
-    """Search in Python, breadth first if `wide`."""
+def interpreted(model: Model, calls: CallTable, events: Rows, excused: Mask, budget: Budget) -> SearchResult:
+    """Search in Python, depth first."""
     automaton = Automaton(model, budget)
     numbers = numbered(automaton, calls).tolist()
     optional = frozenset(np.flatnonzero(excused).tolist())
@@ -116,9 +116,9 @@ def interpreted(
         events=order_of_events,
         numbers=numbers,
         excused=optional,
-        showing=frozenset() if wide else showing(automaton, order_of_events, numbers) - optional,
+        showing=showing(automaton, order_of_events, numbers) - optional,
     )
-    found = (search.sweep if wide else search.dive)(question, budget)
+    found = search.dive(question, budget)
     if found.stuck is None:
         placed = search.full_order(question, found.uses)
         return SearchResult(order=np.array(placed, dtype=np.int32), steps=found.steps)

@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from breadth_first import swept
 from brute_orders import Op, explains, linearizable
 from effort import size
 from msgspec.structs import replace
@@ -39,7 +40,7 @@ def test_both_searches_agree(name: str, most: int) -> None:
             continue
         compared += 1
         fast = engine.compiled(what, events, nobody(calls), Budget())
-        slow = engine.interpreted(model, calls, events, nobody(calls), Budget(), wide=True)
+        slow = swept(model, calls, events, nobody(calls))
         assert (fast.order is None, fast.stuck, set(fast.states)) == (
             slow.order is None,
             slow.stuck,
@@ -61,8 +62,8 @@ def test_both_searches_excuse_alike() -> None:
         what = program(model, calls, Budget())
         assert what is not None
         fast = engine.compiled(what, events, excused, Budget())
-        slow = engine.interpreted(model, calls, events, excused, Budget(), wide=True)
-        deep = engine.interpreted(model, calls, events, excused, Budget(), wide=False)
+        slow = swept(model, calls, events, excused)
+        deep = engine.interpreted(model, calls, events, excused, Budget())
         assert {each.order is not None for each in (fast, slow, deep)} == {expected}, seed
 
 

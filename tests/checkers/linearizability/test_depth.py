@@ -4,6 +4,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from breadth_first import swept
 from brute_orders import Op, explains, linearizable
 from effort import size
 from msgspec.structs import replace
@@ -54,7 +55,7 @@ def test_verdicts_are_those_of_all_orders(name: str, some_excused: bool, eager: 
             ]
             assert explains(model, tuple(sure), found.order.tolist()), (seed, ops)
             continue
-        slow = engine.interpreted(model, calls, events, let_off, Budget(), wide=True)
+        slow = swept(model, calls, events, let_off)
         assert depth.answer(what, events, let_off, Budget()).stuck == slow.stuck, (seed, ops)
     assert told > HISTORIES / 2
 
@@ -75,7 +76,7 @@ def test_the_states_before_an_instant_are_all_that_are_possible(name: str) -> No
         compared += 1
         found = engine.answer(probed, calls, calls.return_ns, Budget(), ends=1000)
         events, nobody = events_of(calls.call_ns, calls.return_ns), np.zeros(len(calls), dtype=np.bool_)
-        slow = engine.interpreted(probed, calls, events, nobody, Budget(), wide=True)
+        slow = swept(probed, calls, events, nobody)
         assert set(found.states) == set(slow.states), (seed, ops)
     assert compared > 20
 

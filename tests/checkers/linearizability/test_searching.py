@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from breadth_first import sweep
 from brute_orders import Op, explains, linearizable
 from effort import size
 from small_histories import DRAWS, history
@@ -11,7 +12,7 @@ from checkers.linearizability.budget import Budget, OverBudget
 from checkers.linearizability.model import Model
 from checkers.linearizability.models import MODELS
 from checkers.linearizability.problem import Question, events_of, showing
-from checkers.linearizability.search import dive, full_order, sweep
+from checkers.linearizability.search import dive, full_order
 
 HISTORIES = size(80, 1600)
 

@@ -17,7 +17,6 @@ import msgspec
 
 from harness.errors import DoesNotExist, MissingError, NodeError, OperationFailed, UsageError
 from harness.history.operation import Reply
-from harness.jargon import plain
 from harness.scratch import Scratch
 
 _LONGEST_LINE_BYTES = 1 << 28
@@ -168,7 +167,7 @@ class _Running:
                 if waiting is not None and not waiting.done():
                     waiting.set_result(answer)
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
-            failure = UsageError(f"{self._name} wrote {line[:100]!r}, which is not an answer: {plain(error)}")
+            failure = UsageError(f"{self._name} wrote {line[:100]!r}, which is not an answer: {error}")
         self.exited = True
         for waiting in self._waiting.values():
             if not waiting.done():

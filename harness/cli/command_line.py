@@ -17,7 +17,6 @@ import click
 
 from harness import host
 from harness.errors import AckedError, UsageError
-from harness.jargon import plain
 from harness.shadowing import shadowing
 from harness.text import escaped
 from harness.verdict import ExitCode, Verdict
@@ -81,19 +80,19 @@ def main(args: Sequence[str]) -> int:
     except click.ClickException as error:
         context = error.ctx if isinstance(error, click.UsageError) else None
         command = context.command_path if context else "acked"
-        message = _masked(args, plain(error.format_message()))
+        message = _masked(args, error.format_message())
         click.echo(escaped(f"{command}: {' '.join(message.split())}"), err=True)
         return _fail(args, ExitCode.USAGE, message)
     except (click.Abort, KeyboardInterrupt):
         return interrupted(args)
     except AckedError as error:
-        message = _masked(args, plain(error))
+        message = _masked(args, str(error))
         for line in message.splitlines():
             click.echo(escaped(f"acked: {line}"), err=True)
         return _fail(args, ExitCode.USAGE if isinstance(error, UsageError) else ExitCode.ERROR, message)
     except Exception as error:
         if isinstance(error, OSError) and error.filename and error.errno in _BAD_PATH:
-            message = plain(f"{error.filename}: {error.strerror}")
+            message = f"{error.filename}: {error.strerror}"
             click.echo(escaped(f"acked: {message}"), err=True)
             return _fail(args, ExitCode.USAGE, message)
         if isinstance(error, OSError) and error.errno == errno.EMFILE:

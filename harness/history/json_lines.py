@@ -10,7 +10,6 @@ import msgspec
 from msgspec import Struct
 
 from harness.errors import DamagedError
-from harness.jargon import plain
 
 T = TypeVar("T", bound=Struct)
 
@@ -26,7 +25,7 @@ def read_record(path: Path, kind: type[T]) -> T:
     except OSError as error:
         raise DamagedError(f"{path}: can't be read: {error.strerror or error}") from error
     except _DAMAGE as error:
-        raise DamagedError(f"{path}: damaged: {plain(error)}") from error
+        raise DamagedError(f"{path}: damaged: {error}") from error
 
 
 def read(
@@ -45,7 +44,7 @@ def read(
                     if line.endswith(b"\n"):
                         yield number, decode(line)
                 except _DAMAGE as error:
-                    message = f"{path}:{number}: damaged line: {plain(error)}"
+                    message = f"{path}:{number}: damaged line: {error}"
                     if on_damage is None:
                         raise DamagedError(message) from error
                     on_damage(message)

@@ -15,7 +15,6 @@ from harness.clock import Origin
 from harness.errors import DamagedError, HarnessError
 from harness.history.operation import Invocation, Outcome, Reply
 from harness.history.spool import LineFile
-from harness.jargon import plain
 
 FORMAT = "acked-history"
 VERSION = 1
@@ -36,7 +35,7 @@ def read_header(first: bytes, path: str) -> Header:
     try:
         header = msgspec.json.decode(first, type=Header)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise DamagedError(f"{path}:1: this is not a history: {plain(error)}") from error
+        raise DamagedError(f"{path}:1: this is not a history: {error}") from error
     if (header.format, header.version) != (FORMAT, VERSION):
         raise DamagedError(
             f"{path}:1: format {header.format!r} version {header.version}; "

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from harness import files, plugins
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
-from harness.jargon import plain
 from harness.record.result import RunResult
 from harness.scenario import overrides, scenario_file, yaml_document
 from harness.scenario.overrides import Override
@@ -121,7 +120,7 @@ def catalogue() -> Iterator[tuple[Path, KnownBehaviour]]:
                     dict[str, KnownBehaviour],
                 )
             except msgspec.ValidationError as error:
-                raise UsageError(f"{file}: {plain(error)}") from error
+                raise UsageError(f"{file}: {error}") from error
             yield from ((file.with_name(f"{case}.yaml"), known) for case, known in entries.items())
 
 

@@ -19,7 +19,6 @@ from harness.api.hosts import OnHosts
 from harness.api.machine import SlowMachines
 from harness.api.system import Promotes
 from harness.errors import AckedError, SettingError, UsageError
-from harness.jargon import plain
 from harness.masking import Mask
 from harness.record import run_folder, summary
 from harness.record.result import RunResult
@@ -355,4 +354,4 @@ def _recorded(folder: Path) -> tuple[RunResult | None, str]:
     except OSError as error:
         return None, f"unreadable results ({error.strerror})"
     except msgspec.DecodeError as error:
-        return None, f"unreadable results ({plain(error)})"
+        return None, f"unreadable results ({error})"

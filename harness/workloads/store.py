@@ -16,7 +16,6 @@ from harness.api.options import Options
 from harness.api.workload import ARGUMENTS, Element, takes
 from harness.draws import Draws
 from harness.history.operation import Invocation, Operation, Outcome, Whole
-from harness.jargon import plain
 
 BATCH = 200
 """How many keys one final read asks for."""
@@ -89,7 +88,7 @@ class _Traced:
         try:
             msgspec.convert(operation.value, answered or Any)
         except msgspec.ValidationError as error:
-            return f"{f}: {plain(error)}"
+            return f"{f}: {error}"
         return None
 
     def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:

@@ -20,7 +20,6 @@ from harness.cli import options, systems
 from harness.cli.display import Coloured, Display, print_result
 from harness.errors import AckedError
 from harness.extras import pip_command
-from harness.jargon import plain
 from harness.scenario import assembly
 from harness.scratch import Scratch
 from harness.verdict import ExitCode, Verdict
@@ -38,8 +37,7 @@ _MEASURE_S = 0.3
 @options.as_json
 def command(*, results: Path, as_json: bool) -> int:
     display, checks = Display(stderr=False), []
-    for found in examine(results):
-        check = found._replace(detail=plain(found.detail))
+    for check in examine(results):
         checks.append(check)
         if not as_json:
             severity = Verdict.VIOLATED if check.needed else Verdict.INCONCLUSIVE

@@ -16,7 +16,6 @@ from harness.history.reading import edn
 from harness.history.reading.edn import EdnError
 from harness.history.reading.events import Events, MalformedError, ParsedEvent, events_of
 from harness.history.reading.jepsen import InvalidMapError, MapCollector, events_in
-from harness.jargon import plain
 
 _OWN = msgspec.json.Decoder(ParsedEvent)
 _DAMAGE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
@@ -156,7 +155,7 @@ def _json_one_by_one(piece: bytes) -> list[tuple[int, Any]]:
             line = text.count("\n", 0, error.pos)
             raise MalformedError(f"malformed JSON: {error.msg}", line, incomplete=incomplete) from error
         except (ValueError, RecursionError) as error:  # thousands of digits, or of brackets
-            raise MalformedError(plain(error), text.count("\n", 0, at)) from error
+            raise MalformedError(str(error), text.count("\n", 0, at)) from error
         found.append((at, each))
         at = _skip_blanks(text, end)
     return found

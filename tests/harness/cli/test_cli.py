@@ -125,8 +125,8 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
         (["bogus"], "No such command 'bogus'"),
         (["run"], "Missing argument 'SCENARIO'"),
         (["run", "s.yaml", "--bogus"], "No such option"),
-        (["run", "s.yaml", "--seed", "x"], "'x' is not a whole number"),
-        (["run", "gone.yaml"], "acked: gone.yaml: can't be read: there is no such file or folder\n"),
+        (["run", "s.yaml", "--seed", "x"], "'x' is not a valid integer"),
+        (["run", "gone.yaml"], "acked: gone.yaml: can't be read: No such file or directory\n"),
         (["run", "s.yaml", "--set", "nodes"], "acked: --set nodes: expected key=value"),
         (["run", "s.yaml", "--set", "nodes=0"], "acked: --set nodes=0: nodes: 0 is not allowed; allowed: a wh"),
         (["run", "s.yaml", "--machines", "sim"], "acked: --machines sim: machines: no kind of machines is"),
@@ -135,13 +135,13 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
         (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: none, partition, kill"),
         (["verify", "--case", "nothing"], "acked: --case nothing: unknown case"),
         (["verify", "--machines", "sim"], "acked: --machines sim: no kind of machines is called 'sim' (installed"),
-        (["verify", "--time-limit", "5s"], "'5s' is not a number (write it without a unit)"),
-        (["run", "s.yaml/x"], "a part of this path is a file, not a folder"),
+        (["verify", "--time-limit", "5s"], "'5s' is not a valid float"),
+        (["run", "s.yaml/x"], "Not a directory"),
         (["check", "x" * 300], "File name too long"),
         (["faults", "kil"], "no fault is called 'kil'; did you mean 'kill'?"),
         (["modes", "semi-sync"], "did you mean 'semi_sync'?"),
         (["checkers", "bnak"], "did you mean 'bank'?"),
-        (["verify", "--nodes", "2"], "2 is not allowed; allowed: 3 to 99"),
+        (["verify", "--nodes", "2"], "2 is not in the range 3<=x<=99"),
         (["check", "gone"], "acked: gone: there is no such run folder\n"),
         (["report", "."], "it has neither results.json nor verify.json"),
     ],
@@ -221,10 +221,10 @@ def test_with_json_a_mistake_is_an_object_too(acked: Acked) -> None:
     assert code == 64
     assert json.loads(out) == {
         "verdict": "error",
-        "error": "gone.yaml: can't be read: there is no such file or folder",
+        "error": "gone.yaml: can't be read: No such file or directory",
         "exit_code": 64,
     }
-    assert err == "acked: gone.yaml: can't be read: there is no such file or folder\n"
+    assert err == "acked: gone.yaml: can't be read: No such file or directory\n"
 
 
 @pytest.mark.parametrize("args", [["--help"], ["-h"], ["run", "--help"], ["verify", "-h"], ["--version"]])

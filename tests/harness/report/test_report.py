@@ -377,8 +377,8 @@ def test_a_verification_links_the_pages_of_its_cells(tmp_path: Path) -> None:
     "content,message",
     [
         (None, "not a finished run: it has neither results.json nor verify.json"),
-        (b"{", "damaged: the data ends too early"),
-        (b'{"name": 3}', "damaged: a value should be text, but is a whole number (at name)"),
+        (b"{", "damaged: Input data was truncated"),
+        (b'{"name": 3}', "damaged: Expected `str`, got `int` - at `$.name`"),
     ],
 )
 def test_a_folder_without_results_is_named(tmp_path: Path, content: bytes | None, message: str) -> None:

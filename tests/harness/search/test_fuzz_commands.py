@@ -164,7 +164,7 @@ def test_every_crash_begins_with_the_first(acked: Acked, monkeypatch: pytest.Mon
         ),
         (
             ("fuzz", "--seeds", "0"),
-            "acked fuzz: Invalid value for '--seeds': 0 is not allowed; allowed: at least 1.",
+            "acked fuzz: Invalid value for '--seeds': 0 is not in the range x>=1.",
         ),
         (("fuzz", "--time", "nan"), "'nan' is not a finite number"),
         (("selftest", "--time", "inf"), "'inf' is not a finite number"),

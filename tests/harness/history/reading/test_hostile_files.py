@@ -15,7 +15,7 @@ LINE = '{{"type":"invoke","process":0,"f":"{f}","value":{value}}}\n'
     "name,content,complaint",
     [
         ("names.json", "".join(LINE.format(f=i, value=1) for i in range(70_000)), "exceeds a limit"),
-        ("deep.json", LINE.format(f="write", value="[" * 10**5 + "]" * 10**5), "nested too deeply"),
+        ("deep.json", LINE.format(f="write", value="[" * 10**5 + "]" * 10**5), "while decoding a JSON array"),
         ("deep.edn", "{:type :invoke, :process 0, :f :w, :value " + "[" * 10**5 + "]" * 10**5 + "}", "too deeply"),
         ("cut.zst", b"\x28\xb5\x2f\xfd" + b"\x99" * 100, "can't be decompressed"),
         ("cut.xz", b"\xfd7zXZ\0" + b"\x99" * 100, "can't be decompressed"),

@@ -11,15 +11,13 @@ import re
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, TextIO, cast
 
 import click
 import msgspec
 
-from harness.cli import streams
 from harness.cli.streams import GuardedText
-from harness.cli.wrapping import column_widths
 from harness.text import escaped, escaped_json
 from harness.verdict import Verdict
 
@@ -102,10 +100,11 @@ class Display:
         if self._animated:
             from rich.file_proxy import FileProxy
             from rich.live import Live
+            from rich.text import Text
 
             live = Live(
                 console=self._console,
-                get_renderable=lambda: self._wrapped(self._screen(), self._console.height - 1),
+                get_renderable=lambda: Text("\n".join(map(escaped, self._screen()))),
                 transient=True,
                 redirect_stdout=False,
                 redirect_stderr=False,
@@ -124,7 +123,7 @@ class Display:
     @property
     def width(self) -> int:
         """The number of columns that a line may take."""
-        return streams.width(self._stream) if self._terminal else _WIDTH
+        return self._console.width if self._terminal else _WIDTH
 
     def status(self, text: str) -> None:
         """Show what the command is doing now. Without a terminal, print it at most every `log_every_s` seconds."""
@@ -150,7 +149,7 @@ class Display:
         if not self._terminal:
             say(line, err=self._stderr)
             return
-        text = self._wrapped([line])
+        text = _text(line)
         if outcome := _OUTCOME.match(text.plain):
             text.stylize(_STYLES[outcome[1].lower()], *outcome.span(1))
         for part in parts:
@@ -178,8 +177,8 @@ class Display:
 
         cells = [dict(zip(columns, map(_text, row), strict=True)) for row in rows]
         texts = {name: [row[name].plain for row in cells] for name in columns}
-        widths = column_widths(texts, self.width, fold=fold, spare=spare)
-        self._console.print(self._wrapped([title]), style="bold", soft_wrap=True)
+        widths = _column_widths(texts, self.width, fold=fold, spare=spare)
+        self._console.print(_text(title), style="bold", soft_wrap=True)
         if not widths:
             for first, *others in (row.items() for row in cells):
                 self.say(first[1].plain)
@@ -199,14 +198,6 @@ class Display:
         width = None if self._terminal else _WIDTH
         return Console(file=self._stream, highlight=False, markup=False, emoji=False, width=width)
 
-    def _wrapped(self, lines: Iterable[str], most: int | None = None) -> "Text":
-        from rich.text import Text
-
-        parts = [part for line in lines for part in streams.fitted(escaped(line), self._stream)]
-        if most is not None and len(parts) > most:
-            parts[most - 1 :] = [f"… {len(parts) - most + 1} more lines"]
-        return Text("\n".join(parts))
-
 
 def _log(view: Callable[[], LiveView], stop: threading.Event) -> None:
     """Print a view's plain lines whenever its state changes, and at least every `LOG_EVERY_S`."""
@@ -225,3 +216,29 @@ def _text(value: object) -> "Text":
     if isinstance(value, Coloured):
         return Text(escaped(value.text), style=_STYLES[value.verdict])
     return Text("-" if value is None else escaped(str(value)))
+
+
+def _column_widths(
+    texts: Mapping[str, Sequence[str]], width: int, *, fold: Collection[str], spare: Sequence[str]
+) -> dict[str, int]:
+    """Return the width of each column of a table, so that no word is broken. Return nothing if that can't be done.
+
+    `texts` has the cells by the name of their column. `Display.table` explains `fold` and `spare`.
+    """
+    from rich.cells import cell_len
+
+    wanted, widths = {}, {}
+    for name, cells in texts.items():
+        unbroken = [word for cell in cells for word in cell.split(" ")] if name in fold else cells
+        wanted[name] = max(map(cell_len, (name, *cells)))
+        widths[name] = max(map(cell_len, (*name.split(" "), *unbroken)))
+
+    def room() -> int:
+        return width - sum(widths.values()) - 2 * (len(widths) - 1)
+
+    for name in spare:
+        if room() < 0:
+            widths.pop(name, None)
+    while room() > 0 and (narrow := [name for name in widths if widths[name] < wanted[name]]):
+        widths[min(narrow, key=widths.__getitem__)] += 1
+    return widths if room() >= 0 else {}

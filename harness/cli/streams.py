@@ -5,17 +5,14 @@ traceback and exit with status 1, which here means *violated*. These streams dro
 prints through them: click, rich, argparse, plug-ins and the interpreter.
 """
 
-import contextlib
 import errno
 import io
 import os
 import select
 import stat
 import sys
-from pathlib import Path
 from typing import Any, TextIO, cast
 
-from harness.cli.wrapping import wrapped
 from harness.text import escaped
 from harness.verdict import ExitCode
 
@@ -52,40 +49,21 @@ class TolerantStream(io.FileIO):
 
 
 class GuardedText:
-    """A text stream that escapes every invisible character except the line feed, and wraps lines for a terminal.
+    """A text stream that escapes every invisible character except the line feed.
 
     Only colours and the live view need control characters. `Display` writes these to `inner`.
     """
 
     def __init__(self, inner: TextIO) -> None:
         self.inner = inner
-        self._terminal = inner.isatty()
 
     def write(self, text: str) -> int:
-        """Write text. A JSON object stays on one line."""
-        lines = [escaped(line) for line in text.expandtabs().split("\n")]
-        if self._terminal and not text.startswith("{"):
-            lines = [part for line in lines for part in fitted(line, self.inner)]
-        self.inner.write("\n".join(lines))
+        """Write text."""
+        self.inner.write("\n".join(map(escaped, text.expandtabs().split("\n"))))
         return len(text)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.inner, name)
-
-
-def width(terminal: TextIO) -> int:
-    """Return the number of columns of a terminal."""
-    with contextlib.suppress(OSError, ValueError):
-        return max(0, int(os.environ.get("COLUMNS") or os.get_terminal_size(terminal.fileno()).columns)) or 80
-    return 80
-
-
-def fitted(line: str, terminal: TextIO) -> list[str]:
-    """Wrap a line to the width of a terminal."""
-    folder = ""
-    with contextlib.suppress(OSError):  # the working folder may have been removed
-        folder = str(Path.cwd())
-    return wrapped(line, width(terminal), folder)
 
 
 def install() -> TolerantStream:

@@ -88,11 +88,6 @@ def acked(folder: Path, *args: str, terminal: bool = True) -> Iterator[Output]:
             os.close(source)
 
 
-def too_wide(text: str) -> list[str]:
-    """Return the lines that the terminal would break, apart from a path or a command on its own line."""
-    return [line for line in text.splitlines() if len(line) > 80 and not re.match(r"\S*/\S+$|`?acked ", line)]
-
-
 @pytest.fixture(scope="module")
 def lost(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Output]:
     folder = tmp_path_factory.mktemp("terminal")
@@ -113,13 +108,12 @@ def test_a_run_ends_with_its_finding_and_its_page(lost: tuple[Path, Output]) -> 
     assert words.count(result["causes"][0]["sentence"]) == 1
     assert b"\x1b[2mnot judged" in output.raw
     assert (folder / words.rpartition("page: ")[2]).is_file()
-    assert not too_wide(output.text)
 
 
 def test_the_live_view_does_not_change_a_simulated_history(lost: tuple[Path, Output]) -> None:
     folder, _ = lost
     with acked(folder, "replay", "s.yaml") as output:
-        assert not too_wide(output.until())
+        output.until()
     watched, unwatched = (folder / run / "history.jsonl" for run in ("kept/latest", "runs/latest/seed-0"))
     assert watched.read_bytes() == unwatched.read_bytes()
 
@@ -127,7 +121,7 @@ def test_the_live_view_does_not_change_a_simulated_history(lost: tuple[Path, Out
 def test_a_verification_counts_its_cells(lost: tuple[Path, Output]) -> None:
     folder, _ = lost
     with acked(folder, "verify", "s.yaml", "--machines", "sim") as output:
-        assert not too_wide(output.until())
+        output.until()
     assert "1 of 1 cell done" in output.text
 
 
@@ -166,10 +160,8 @@ class Evil:
     assert all(re.search(rf"{word}\S+\\u202e", text) for word in ("printed", "warned", "described"))
 
 
-@pytest.mark.parametrize(
-    "args", [("--help",), ("verify", "--help"), ("faults", "nothing"), ("modes", "sync")]
-)
-def test_help_errors_and_lists_fit(tmp_path: Path, args: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("args", [("--help",), ("verify", "--help")])
+def test_the_help_fits(tmp_path: Path, args: tuple[str, ...]) -> None:
     with acked(tmp_path, *args) as output:
         assert 60 < max(map(len, output.until().splitlines())) <= 80
 

@@ -74,6 +74,10 @@ class Mask:
         """Mask text from outside, such as a line of a log or the message of an error."""
         return self._common(_in_text(self.exact(text), _hide))
 
+    def broken_line(self, line: str) -> str:
+        """Mask a line whose syntax is wrong. Anything after the name of a secret may be the secret."""
+        return _compiled(rf"({_NAME}\b[ :=]*).+").sub(rf"\1{MASKED}", self.text(line))
+
     def exact(self, text: str) -> str:
         """Mask only the known secrets that nothing else resembles. JSON stays valid, and keeps its meaning."""
         for secret in self._known:

@@ -7,21 +7,27 @@ import difflib
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from harness.errors import UsageError
 from harness.masking import Mask
 
 
 class Problem(Struct, frozen=True):
-    """One mistake: `where` is `file:line:column` or the option it came from; `field` may be empty."""
+    """One mistake: `where` is `file:line:column` or the option it came from; `field` may be empty.
+
+    The lines of the `excerpt` show the place of a syntax error.
+    """
 
     where: str
     field: str
     message: str
+    excerpt: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         parts = (self.where, self.field, self.message)
-        return " ".join(": ".join(part for part in parts if part).split())
+        head = " ".join(": ".join(part for part in parts if part).split())
+        return "\n    ".join((head, *self.excerpt))
 
 
 class ScenarioError(UsageError):
@@ -29,7 +35,9 @@ class ScenarioError(UsageError):
 
     def __init__(self, problems: Sequence[Problem], document: object = None) -> None:
         mask = Mask(document)
-        problems = [Problem(mask.text(each.where), each.field, mask.text(each.message)) for each in problems]
+        problems = [
+            replace(each, where=mask.text(each.where), message=mask.text(each.message)) for each in problems
+        ]
         super().__init__("\n".join(str(problem) for problem in problems))
         self.problems = tuple(problems)
 

@@ -12,12 +12,16 @@ from typing import Any
 
 import yaml
 
+from harness.masking import Mask
 from harness.scenario.problems import Problem, ScenarioError
-from harness.scenario.yaml_advice import advise
+from harness.text import escaped
 
 MAX_SIZE_BYTES = 250_000
 MAX_NODES = 10_000
 MAX_DEPTH = 20
+
+_EXCERPT = 50
+"""A syntax error shows at most this many characters on each side of the caret."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,8 +86,7 @@ def read(text: str, source: str, *, lines: bool = True) -> YamlNode:
     try:
         node = composer.document(yaml.parse(text, Loader=yaml.SafeLoader))
     except yaml.MarkedYAMLError as error:
-        line, advice = advise(text, error, numbered=lines)
-        raise ScenarioError([Problem(f"{source}:{line}" if lines else source, "", advice)]) from error
+        raise ScenarioError([_syntax_problem(error, text, composer)]) from error
     except yaml.reader.ReaderError as error:
         line = text.count("\n", 0, error.position) + 1
         where = f"{source}:{line}" if lines else source
@@ -180,6 +183,20 @@ class _Composer:
     def refusal(self, event: yaml.Event, message: str) -> ScenarioError:
         self.problem(event.start_mark, message)
         return ScenarioError(self.problems)
+
+
+def _syntax_problem(error: yaml.MarkedYAMLError, text: str, composer: _Composer) -> Problem:
+    """Return the parser's complaint, with the line at which it gave up and a caret below the place."""
+    mark, message = error.problem_mark, f"not valid YAML: {error.problem}"
+    assert mark is not None, "the scanner and the parser always say where they are"
+    if not composer.lines:  # the value of an option, which may be a secret without its name
+        return Problem(composer.source, "", message)
+    if error.context_mark and error.context_mark.line != mark.line:
+        message += f" ({error.context} that begins in line {error.context_mark.line + 1})"
+    line = Mask().broken_line(re.split(f"[{_LINE_BREAKS}]", text[mark.index - mark.column :])[0])
+    before, after = escaped(line[: mark.column][-_EXCERPT:]), escaped(line[mark.column :][:_EXCERPT])
+    excerpt = (before + after, " " * len(before) + "^") if line.strip() else ()
+    return Problem(composer.where(mark), "", message, excerpt)
 
 
 _INTEGER = re.compile(r"[-+]?[0-9]+(_[0-9]+)*")

@@ -155,11 +155,14 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     "a word": ("hello", ["s.yaml:1:1: a scenario is a mapping of fields, this is 'hello'"]),
     "no YAML": (
         "name: [a\nmode: async\n",
-        ["s.yaml:1: close the [ in line 1 with ]"],
+        [
+            "s.yaml:2:5: not valid YAML: expected ',' or ']', but got ':' "
+            "(while parsing a flow sequence that begins in line 1)\n    mode: async\n        ^"
+        ],
     ),
     "a tab": (
         "name: x\nmode:\n\t- a\n",
-        ["s.yaml:3: replace each tab in line 3 with spaces"],
+        ["s.yaml:3:1: not valid YAML: found character '\\t' that cannot start any token\n    \\t- a\n    ^"],
     ),
     "a control character": ("name: a\x01b\n", ["s.yaml:1: a character that YAML does not allow: 0x0001"]),
     "two documents": (
@@ -557,7 +560,7 @@ SET_WRONG = {
         "--set settings.kk=1: settings.kk: unknown setting; did you mean 'k'? allowed: failover, k"
     ],
     "settings.k=3": ["--set settings.k=3: settings.k: needs 4 nodes, there are 3"],
-    "nodes=[": ["--set nodes=[: close the [ in the value with ]"],
+    "nodes=[": ["--set nodes=[: not valid YAML: expected the node content, but found '<stream end>'"],
 }
 
 

@@ -20,7 +20,7 @@ PYTEST := pytest --numprocesses $(WORKERS)
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: install verify test test-quick test-long test-newest test-sanitized test-vm docs databases grouping mutation \
-	schemas constraints vm clean
+	teeth schemas constraints vm clean
 
 install:
 	@.ci/host run
@@ -81,6 +81,10 @@ databases: install-databases
 # How well the findings of each planted bug fall into one group (docs/causes.md): ARGS="BUG BUG".
 grouping: install-test
 	@$(RUN) tests.detection.grouping runs/grouping $(ARGS)
+
+# Runs the self-test, and writes its table into docs/teeth.md: ARGS="--machines local".
+teeth: install
+	set -o pipefail; $(RUN) harness selftest --json $(ARGS) | $(VENV)/bin/python tests/support/teeth_table.py docs/teeth.md
 
 # Mutation testing of the checkers: ARGS="--minutes 60 --only transactions".
 mutation: install-test

@@ -17,7 +17,7 @@ from harness.cli.display import Coloured, Display, print_json
 from harness.cli.options import COUNT, SECONDS
 from harness.errors import UsageError
 from harness.scenario.scenario import SIMULATED
-from harness.search import aims, executors, tables
+from harness.search import aims, executors
 from harness.search.machines import SearchMachines
 from harness.search.selftest import SELFTEST_FILE, Hunt, Hunter, HuntWatcher, SelfTest, SelfTestLimits
 from harness.search.shrink import describe_size
@@ -51,7 +51,6 @@ _HEADLINES = {
 @click.option(
     "--blind", multiple=True, metavar="CHECKER", help="Ignore this checker's findings (repeatable)."
 )
-@click.option("--table", type=options.FILE, help="Write a Markdown table into this file.")
 @options.results
 @options.as_json
 def command(
@@ -60,7 +59,6 @@ def command(
     machines: str,
     jobs: int | None,
     blind: tuple[str, ...],
-    table: Path | None,
     results: Path,
     as_json: bool,
     **given: Any,
@@ -68,8 +66,6 @@ def command(
     bugs = [aims.of(name) for name in dict.fromkeys(names)] or list(aims.bugs().values())
     for checker in blind:
         aims.one_of(checker, plugins.installed("acked.checkers"), "--blind")
-    if table is not None and not table.resolve().parent.is_dir():
-        raise UsageError(f"--table {table}: there is no folder {table.parent}")
     if verification.runs_on_hosts(machines):
         raise UsageError(f"--machines {machines}: a self-test runs on sim, local or vagrant machines")
     if verification.is_exclusive(machines):
@@ -91,22 +87,14 @@ def command(
         hunter = Hunter(workers, limits, _Progress(display), where, blind, stop)
         with interrupts.blocking(), display:
             result = hunter.run(bugs)
-    notes = []
-    if table is not None and stop():
-        notes.append(f"{table} is left as it was")
-    elif table is not None:
-        text = table.read_text(encoding="utf-8") if table.exists() else ""
-        files.write(table, tables.placed(text, machines, tables.table(result)).encode())
     files.write_json(folder / SELFTEST_FILE, result)
     steps.record_end(folder)
-    if on_disk:
-        notes.append(f"violated runs are kept in {folder}")
     if as_json:
         print_json(result)
     else:
         _show(display, result)
-        for note in notes:
-            display.say(note)
+        if on_disk:
+            display.say(f"violated runs are kept in {folder}")
     return exit_code(result.verdict, interrupted=result.interrupted)
 
 

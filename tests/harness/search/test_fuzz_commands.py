@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from stand_ins import Here
-from test_executors import until
+from waiting import wait_until
 
 from harness.cli import command_line, steps
 from harness.record.recording import Recording
@@ -199,16 +199,15 @@ def test_a_mistake_is_told_with_64(acked: Acked, args: tuple[str, ...], message:
 
 
 def test_selftest_ends_with_1_unless_all_is_found_and_the_rest_silent(
-    acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     options = ("selftest", "--bug", "ack-before-local-flush", "--bug-seeds", "3", "--seeds", "3")
     answer(monkeypatch, lambda seed: {})
     assert acked(*options)[0] == 1
     answer(monkeypatch, lambda seed: LOST)
-    code, out, _ = acked(*options, "--table", str(tmp_path / "teeth.md"), "--json")
+    code, out, _ = acked(*options, "--json")
     told = json.loads(out)
     assert (code, told["found"], told["passed"]) == (1, 1, False)
-    assert "| `ack-before-local-flush` | 1 |" in (tmp_path / "teeth.md").read_text()
     answer(monkeypatch, lambda seed: {"verdict": Verdict.ERROR})
     assert acked(*options)[0] == 3
     answer(monkeypatch, lambda seed: LOST)
@@ -217,17 +216,13 @@ def test_selftest_ends_with_1_unless_all_is_found_and_the_rest_silent(
     assert not json.loads(out)["interrupted"]
 
 
-def test_an_interrupted_selftest_leaves_the_table_as_it_was(
-    acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    table = tmp_path / "teeth.md"
-    table.write_text("good\n")
+def test_an_interrupted_selftest_has_not_failed(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
     answer(monkeypatch, lambda seed: {})
     interrupts = Interrupts()
     interrupts.stop.set()
     monkeypatch.setattr(steps, "catch_signals", lambda: interrupts)
-    code, out, _ = acked("selftest", "--table", str(table))
-    assert (code, table.read_text()) == (130, "good\n")
+    code, out, _ = acked("selftest")
+    assert code == 130
     assert "INTERRUPTED: 0 of " in out
     assert "FAILED" not in out
 
@@ -301,7 +296,7 @@ def test_a_signal_stops_a_search_in_good_order(tmp_path: Path, number: signal.Si
     told = json.loads(out)
     assert (process.returncode, told["interrupted"], told["errors"]) == (130, True, [])
     assert told["seeds"] == len((tmp_path / "runs/latest/outcomes.jsonl").read_text().splitlines())
-    until(lambda: not session(process.pid), "processes are left")
+    wait_until(lambda: not session(process.pid), "processes are left")
 
 
 def session(leader: int) -> list[str]:

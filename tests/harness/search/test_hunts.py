@@ -4,12 +4,13 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
+import teeth_table
 from msgspec.structs import replace
 from stand_ins import LOST, Here, Watching
 
 from harness.api.planted_bug import Bug
-from harness.search import tables
 from harness.search.attempts import Try
 from harness.search.machines import SearchMachines
 from harness.search.selftest import CANARY, HOPELESS, Hunter, SelfTest, SelfTestLimits, SkippedBug
@@ -162,7 +163,7 @@ def test_the_table_tells_what_was_not_found() -> None:
     result = carried_out(right)
     lost = replace(result.bugs[1], seed=None, checker=None, faults=None, operations=None)
     waiting = SkippedBug(name="three", way=2, summary="three is wrong.", fault="flaky")
-    lines = tables.table(replace(result, bugs=(result.bugs[0], lost), waiting=(waiting,))).splitlines()
+    lines = teeth_table.table(replace(result, bugs=(result.bugs[0], lost), waiting=(waiting,))).splitlines()
     assert lines[2].startswith("| `one` | 1 | one is wrong. | durability | 3 |")
     assert lines[2].endswith("| 0 | 3 |")
     assert "**not found**" in lines[3]
@@ -180,13 +181,27 @@ def test_a_table_takes_its_own_place_in_a_document() -> None:
         "# Teeth\n<!-- acked selftest --machines sim -->\nold\n<!-- end -->\nbetween\n"
         "<!-- acked selftest --machines local -->\n<!-- end -->\nafter\n"
     )
-    once = tables.placed(text, "sim", "S\n")
-    twice = tables.placed(tables.placed(once, "local", "other\n"), "local", "L\n")
+    once = teeth_table.placed(text, "sim", "S\n")
+    twice = teeth_table.placed(teeth_table.placed(once, "local", "other\n"), "local", "L\n")
     assert "old" not in twice and "other" not in twice
     assert twice.split("between")[0].count("S\n") == 1
     assert twice.split("between")[1].count("L\n") == 1
     assert twice.startswith("# Teeth\n") and twice.endswith("<!-- end -->\nafter\n")
-    assert tables.placed(twice, "ssh", "R\n") == "R\n"
+    assert (
+        teeth_table.placed(twice, "ssh", "R\n")
+        == f"{twice}<!-- acked selftest --machines ssh -->\n\nR\n\n<!-- end -->\n"
+    )
+
+
+def test_only_a_complete_result_is_written_into_the_page(tmp_path: Path) -> None:
+    page, result = tmp_path / "teeth.md", carried_out(right)
+    page.write_text("good\n")
+    for printed in (replace(result, interrupted=True), {"error": "no such bug"}):
+        with pytest.raises(SystemExit, match="left as it was"):
+            teeth_table.write(page, msgspec.json.encode(printed))
+    assert page.read_text() == "good\n"
+    teeth_table.write(page, msgspec.json.encode(result))
+    assert "| `one` | 1 |" in page.read_text()
 
 
 def test_a_bug_that_waits_for_a_fault_is_not_hunted_with_real_processes(tmp_path: Path) -> None:

@@ -1,6 +1,13 @@
-"""The result of a self-test as a Markdown table, for `acked selftest --table`."""
+"""Writes the result of a self-test into docs/teeth.md, for `make teeth`.
 
+acked selftest --json | python tests/support/teeth_table.py PAGE
+"""
+
+import sys
 from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
 
 from harness.search.selftest import SelfTest
 from harness.text import plural
@@ -12,6 +19,17 @@ _HEAD = (
 _END = "<!-- end -->"
 
 
+def write(page: Path, printed: bytes) -> None:
+    """Put the table into the page. Exits with a message if the self-test did not print a complete result."""
+    try:
+        result = msgspec.json.decode(printed, type=SelfTest)
+    except msgspec.DecodeError:
+        sys.exit(f"the self-test gave no result, so {page} is left as it was")
+    if result.interrupted:
+        sys.exit(f"the self-test was interrupted, so {page} is left as it was")
+    page.write_text(placed(page.read_text("utf-8"), result.machines, table(result)), "utf-8")
+
+
 def table(result: SelfTest) -> str:
     """Return the table of the bugs, followed by the results of the canary and the correct store."""
     return "\n".join((*_HEAD, *_rows(result), "", *_summary(result))) + "\n"
@@ -21,12 +39,12 @@ def placed(text: str, kind: str, content: str) -> str:
     """Insert `content` into a document, and return the new text.
 
     The content replaces the text between the lines `<!-- acked selftest --machines KIND -->` and `<!-- end -->`.
-    If the document lacks these lines, the content replaces the whole document.
+    If the document lacks these lines, the content is added at its end, between such lines.
     """
     begin = f"<!-- acked selftest --machines {kind} -->"
-    before, found, rest = text.partition(begin)
-    _, end, after = rest.partition(_END)
-    return f"{before}{begin}\n\n{content}\n{_END}{after}" if found and end else content
+    before, _, rest = text.partition(begin)
+    after = rest.partition(_END)[2] or "\n"
+    return f"{before}{begin}\n\n{content}\n{_END}{after}"
 
 
 def _rows(result: SelfTest) -> Iterator[str]:
@@ -53,3 +71,7 @@ def _summary(result: SelfTest) -> Iterator[str]:
             f"The correct store: {accused} in {plural(silence.seeds, 'run')} of {silence.run_s:.0f} s together; "
             f"{silence.holds} held, {silence.inconclusive} were inconclusive, {len(silence.errors)} failed."
         )
+
+
+if __name__ == "__main__":
+    write(Path(sys.argv[1]), sys.stdin.buffer.read())

@@ -12,7 +12,7 @@ class BaseFault:
     """A fault that takes no options, aims at the primary, and has all its evidence when it strikes."""
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options)
+        Options.read(options)
 
     def target(self) -> str | None:
         return "primary"

@@ -2,7 +2,9 @@
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from faults.base import BaseFault, able
 from harness.api import (
@@ -27,6 +29,17 @@ def _strike(draws: Draws, nodes: int) -> Strike:
     return Strike(target=draws.choice(ONE), options={"ppm": draws.choice((-30_000, 30_000))})
 
 
+class _DriftOptions(Options, frozen=True):
+    ppm: Annotated[
+        int,
+        Meta(
+            ge=-900_000,
+            le=900_000,
+            description="by how many millionths the clocks run too fast; below 0: too slow",
+        ),
+    ] = 20_000
+
+
 class ClockDrift(BaseFault):
     """Lets all clocks of the targets run too fast or too slow, the monotonic ones and all timers too."""
 
@@ -42,11 +55,9 @@ class ClockDrift(BaseFault):
     )
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options, {"ppm": "by how many millionths the clocks run too fast; below 0: too slow"})
-        ppm = options.get("ppm", 20_000)
-        if not isinstance(ppm, int) or isinstance(ppm, bool) or not 0 < abs(ppm) <= 900_000:
-            raise SettingError("ppm", f"ppm is a whole number from -900000 to 900000, but not 0, not {ppm!r}")
-        self._ppm = ppm
+        self._ppm = _DriftOptions.read(options).ppm
+        if not self._ppm:
+            raise SettingError("ppm", "ppm cannot be 0: the clocks would not drift")
         self._begun: set[str] = set()
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
@@ -73,6 +84,12 @@ class ClockDrift(BaseFault):
         return proof
 
 
+class _JumpOptions(Options, frozen=True):
+    by_s: Annotated[
+        float, Meta(ge=-1e8, le=1e8, description="by how many seconds the clocks jump forward; below 0: back")
+    ] = 3600
+
+
 class ClockJump(BaseFault):
     """Sets the wall clocks of the targets forward or back, and at the heal by as much the other way."""
 
@@ -88,12 +105,9 @@ class ClockJump(BaseFault):
     )
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options, {"by_s": "by how many seconds the clocks jump forward; below 0: back"})
-        by_s = options.get("by_s", 3600)
-        if not isinstance(by_s, int | float) or isinstance(by_s, bool) or not 0.001 <= abs(by_s) <= 1e8:
-            raise SettingError(
-                "by_s", f"by_s is a number of seconds, forward or (below 0) back, not {by_s!r}"
-            )
+        by_s = _JumpOptions.read(options).by_s
+        if abs(by_s) < 0.001:
+            raise SettingError("by_s", f"by_s is at least 0.001 seconds, forward or back, not {by_s!r}")
         self._by_ns = round(by_s * _NS)
         self._jumped: set[str] = set()
 

@@ -6,7 +6,9 @@ import os
 import signal
 import tempfile
 from collections.abc import Mapping
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from faults.base import BaseFault, able
 from harness import environment
@@ -16,6 +18,11 @@ from harness.tasks import cancel_and_wait
 
 _ASK_EVERY_S = 0.1
 _TAIL_BYTES = 4096
+
+
+class _Options(Options, frozen=True):
+    command: Annotated[list[str | int], Meta(description="the program and its arguments")]
+    within_s: Annotated[float, Meta(gt=0, lt=86_400, description="how long the failover may take")] = 120
 
 
 class FailoverCommand(BaseFault):
@@ -29,16 +36,11 @@ class FailoverCommand(BaseFault):
     effects = (Effect.FAILED_OVER,)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        meanings = {"command": "the program and its arguments", "within_s": "how long the failover may take"}
-        self._within_s = Options(options, meanings).number("within_s", 120, above=0, below=86_400)
-        command = options.get("command")
-        if (
-            not isinstance(command, list)
-            or not command
-            or any(type(word) not in (str, int) for word in command)
-        ):
+        read = _Options.read(options)
+        if not read.command:
             raise SettingError("command", "command is a list of words, such as [./failover.sh, db1]")
-        self._argv = [str(word) for word in command]
+        self._within_s = read.within_s
+        self._argv = [str(word) for word in read.command]
         self._outcome = "the command still runs"
         self._changed: str | None = None
         self._tasks: list[asyncio.Task[None]] = []

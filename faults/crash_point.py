@@ -1,13 +1,24 @@
 """Kills and power cuts that strike at a chosen step on the way to an acknowledgement."""
 
 from collections.abc import Collection, Mapping
-from typing import Any
+from typing import Annotated, Any
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from faults.base import able
 from harness.api import CrashPoints, Draws, Options, Point, SettingError, World
 from harness.api.planning import MANY, ONE, SOON_S, Strike
+
+
+class CrashOptions(Options, frozen=True):
+    """The options that name a step."""
+
+    at: Annotated[
+        Point | None,
+        Meta(description="strike at this step of the target's work, on local or simulated machines"),
+    ] = None
+    count: Annotated[int, Meta(ge=1, description="at which occurrence of the step")] = 1
+    within_s: Annotated[float, Meta(gt=0, lt=30, description="how long to wait for the step")] = 2.0
 
 
 class CrashPoint(Struct, frozen=True, kw_only=True):
@@ -28,20 +39,13 @@ class CrashPoint(Struct, frozen=True, kw_only=True):
         return f"{name} did not reach step {self.at} {self.count} times within {self.within_s:g} s"
 
 
-def read(options: Mapping[str, Any], **others: str) -> CrashPoint | None:
-    """Return the step that the options name; None if there is none. `others` are the fault's further options."""
-    meanings = {
-        "at": f"strike at this step of the target's work, on local or simulated machines: {', '.join(Point)}",
-        "count": "at which occurrence of the step",
-        "within_s": "how long to wait for the step",
-    }
-    given = Options(options, meanings | others)
-    count, within_s = given.whole("count", 1, least=1), given.number("within_s", 2.0, above=0, below=30)
-    if "at" not in options:
-        for name in sorted(options.keys() - others.keys()):
-            raise SettingError(name, f"{name} needs the option `at`, which names the step", tuple(Point))
-        return None
-    return CrashPoint(at=Point(given.choice("at", "", list(Point))), count=count, within_s=within_s)
+def read(options: Mapping[str, Any], checked: CrashOptions) -> CrashPoint | None:
+    """Return the step that a fault's `options` name, or None. `checked` is what `Options.read` made of them."""
+    if checked.at is not None:
+        return CrashPoint(at=checked.at, count=checked.count, within_s=checked.within_s)
+    for name in sorted(options.keys() & {"count", "within_s"}):
+        raise SettingError(name, f"{name} needs the option `at`, which names the step", tuple(Point))
+    return None
 
 
 def needs(point: CrashPoint | None) -> tuple[type, ...]:

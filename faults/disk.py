@@ -1,7 +1,9 @@
 """Faults of a whole disk: it is lost or detached, its bits flip, or its write cache is lost."""
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from faults.base import BaseFault, able, all_proofs
 from faults.downtime import Downtime, revive
@@ -36,7 +38,7 @@ class DiskLoss(BaseFault):
     in_matrix = Column(usual=True, place=4)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options)
+        Options.read(options)
         self._downtime = Downtime()
         self._begun: set[str] = set()
 
@@ -89,7 +91,7 @@ class DiskDetached(BaseFault):
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options)
+        Options.read(options)
         self._downtime = Downtime()
         self._detached: set[str] = set()
 
@@ -120,6 +122,10 @@ class DiskDetached(BaseFault):
         return await self._downtime.end(world, name)
 
 
+class _RotOptions(Options, frozen=True):
+    bits: Annotated[int, Meta(ge=1, description="how many bits flip")] = 1
+
+
 class BitRot(BaseFault):
     """Flips bits of durable data.
 
@@ -131,7 +137,7 @@ class BitRot(BaseFault):
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._bits = Options(options, {"bits": "how many bits flip"}).whole("bits", 1, least=1)
+        self._bits = _RotOptions.read(options).bits
         self._rotten: set[str] = set()
         self.effects = (Effect.BIT_FLIPPED if self._bits == 1 else Effect.DISK_DAMAGED,)
 
@@ -173,7 +179,7 @@ class CacheLoss(BaseFault):
 
     def __init__(self, options: Mapping[str, Any], *, lost_flushes: int = 0) -> None:
         if not lost_flushes:
-            Options(options)
+            Options.read(options)
         self._lost_flushes = lost_flushes
         self._downtime = Downtime()
         self._cached: set[str] = set()
@@ -214,6 +220,10 @@ class CacheLoss(BaseFault):
         return await self._downtime.end(world, name)
 
 
+class _LostFlushOptions(Options, frozen=True):
+    flushes: Annotated[int, Meta(ge=1, description="how many flushes are lost")] = 1
+
+
 class LostFlush(CacheLoss):
     """Gives the disks a write cache that lies. The heal cuts the power, which loses the last flushes.
 
@@ -224,12 +234,7 @@ class LostFlush(CacheLoss):
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        super().__init__(
-            options,
-            lost_flushes=Options(options, {"flushes": "how many flushes are lost"}).whole(
-                "flushes", 1, least=1
-            ),
-        )
+        super().__init__(options, lost_flushes=_LostFlushOptions.read(options).flushes)
 
     async def _start(self, world: World, name: str) -> Proof:
         await super()._start(world, name)

@@ -5,7 +5,9 @@ The disk counts how often the fault hit the system. Where possible, a probe also
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from faults.base import BaseFault, able, all_proofs
 from faults.downtime import Downtime, revive
@@ -173,6 +175,10 @@ def _strike_long(draws: Draws, nodes: int) -> Strike:
     return Strike(target=draws.choice(ONE), for_s=6.0)
 
 
+class _FullOptions(Options, frozen=True):
+    free_kb: Annotated[int, Meta(ge=0, description="how much room is left")] = 0
+
+
 class DiskFull(BrokenDisk):
     """Leaves no more room on the disks of the targets."""
 
@@ -182,13 +188,17 @@ class DiskFull(BrokenDisk):
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        free_kb = Options(options, {"free_kb": "how much room is left"}).whole("free_kb", 0)
+        free_kb = _FullOptions.read(options).free_kb
         super().__init__({}, amount=free_kb * 1024, shown_by=None if free_kb else lambda probe: probe.full)
 
 
 def _strike_slowly(draws: Draws, nodes: int) -> Strike:
     """Draw disks that are a little slow, or so much that a flush outlives leases and connections."""
     return Strike(target=draws.choice(ONE + MANY), options={"delay_ms": draws.choice((20, 100, 1000))})
+
+
+class _SlowOptions(Options, frozen=True):
+    delay_ms: Annotated[float, Meta(gt=0, lt=10_000, description="the extra time of each flush")] = 100
 
 
 class SlowDisk(BrokenDisk):
@@ -200,10 +210,7 @@ class SlowDisk(BrokenDisk):
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        delay_ms = Options(options, {"delay_ms": "the extra time of each flush"}).number(
-            "delay_ms", 100, above=0, below=10_000
-        )
-        delay_ns = round(delay_ms * _MS)
+        delay_ns = round(_SlowOptions.read(options).delay_ms * _MS)
         super().__init__({}, amount=delay_ns, shown_by=lambda probe: probe.took_ns >= delay_ns)
 
 

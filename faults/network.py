@@ -3,7 +3,9 @@
 import asyncio
 import itertools
 from collections.abc import Mapping
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from faults import probes, topology
 from faults.base import BaseFault, able
@@ -50,6 +52,15 @@ def _cut(shape: Shape, target: str | None = None, **options: str) -> Variant:
     return Variant(label=label, target=target, options={"shape": shape.value, **options})
 
 
+class _Options(Options, frozen=True):
+    shape: Annotated[Shape, Meta(description="who can still talk to whom")] = Shape.HALVES
+    seed: Annotated[int, Meta(ge=0, description="draws what the shape leaves open")] = 0
+    direction: Annotated[
+        Direction,
+        Meta(description="with the shape one-way: nobody hears a mute target, and a deaf one hears nobody"),
+    ] = Direction.MUTE
+
+
 class Partition(BaseFault):
     """Cuts links of the network, so that some nodes or clients cannot reach each other."""
 
@@ -75,17 +86,8 @@ class Partition(BaseFault):
     )
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(
-            options,
-            {
-                "shape": "who can still talk to whom",
-                "seed": "draws what the shape leaves open",
-                "direction": "with the shape one-way: nobody hears a mute target, and a deaf one hears nobody",
-            },
-        )
-        self._shape = Shape(read.choice("shape", Shape.HALVES, list(Shape)))
-        self._direction = Direction(read.choice("direction", Direction.MUTE, list(Direction)))
-        self._seed = read.whole("seed", 0)
+        read = _Options.read(options)
+        self._shape, self._direction, self._seed = read.shape, read.direction, read.seed
         if "direction" in options and self._shape is not Shape.ONE_WAY:
             raise SettingError("direction", f"direction is for the shape one-way, not for {self._shape}")
         self._links: frozenset[Link] = frozenset()

@@ -3,7 +3,9 @@
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from faults.base import BaseFault, able
 from harness.api import (
@@ -34,6 +36,10 @@ def _strike(draws: Draws, nodes: int) -> Strike:
     return Strike(target=target, options={"force": draws.chance(0.5)})
 
 
+class _PromoteOptions(Options, frozen=True):
+    force: Annotated[bool, Meta(description="override the system's refusals")] = False
+
+
 class Promote(BaseFault):
     """Makes the target the primary, as an operator would. The heal undoes nothing."""
 
@@ -41,7 +47,7 @@ class Promote(BaseFault):
     in_search = Drawn(strike=_strike, place=6, real=True, operated=True, aimless=True)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._force = Options(options, {"force": "override the system's refusals"}).flag("force", False)
+        self._force = _PromoteOptions.read(options).force
         self.effects = (Effect.PROMOTED, *((Effect.FORCED,) if self._force else ()))
 
     def target(self) -> str | None:
@@ -79,6 +85,11 @@ class Promote(BaseFault):
         return (Proof(what="a promotion is not undone", shown=True),)
 
 
+class _OperateOptions(Options, frozen=True):
+    method: Annotated[str, Meta(description="the name of the method")]
+    args: Annotated[Mapping[str, Any], Meta(description="its keyword arguments")] = {}
+
+
 class Operate(BaseFault):
     """Calls a method of the system once for each target, to do what an operator does.
 
@@ -89,9 +100,9 @@ class Operate(BaseFault):
     needs: tuple[type, ...] = ()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(options, {"method": "the name of the method", "args": "its keyword arguments"})
-        self._method = read.text("method")
-        self._args = read.mapping("args")
+        read = _OperateOptions.read(options)
+        self._method = read.method
+        self._args = read.args
 
     def bind(self, system: System) -> None:
         """Refuse a method that the system lacks, and arguments that the method does not take."""

@@ -7,7 +7,9 @@ the targets and the clients.
 import asyncio
 import itertools
 from collections.abc import Mapping
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from faults import probes
 from faults.base import BaseFault, able
@@ -33,7 +35,6 @@ from harness.text import plural
 
 _MS = 1_000_000
 _PROBES = 5
-_CLIENTS = {"clients": "include the links between the targets and the clients"}
 
 _DEFAULT = PacketFaults(
     delay_ns=20 * _MS, jitter_ns=20 * _MS, loss=0.02, duplicate=0.01, reorder=0.05
@@ -56,6 +57,21 @@ def _strike(draws: Draws, nodes: int) -> Strike:
     return Strike(target=draws.choice((*ONE, "all")), options=options)
 
 
+class _LinkOptions(Options, frozen=True):
+    clients: Annotated[bool, Meta(description="include the targets' links to the clients")] = False
+
+
+class _FlakyOptions(_LinkOptions, frozen=True):
+    delay_ms: Annotated[float, Meta(gt=0, lt=10_000, description="the delay of each packet")] = 0
+    jitter_ms: Annotated[
+        float, Meta(gt=0, lt=10_000, description="a further random delay of up to this much")
+    ] = 0
+    loss: Annotated[float, Meta(ge=0, lt=1, description="the share of packets that are dropped")] = 0.0
+    duplicate: Annotated[float, Meta(ge=0, lt=1, description="the share of packets that arrive twice")] = 0.0
+    reorder: Annotated[float, Meta(ge=0, lt=1, description="the share of packets that are overtaken")] = 0.0
+    rate_kbps: Annotated[int, Meta(ge=0, description="the bandwidth; 0: no limit")] = 0
+
+
 class Flaky(BaseFault):
     """Delays, drops, duplicates, reorders and throttles packets.
 
@@ -74,26 +90,15 @@ class Flaky(BaseFault):
     )
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(
-            options,
-            {
-                "delay_ms": "the delay of each packet",
-                "jitter_ms": "a further random delay of up to this much",
-                "loss": "the share of packets that are dropped",
-                "duplicate": "the share of packets that arrive twice",
-                "reorder": "the share of packets that are overtaken",
-                "rate_kbps": "the bandwidth; 0: no limit",
-                **_CLIENTS,
-            },
-        )
-        self._clients = read.flag("clients", False)
+        read = _FlakyOptions.read(options)
+        self._clients = read.clients
         given = PacketFaults(
-            delay_ns=_ns(read, options, "delay_ms"),
-            jitter_ns=_ns(read, options, "jitter_ms"),
-            loss=read.share("loss", 0.0),
-            duplicate=read.share("duplicate", 0.0),
-            reorder=read.share("reorder", 0.0),
-            bytes_per_s=read.whole("rate_kbps", 0) * 125,
+            delay_ns=round(read.delay_ms * _MS),
+            jitter_ns=round(read.jitter_ms * _MS),
+            loss=read.loss,
+            duplicate=read.duplicate,
+            reorder=read.reorder,
+            bytes_per_s=read.rate_kbps * 125,
         )
         self._faults = _DEFAULT if options.keys() <= {"clients"} else given
         self._links: tuple[Link, ...] = ()
@@ -158,17 +163,24 @@ class Flaky(BaseFault):
         return ()
 
 
-def _ns(read: Options, options: Mapping[str, Any], name: str) -> int:
-    """Return a time of up to ten seconds; 0 if it is not given."""
-    return round(read.number(name, 0, above=0, below=10_000) * _MS) if name in options else 0
-
-
 def _draw_clog(draws: Draws, nodes: int) -> Strike:
     """Draw a clog of one node, or of several, one after the other."""
     if draws.chance(0.5):
         return Strike(target=draws.choice(ONE))
     options = {"swizzle_ms": draws.choice((20, 100, 300)), "seed": draws.below(1000)}
     return Strike(target=draws.choice(MANY), options=options)
+
+
+class _ClogOptions(_LinkOptions, frozen=True):
+    swizzle_ms: Annotated[
+        float,
+        Meta(
+            gt=0,
+            lt=2000,
+            description="clog the targets one by one, this far apart, and release them in another order",
+        ),
+    ] = 0
+    seed: Annotated[int, Meta(ge=0, description="draws both orders")] = 0
 
 
 class Clog(BaseFault):
@@ -182,19 +194,10 @@ class Clog(BaseFault):
     in_search = Drawn(strike=_draw_clog, place=8)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(
-            options,
-            {
-                **_CLIENTS,
-                "swizzle_ms": "clog the targets one by one, this far apart, and release them in another order",
-                "seed": "draws both orders",
-            },
-        )
-        self._clients = read.flag("clients", False)
-        self._pause_s = 0.0
-        if "swizzle_ms" in options:
-            self._pause_s = read.number("swizzle_ms", 0, above=0, below=2000) / 1000
-        self._seed = read.whole("seed", 0)
+        read = _ClogOptions.read(options)
+        self._clients = read.clients
+        self._pause_s = read.swizzle_ms / 1000
+        self._seed = read.seed
         self._links: tuple[Link, ...] = ()
         self._before: dict[Link, int] = {}
 
@@ -256,7 +259,7 @@ class Reset(BaseFault):
     in_search = Drawn(place=9)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._clients = Options(options, _CLIENTS).flag("clients", False)
+        self._clients = _LinkOptions.read(options).clients
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         cluster = able(world.cluster, ResetsConnections)

@@ -28,7 +28,7 @@ class PowerCut(BaseFault):
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=3)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._point = crash_point.read(options)
+        self._point = crash_point.read(options, crash_point.CrashOptions.read(options))
         self.needs: tuple[type, ...] = (PowerControl, *crash_point.needs(self._point))
         self._downtime = Downtime()
         self._cut: set[str] = set()
@@ -104,7 +104,7 @@ class KernelPanic(PowerCut):
     in_matrix = Column(variants=PowerCut.in_matrix.variants)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options)
+        Options.read(options)
         super().__init__({})
         self.needs = (OwnKernel,)
 

@@ -2,7 +2,9 @@
 
 import asyncio
 from collections.abc import Collection, Mapping
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from faults import crash_point
 from faults.base import BaseFault, able, all_proofs
@@ -39,6 +41,10 @@ class _ProcessFault(BaseFault):
         return bool(await world.machine(name).alive())
 
 
+class _KillOptions(crash_point.CrashOptions, frozen=True):
+    process: Annotated[str, Meta(description="kill only the processes of this name")] = ""
+
+
 class Kill(_ProcessFault):
     """Kills every process of the targets at once. The heal starts the system again.
 
@@ -51,8 +57,8 @@ class Kill(_ProcessFault):
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=1)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._point = crash_point.read(options, process="kill only the processes of this name")
-        self._process = Options(options, tuple(options)).text("process", "")
+        read = _KillOptions.read(options)
+        self._point, self._process = crash_point.read(options, read), read.process
         if self._process and self._point:
             raise SettingError("process", "a crash at a step kills all processes: leave out process or at")
         self.needs: tuple[type, ...] = (Killable, *crash_point.needs(self._point))
@@ -128,7 +134,7 @@ class Pause(_ProcessFault):
     in_matrix = Column(usual=True, place=2)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options)
+        Options.read(options)
         self._downtime = Downtime()
         self._stopped: dict[str, frozenset[int]] = {}
 
@@ -175,6 +181,15 @@ def _strike_slowly(draws: Draws, nodes: int) -> Strike:
     return Strike(target=draws.choice(ONE + MANY), options={"share": draws.choice((0.5, 0.8))})
 
 
+class _SlowOptions(Options, frozen=True):
+    share: Annotated[
+        float, Meta(gt=0.05, lt=0.95, description="the part of the time in which they are stopped")
+    ] = 0.5
+    period_s: Annotated[float, Meta(gt=0.01, lt=_LONGEST_PERIOD_S, description="the length of one cycle")] = (
+        0.2
+    )
+
+
 class Slow(_ProcessFault):
     """Slows the targets down by stopping and continuing their processes, like a busy or swapping host."""
 
@@ -184,15 +199,8 @@ class Slow(_ProcessFault):
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(
-            options,
-            {
-                "share": "the part of the time in which they are stopped",
-                "period_s": "the length of one cycle",
-            },
-        )
-        self._share = read.number("share", 0.5, above=0.05, below=0.95)
-        self._period_s = read.number("period_s", 0.2, above=0.01, below=_LONGEST_PERIOD_S)
+        read = _SlowOptions.read(options)
+        self._share, self._period_s = read.share, read.period_s
         self._slowed: dict[str, _StopAndGo] = {}
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:

@@ -5,9 +5,10 @@ alike.
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Annotated, Any
 
 import numpy as np
+from msgspec import Meta
 
 from checkers.evidence.text import at, seconds
 from checkers.histories.text import quantiles_s
@@ -27,6 +28,18 @@ from harness.history.history import OK
 YEAR_S = 3.2e7
 
 
+class _Options(Options, frozen=True):
+    at_least: Annotated[
+        float, Meta(ge=0, lt=1, description="the share of operations that must be acknowledged")
+    ] = 0.0
+    longest_gap_s: (
+        Annotated[
+            float, Meta(gt=0, lt=YEAR_S, description="the longest allowed time without an acknowledgement")
+        ]
+        | None
+    ) = None
+
+
 class Availability:
     """Measures acknowledgements, and checks the bounds that the options set. O(n log n)."""
 
@@ -35,17 +48,8 @@ class Availability:
     descriptive = True
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(
-            options,
-            {
-                "at_least": "the share of operations that must be acknowledged",
-                "longest_gap_s": "the longest allowed time without an acknowledgement",
-            },
-        )
-        self._at_least = read.share("at_least", 0.0)
-        self._longest_s = (
-            read.number("longest_gap_s", 1.0, above=0, below=YEAR_S) if "longest_gap_s" in options else None
-        )
+        read = _Options.read(options)
+        self._at_least, self._longest_s = read.at_least, read.longest_gap_s
 
     def fits(self, evidence: BareHistory) -> bool:
         history = evidence.history

@@ -8,10 +8,10 @@ option `negative` allows negative balances.
 """
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Annotated, Any
 
 import numpy as np
-from msgspec import Struct
+from msgspec import Meta, Struct
 from numpy.typing import NDArray
 
 from checkers.arrays import Ints, Mask
@@ -36,6 +36,11 @@ class Balances(Struct, frozen=True, kw_only=True):
     """The read shows other accounts than most reads, or a balance that is no integer."""
 
 
+class _Options(Options, frozen=True):
+    total: Annotated[int, Meta(ge=0, description="the sum of all balances")] | None = None
+    negative: Annotated[bool, Meta(description="allow balances below 0")] = False
+
+
 class Bank:
     """Checks that money is conserved. O(balances shown)."""
 
@@ -43,9 +48,8 @@ class Bank:
     accepts = (BareHistory,)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(options, {"total": "the sum of all balances", "negative": "allow balances below 0"})
-        self._total = read.whole("total", 0) if "total" in options else None
-        self._negative = read.flag("negative", False)
+        read = _Options.read(options)
+        self._total, self._negative = read.total, read.negative
 
     def fits(self, evidence: BareHistory) -> bool:
         history = evidence.history

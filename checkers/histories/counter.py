@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from checkers.arrays import Ints, Mask
 from checkers.histories.calls import MalformedOperationError
-from checkers.histories.initial import START_OPTION, InitialValues
+from checkers.histories.initial import InitialValues, StartOptions
 from checkers.histories.objects import by_object, objects
 from checkers.histories.recognized import access
 from checkers.histories.text import EXAMPLES, describe, first_case, shown, with_examples
@@ -33,7 +33,6 @@ from harness.api import (
     CheckResult,
     Finding,
     Operation,
-    Options,
     Verdict,
     doubt,
     result_of,
@@ -85,8 +84,7 @@ class CounterBounds:
     levels = LINEARIZABLE
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options, START_OPTION)
-        self._start = InitialValues(self.name, options)
+        self._start = InitialValues(self.name, StartOptions.read(options))
 
     def fits(self, evidence: BareHistory) -> bool:
         history = evidence.history

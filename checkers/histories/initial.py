@@ -1,28 +1,38 @@
 """The initial values of objects that were filled before the test."""
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Annotated, Any
 
+from msgspec import Meta
 from msgspec.structs import replace
 
 from checkers.histories.objects import NO_CELL, Keyed, keyed, objects
 from checkers.linearizability.columns import freeze
 from checkers.linearizability.models.formatting import option_key, spelled
-from harness.api import Operation, Outcome, SettingError
+from harness.api import Operation, Options, Outcome, SettingError
 from harness.history.history import History, joined
-
-START_OPTION = {"start": "what the objects held before the test: one value, or a mapping from keys to values"}
 
 BEFORE = -1
 """The time, the process and the id of an operation that stands for initial contents."""
 
 
+class StartOptions(Options, frozen=True):
+    """The options of a checker whose objects may have been filled before the test."""
+
+    start: Annotated[
+        Any,
+        Meta(
+            description="what the objects held before the test: one value, or a mapping from keys to values"
+        ),
+    ] = None
+
+
 class InitialValues:
     """A checker's option `start`: one value for all objects, or a mapping from keys to values."""
 
-    def __init__(self, checker: str, options: Mapping[str, Any]) -> None:
+    def __init__(self, checker: str, options: StartOptions) -> None:
         self._field = f"set {checker}.start"
-        self.given = options.get("start")
+        self.given = options.start
 
     def of(self, key: Any) -> Any:
         """Return the initial value of a key's object, or None if the option gives none."""

@@ -6,16 +6,16 @@ for that package, and turns its answer into a `CheckResult`.
 
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Any, ClassVar
+from typing import Annotated, Any, ClassVar
 
 import numpy as np
-from msgspec import Struct
+from msgspec import Meta, Struct
 from numpy.typing import NDArray
 
 from checkers.arrays import Ints, Mask
 from checkers.evidence.involved import connected
 from checkers.evidence.keys import list_transactions, why_not_ordered
-from checkers.histories.initial import START_OPTION
+from checkers.histories.initial import StartOptions
 from checkers.histories.micro import APPEND, READ, WRITE
 from checkers.histories.transactions import MicroOps, has_micro_ops, micro_ops
 from checkers.transactions import (
@@ -33,7 +33,7 @@ from checkers.transactions import READ as READS
 from checkers.transactions import WRITE as WRITES
 from checkers.transactions.components import available
 from checkers.transactions.findings import findings, summary
-from harness.api import BareHistory, CheckResult, Options, RecordedRun, SettingError, Verdict, not_judged
+from harness.api import BareHistory, CheckResult, RecordedRun, SettingError, Verdict, not_judged
 from harness.api.checker import LINEARIZABLE
 from harness.history.columns.identity import identified
 from harness.history.columns.values import Kind, Values, frozen, spanned
@@ -42,7 +42,6 @@ from harness.history.history import INFO, OK, History
 _CHUNK = 1 << 14
 """The number of spans examined at once."""
 
-START = "start"
 """The option that gives the contents from before the test."""
 
 
@@ -84,11 +83,22 @@ class ListAppendIsolation(_Isolation):
     writes = APPEND
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options(options, START_OPTION)
-        self.start = options.get(START)
+        self.start = StartOptions.read(options).start
         lists = self.start.values() if isinstance(self.start, Mapping) else (self.start or [],)
         if not all(isinstance(each, list) for each in lists):
-            raise SettingError(START, f"start is a list, or a list for each key, not {self.start!r}")
+            raise SettingError("start", f"start is a list, or a list for each key, not {self.start!r}")
+
+
+class _RegisterOptions(StartOptions, frozen=True):
+    wfr_keys: Annotated[
+        bool, Meta(description="assume that a transaction's write follows the version that it read")
+    ] = False
+    sequential_keys: Annotated[
+        bool, Meta(description="assume that each client sees a register's versions in order")
+    ] = False
+    linearizable_keys: Annotated[
+        bool, Meta(description="assume that all clients see a register's versions in real-time order")
+    ] = False
 
 
 class RwRegisterIsolation(_Isolation):
@@ -98,17 +108,9 @@ class RwRegisterIsolation(_Isolation):
     writes = WRITE
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(
-            options,
-            {
-                **START_OPTION,
-                "wfr_keys": "assume that a transaction's write follows the version that it read",
-                "sequential_keys": "assume that each client sees a register's versions in order",
-                "linearizable_keys": "assume that all clients see a register's versions in real-time order",
-            },
-        )
-        self.start = options.get(START)
-        self.infer = Inferences(**{name: read.flag(name, False) for name in Inferences.__struct_fields__})
+        read = _RegisterOptions.read(options)
+        self.start = read.start
+        self.infer = Inferences(**{name: getattr(read, name) for name in Inferences.__struct_fields__})
 
 
 class RunTransactions:

@@ -7,9 +7,10 @@ judged only if its contract promises linearizable reads under the faults that ha
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
-from typing import Any
+from typing import Annotated, Any
 
 import numpy as np
+from msgspec import Meta
 
 from checkers.evidence.involved import connected
 from checkers.evidence.keys import calls_by_model, keys, why_not_ordered
@@ -21,7 +22,7 @@ from checkers.histories.calls import (
     registers,
     whole_calls,
 )
-from checkers.histories.initial import START_OPTION, InitialValues
+from checkers.histories.initial import InitialValues, StartOptions
 from checkers.histories.locks import ambiguous, owned_calls
 from checkers.histories.origins import origins
 from checkers.histories.recognized import model_for
@@ -37,7 +38,6 @@ from harness.api import (
     BareHistory,
     CheckResult,
     Evidence,
-    Options,
     RecordedRun,
     Request,
     SettingError,
@@ -62,6 +62,24 @@ SEARCH_MB = 2_000
 LOCKS = (Mutex.name, ReentrantMutex.name)
 
 
+class _Options(StartOptions, frozen=True):
+    explain_s: Annotated[
+        float,
+        Meta(
+            gt=0,
+            lt=86_400,
+            description="the CPU time in which to find the fewest operations that prove the violations",
+        ),
+    ] = EXPLAIN_S
+    failed_cas: Annotated[
+        bool,
+        Meta(description="a compare-and-set that failed without an error proves that the value differed"),
+    ] = False
+    orders: Annotated[
+        bool, Meta(description="also certify a pass, with an order of each object's operations")
+    ] = False
+
+
 class Linearizable:
     """Checks that each object behaves as if every operation happened at one instant.
 
@@ -76,19 +94,9 @@ class Linearizable:
     history_options = ("explain_s", "failed_cas", "orders", "start")
 
     def __init__(self, options: Mapping[str, Any] = {}) -> None:
-        read = Options(
-            options,
-            {
-                "explain_s": "the CPU time in which to find the fewest operations that prove the violations",
-                "failed_cas": "a compare-and-set that failed without an error proves that the value differed",
-                "orders": "also certify a pass, with an order of each object's operations",
-                **START_OPTION,
-            },
-        )
-        self._failed_cas = read.flag("failed_cas", False)
-        self._explain_s = read.number("explain_s", EXPLAIN_S, above=0, below=86_400)
-        self._orders = read.flag("orders", False)
-        self._start = InitialValues(self.name, options)
+        read = _Options.read(options)
+        self._failed_cas, self._explain_s, self._orders = read.failed_cas, read.explain_s, read.orders
+        self._start = InitialValues(self.name, read)
 
     def fits(self, evidence: Evidence) -> bool:
         return isinstance(evidence, RecordedRun) or model_for(evidence.history) is not None

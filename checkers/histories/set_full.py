@@ -21,17 +21,17 @@ And it reports a loss even if the missing read overlaps a read that shows the el
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Annotated, Any
 
 import numpy as np
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from checkers.arrays import Ints, Mask
 from checkers.histories.elements import NEVER, Elements, SetIndex, SetRead, index_sets
-from checkers.histories.initial import START_OPTION, InitialValues
+from checkers.histories.initial import InitialValues, StartOptions
 from checkers.histories.recognized import access
 from checkers.histories.text import describe, first_case, moment, quantiles_s, shown, with_examples
-from harness.api import BareHistory, CheckResult, Finding, Options, Verdict, doubt, result_of
+from harness.api import BareHistory, CheckResult, Finding, Verdict, doubt, result_of
 from harness.api.checker import LINEARIZABLE
 from harness.text import plural, share_of
 
@@ -80,6 +80,10 @@ class _Fates(Struct, frozen=True, kw_only=True):
     """The rows of a set's last reads, if each misses an element and no element is lost for certain."""
 
 
+class _Options(StartOptions, frozen=True):
+    linearizable: Annotated[bool, Meta(description="a stale read is a violation, too")] = False
+
+
 class SetFull:
     """Checks that sets keep their elements. Each read costs O(elements added before its end)."""
 
@@ -88,9 +92,9 @@ class SetFull:
     levels = LINEARIZABLE
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        meanings = {"linearizable": "a stale read is a violation, too", **START_OPTION}
-        self._linearizable = Options(options, meanings).flag("linearizable", False)
-        self._start = InitialValues(self.name, options)
+        read = _Options.read(options)
+        self._linearizable = read.linearizable
+        self._start = InitialValues(self.name, read)
 
     def fits(self, evidence: BareHistory) -> bool:
         history = evidence.history

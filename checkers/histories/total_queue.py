@@ -11,18 +11,18 @@ client emptied are inconclusive, too. Jepsen's total-queue checker calls both lo
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Annotated, Any
 
 import numpy as np
-from msgspec import Struct
+from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from checkers.arrays import Ints, Mask
 from checkers.histories.elements import NEVER
-from checkers.histories.initial import START_OPTION, InitialValues
+from checkers.histories.initial import InitialValues, StartOptions
 from checkers.histories.objects import NO_CELL, Objects, objects
 from checkers.histories.text import describe, first_case, shown, with_examples
-from harness.api import BareHistory, CheckResult, Finding, Options, Verdict, doubt, result_of
+from harness.api import BareHistory, CheckResult, Finding, Verdict, doubt, result_of
 from harness.history.columns.identity import identified, paired
 from harness.history.columns.values import Kind, spanned
 from harness.history.history import FAIL, INFO, OK, History
@@ -61,6 +61,12 @@ class Flow(Struct, frozen=True, kw_only=True):
     """The row of the first dequeue, or -1."""
 
 
+class _Options(StartOptions, frozen=True):
+    at_least_once: Annotated[bool, Meta(description="allow an element to leave the queue more than once")] = (
+        False
+    )
+
+
 class TotalQueue:
     """Checks that a queue loses, invents and repeats nothing. O(n log n)."""
 
@@ -68,9 +74,9 @@ class TotalQueue:
     accepts = (BareHistory,)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        meanings = {"at_least_once": "allow an element to leave the queue more than once", **START_OPTION}
-        self._at_least_once = Options(options, meanings).flag("at_least_once", False)
-        self._start = InitialValues(self.name, options)
+        read = _Options.read(options)
+        self._at_least_once = read.at_least_once
+        self._start = InitialValues(self.name, read)
 
     def fits(self, evidence: BareHistory) -> bool:
         history = evidence.history

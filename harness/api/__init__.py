@@ -107,7 +107,7 @@ from harness.api.network import (
     TrafficShaper,
 )
 from harness.api.observer import Observer, StatusSample
-from harness.api.options import OptionField, Options, OptionSurvey
+from harness.api.options import OptionField, Options, OptionSurvey, PortOptions
 from harness.api.planning import ChoosesMatrix, Column, DefaultMatrix, Drawn, Strike, Variant, aimed_at
 from harness.api.planted_bug import Bug, Edit, Where
 from harness.api.replica_group import ReplicaGroup, ReplicatedServer

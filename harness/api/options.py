@@ -1,12 +1,23 @@
-"""Reads and validates the options that a scenario gives to a plug-in."""
+"""The options that a scenario gives to a plug-in: a Struct declares them, and `Options.read` validates them."""
 
-from collections.abc import Collection, Mapping, Sequence
-from typing import Any
+import functools
+from collections.abc import Mapping
+from typing import Annotated, Any, Self
 
 import msgspec
-from msgspec import Struct
+from msgspec import Meta, Struct, inspect
 
 from harness.errors import SettingError
+
+_NOUNS = {
+    inspect.BoolType: "true or false",
+    inspect.IntType: "a whole number",
+    inspect.FloatType: "a number",
+    inspect.StrType: "a text",
+    inspect.DictType: "a mapping of names to values",
+    inspect.ListType: "a list",
+}
+_BOUNDS = {"ge": "of at least", "gt": "above", "le": "up to", "lt": "below"}
 
 
 class OptionField(Struct):
@@ -38,72 +49,36 @@ class OptionSurvey(dict[str, Any]):
         raise SettingError(name, f"{name} is missing")
 
 
-class Options:
-    """The options of one entry; every reader raises SettingError for a value that is not allowed.
+class Options(Struct, frozen=True):
+    """The base of a plug-in's options. Each field of a subclass is one option.
 
-    `allowed` has the names of the options. Make it a mapping to give each name a meaning, which listings show.
+    A field's type says which values are allowed, and `msgspec.Meta` adds bounds and the description that listings
+    show. A field without a default is required.
     """
 
-    def __init__(self, options: Mapping[str, Any], allowed: Collection[str] = ()) -> None:
-        if isinstance(options, OptionSurvey):
-            for field in map(options.field, allowed):
-                field.meaning = allowed[field.name] if isinstance(allowed, Mapping) else field.meaning
-        for name in options:
-            if name not in allowed:
-                raise SettingError(str(name), f"unknown option {name!r}", tuple(allowed))
-        self._options = options
+    @classmethod
+    def read(cls, given: Mapping[str, Any]) -> Self:
+        """Return the options. Raises SettingError for an unknown name, a missing one, or a wrong value."""
+        fields = _fields(cls)
+        if isinstance(given, OptionSurvey):
+            given.fields.update((name, _described(field)) for name, field in fields.items())
+        for name in given:
+            if name not in fields:
+                raise SettingError(str(name), f"unknown option {name!r}", tuple(fields))
+        for name, field in fields.items():
+            if field.required and name not in given:
+                raise SettingError(name, f"{name} is missing")
+        return cls(**{fields[name].name: _converted(fields[name], value) for name, value in given.items()})
 
-    def choice(self, name: str, default: str, allowed: Sequence[str]) -> str:
-        """Return one of `allowed`."""
-        value = self._options.get(name, default)
-        if isinstance(self._options, OptionSurvey):
-            self._options.field(name).allowed = tuple(allowed)
-        if value not in allowed:
-            raise SettingError(name, f"{name} cannot be {value!r}", tuple(allowed))
-        return str(value)
 
-    def whole(self, name: str, default: int, *, least: int = 0) -> int:
-        """Return a whole number of at least `least`."""
-        value = self._options.get(name, default)
-        if not isinstance(value, int) or isinstance(value, bool) or value < least:
-            raise SettingError(name, f"{name} is a whole number of at least {least}, not {value!r}")
-        return value
+class PortOptions(Options, frozen=True):
+    """The settings of a system whose users may choose its ports."""
 
-    def number(self, name: str, default: float, *, above: float, below: float) -> float:
-        """Return a number strictly between two bounds."""
-        value = self._number(name, default)
-        if value is None or not above < value < below:
-            given = self._options.get(name)
-            raise SettingError(name, f"{name} is a number above {above:g} and below {below:g}, not {given!r}")
-        return float(value)
+    ports: Annotated[dict[str, Any], Meta(description="other TCP ports for the nodes, by their names")] = {}
 
-    def share(self, name: str, default: float) -> float:
-        """Return a number in [0, 1)."""
-        value = self._number(name, default)
-        if value is None or not 0 <= value < 1:
-            given = self._options.get(name)
-            raise SettingError(name, f"{name} is a share: at least 0 and below 1, not {given!r}")
-        return float(value)
-
-    def text(self, name: str, default: str | None = None) -> str:
-        """Return a text; without a default the option is required."""
-        value = self._options.get(name, default)
-        if not isinstance(value, str):
-            raise SettingError(
-                name, f"{name} is " + ("missing" if value is None else f"a text, not {value!r}")
-            )
-        return value
-
-    def mapping(self, name: str) -> Mapping[str, Any]:
-        """Return a mapping, which is empty by default."""
-        value = self._options.get(name, {})
-        if not isinstance(value, Mapping):
-            raise SettingError(name, f"{name} is a mapping of names to values, not {value!r}")
-        return value
-
-    def ports(self, **defaults: int) -> dict[str, int]:
-        """Return the option `ports`: a different TCP port for each name in `defaults`."""
-        ports = {**defaults, **self.mapping("ports")}
+    def chosen_ports(self, **defaults: int) -> dict[str, int]:
+        """Return a different TCP port for each name in `defaults`. Raises SettingError."""
+        ports = {**defaults, **self.ports}
         for name, port in ports.items():
             if name not in defaults:
                 raise SettingError("ports", f"there is no port {name!r}", tuple(defaults))
@@ -113,18 +88,54 @@ class Options:
                 raise SettingError("ports", f"{name} needs a port of its own, and {port} is used twice")
         return ports
 
-    def flag(self, name: str, default: bool) -> bool:
-        """Return true or false."""
-        value = self._options.get(name, default)
-        if not isinstance(value, bool):
-            raise SettingError(name, f"{name} is true or false, not {value!r}", ("true", "false"))
-        return value
-
-    def _number(self, name: str, default: float) -> float | None:
-        value = self._options.get(name, default)
-        return value if isinstance(value, int | float) and not isinstance(value, bool) else None
-
 
 def is_port(value: object) -> bool:
     """Return whether a value is the number of a TCP port."""
     return type(value) is int and 0 < value < 1 << 16
+
+
+@functools.cache
+def _fields(options: type[Options]) -> Mapping[str, msgspec.structs.FieldInfo]:
+    """Return the fields by the names that scenarios use."""
+    return {field.encode_name: field for field in msgspec.structs.fields(options)}
+
+
+def _converted(field: msgspec.structs.FieldInfo, value: object) -> Any:
+    try:
+        return msgspec.convert(value, field.type)
+    except msgspec.ValidationError as error:
+        name, (kind, _) = field.encode_name, _unwrapped(field)
+        if choices := _choices(kind):
+            raise SettingError(name, f"{name} cannot be {value!r}", choices) from error
+        if type(kind) not in _NOUNS or " - at `" in str(error):  # the mistake may be inside the value
+            raise SettingError(name, f"{name} cannot be {value!r}: {error}") from error
+        limits = ((words, getattr(kind, bound, None)) for bound, words in _BOUNDS.items())
+        bounds = " and ".join(f"{words} {limit:.12g}" for words, limit in limits if limit is not None)
+        expected = f"{_NOUNS[type(kind)]} {bounds}".rstrip()
+        allowed = ("true", "false") if isinstance(kind, inspect.BoolType) else ()
+        raise SettingError(name, f"{name} is {expected}, not {value!r}", allowed) from error
+
+
+def _described(field: msgspec.structs.FieldInfo) -> OptionField:
+    kind, meaning = _unwrapped(field)
+    default = None if field.default is msgspec.NODEFAULT else msgspec.to_builtins(field.default)
+    return OptionField(field.encode_name, default, field.required, meaning, _choices(kind))
+
+
+def _unwrapped(field: msgspec.structs.FieldInfo) -> tuple[inspect.Type, str]:
+    """Return the type of a field without its `| None`, and the field's description."""
+    kind, meaning = inspect.type_info(field.type), ""
+    while True:
+        match kind:
+            case inspect.Metadata(type=inner, extra_json_schema=schema):
+                kind, meaning = inner, (schema or {}).get("description", meaning)
+            case inspect.UnionType(types=(inner, inspect.NoneType())):
+                kind = inner
+            case _:
+                return kind, meaning
+
+
+def _choices(kind: inspect.Type) -> tuple[str, ...]:
+    if isinstance(kind, inspect.EnumType):
+        return tuple(str(member.value) for member in kind.cls)
+    return tuple(map(str, kind.values)) if isinstance(kind, inspect.LiteralType) else ()

@@ -117,7 +117,7 @@ class Listens(Protocol):
 
     @property
     def ports(self) -> Mapping[str, int]:
-        """All TCP ports on which a node may listen, by name. `Options.ports` reads them from the settings."""
+        """All TCP ports on which a node may listen, by name. `PortOptions` lets the user choose them."""
 
 
 @runtime_checkable

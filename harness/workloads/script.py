@@ -1,9 +1,10 @@
 """A workload that lists each operation with its client and its time. Shrunk scenarios use it."""
 
-from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Annotated, Any, Literal
 
-from msgspec import Struct
+import msgspec
+from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from harness.api.generator import BLOCKED, Context, Generator, Step, Wait, in_order
@@ -35,6 +36,13 @@ class _Call(Struct, frozen=True, kw_only=True):
     invocation: Invocation
 
 
+class _Options(Options, frozen=True):
+    of: Literal["append", "mixed"] = "append"
+    base_options: dict[str, Any] = msgspec.field(name="with", default={})
+    until: Annotated[float, Meta(gt=0, lt=LONGEST_S)] = 1.0
+    calls: Sequence[Any] = ()
+
+
 class script:  # noqa: N801 - named as in scenarios
     """Performs the listed operations.
 
@@ -44,15 +52,13 @@ class script:  # noqa: N801 - named as in scenarios
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(options, ("of", "with", "until", "calls"))
-        of = read.choice("of", "append", list(BASES))
-        self._base: Workload = BASES[of](options.get("with", {}))
+        read = _Options.read(options)
+        self._base: Workload = BASES[read.of](read.base_options)
         self.writes, self.sees, self.final_reads = self._base.writes, self._base.sees, self._base.final_reads
-        self._until_ns = round(read.number("until", 1.0, above=0, below=LONGEST_S) * 1e9)
-        calls = options.get("calls", ())
-        if not isinstance(calls, list | tuple):
-            raise SettingError("calls", f"calls is a list of operations, not {calls!r}")
-        self._calls = tuple(_call(place, entry, _OPERATIONS[of]) for place, entry in enumerate(calls))
+        self._until_ns = round(read.until * 1e9)
+        self._calls = tuple(
+            _call(place, entry, _OPERATIONS[read.of]) for place, entry in enumerate(read.calls)
+        )
         self._refuse_ambiguous()
         self.least_clients = 1 + max((call.by for call in self._calls), default=0)
 

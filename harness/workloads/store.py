@@ -6,10 +6,10 @@ increments are the exception: they go to separate counters, for which a checker 
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from harness.api.generator import Context, Generator, Step, stateful
 from harness.api.options import Options
@@ -24,7 +24,6 @@ COUNTER = "counter-"
 """The prefix of counter keys. Their values are sums, not unique elements."""
 
 _REMEMBERED = 8
-_READS = ("reads", "replica_reads", "bounded", "max_lag_ms")
 
 _Values = Whole | list[Whole] | None
 
@@ -98,28 +97,33 @@ class _Traced:
             yield Invocation(f="peek", args=(ordered[first : first + BATCH],), node=node)
 
 
-class _ReadMix:
-    """The read options of both workloads.
+class _Options(Options, frozen=True):
+    """The options of both workloads.
 
     `reads` is the fraction of operations that read. `replica_reads` is the fraction of reads that go to a
     particular node. `bounded` is the fraction of those reads that the node must refuse if it lags more than
     `max_lag_ms`.
     """
 
-    def __init__(self, read: Options) -> None:
-        self.share = read.share("reads", 0.2)
-        self._replicas = read.share("replica_reads", 0.25)
-        self._bounded = read.share("bounded", 0.0)
-        self._max_lag_ms = read.whole("max_lag_ms", 200)
+    reads: Annotated[float, Meta(ge=0, lt=1)] = 0.2
+    replica_reads: Annotated[float, Meta(ge=0, lt=1)] = 0.25
+    bounded: Annotated[float, Meta(ge=0, lt=1)] = 0.0
+    max_lag_ms: Annotated[int, Meta(ge=0)] = 200
+    length: Annotated[int, Meta(ge=1)] = 100
+    key_bytes: Annotated[int, Meta(ge=0)] = 0
 
-    def of(self, key: str, draws: Draws, nodes: tuple[str, ...]) -> Invocation:
+    def draw_read(self, key: str, draws: Draws, nodes: tuple[str, ...]) -> Invocation:
         """Return a read of a key."""
-        if not draws.chance(self._replicas):
+        if not draws.chance(self.replica_reads):
             return Invocation(f="get", args=(key,))
         node = draws.choice(nodes)
-        if self._bounded and draws.chance(self._bounded):
-            return Invocation(f="get_within", args=(key, self._max_lag_ms), node=node)
+        if self.bounded and draws.chance(self.bounded):
+            return Invocation(f="get_within", args=(key, self.max_lag_ms), node=node)
         return Invocation(f="peek", args=((key,),), node=node)
+
+
+class _AppendOptions(_Options, frozen=True):
+    lists: Annotated[int, Meta(ge=1)] = 4
 
 
 class append(_Traced):  # noqa: N801 - named as in scenarios
@@ -130,26 +134,27 @@ class append(_Traced):  # noqa: N801 - named as in scenarios
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(options, (*_READS, "length", "lists", "key_bytes"))
-        self.reading = _ReadMix(read)
-        self.length = read.whole("length", 100, least=1)
-        self.lists = read.whole("lists", 4, least=1)
-        self.key_bytes = read.whole("key_bytes", 0)
+        self._options = _AppendOptions.read(options)
 
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
         """Return appends in the order of their values, mixed with reads."""
 
         def step(_: Context, state: _State, draws: Draws) -> tuple[Step, _State]:
-            if state.recent and draws.chance(self.reading.share):
-                return self.reading.of(draws.choice(state.recent), draws, nodes), state
+            if state.recent and draws.chance(self._options.reads):
+                return self._options.draw_read(draws.choice(state.recent), draws, nodes), state
             key = self._list(state.value)
             return Invocation(f="append", args=(key, state.value)), state.after(key)
 
         return stateful(step, _State(), seed=seed)
 
     def _list(self, value: int) -> str:
-        generation = value // (self.length * self.lists)
-        return _padded(f"list-{generation * self.lists + value % self.lists}", self.key_bytes)
+        lists = self._options.lists
+        generation = value // (self._options.length * lists)
+        return _padded(f"list-{generation * lists + value % lists}", self._options.key_bytes)
+
+
+class _MixedOptions(_Options, frozen=True):
+    counters: Annotated[int, Meta(ge=0)] = 4
 
 
 class mixed(_Traced):  # noqa: N801 - named as in scenarios
@@ -160,29 +165,25 @@ class mixed(_Traced):  # noqa: N801 - named as in scenarios
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        read = Options(options, (*_READS, "length", "counters", "key_bytes"))
-        self.reading = _ReadMix(read)
-        self.length = read.whole("length", 100, least=1)
-        self.counters = read.whole("counters", 4)
-        self.key_bytes = read.whole("key_bytes", 0)
+        self._options = _MixedOptions.read(options)
 
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
         """Return writes of all kinds in equal shares, mixed with reads."""
-        kinds = ("put", "cas", "add", "append", "txn") + (("increment",) if self.counters else ())
+        kinds = ("put", "cas", "add", "append", "txn") + (("increment",) if self._options.counters else ())
 
         def step(_: Context, state: _State, draws: Draws) -> tuple[Step, _State]:
-            if state.recent and draws.chance(self.reading.share):
-                return self.reading.of(draws.choice(state.recent), draws, nodes), state
+            if state.recent and draws.chance(self._options.reads):
+                return self._options.draw_read(draws.choice(state.recent), draws, nodes), state
             return self._write(draws.choice(kinds), state, draws)
 
         return stateful(step, _State(), seed=seed)
 
     def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
         """Yield reads of all `keys` and of the counters."""
-        return super().final_reads((*keys, *(f"{COUNTER}{i}" for i in range(self.counters))), node)
+        return super().final_reads((*keys, *(f"{COUNTER}{i}" for i in range(self._options.counters))), node)
 
     def _write(self, kind: str, state: _State, draws: Draws) -> tuple[Invocation, _State]:
-        value, generation, long = state.value, state.value // self.length, self.key_bytes
+        value, generation, long = state.value, state.value // self._options.length, self._options.key_bytes
         match kind:
             case "put":
                 key = _padded(f"put-{value}", long)
@@ -197,7 +198,7 @@ class mixed(_Traced):  # noqa: N801 - named as in scenarios
                 key = _padded(f"list-{generation}-{draws.below(3)}", long)
                 return Invocation(f="append", args=(key, value)), state.after(key)
             case "increment":
-                key = f"{COUNTER}{draws.below(self.counters)}"
+                key = f"{COUNTER}{draws.below(self._options.counters)}"
                 return Invocation(f="increment", args=(key, 1 + draws.below(3))), state
             case _:
                 return _transaction(state, generation, draws, long)

@@ -7,7 +7,7 @@ import base64
 import contextlib
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Literal
 
 import aiohttp
 
@@ -19,7 +19,6 @@ from harness.api import (
     NodeError,
     NodeStatus,
     OperationFailed,
-    Options,
     Reply,
     Role,
     SystemConfig,
@@ -28,6 +27,7 @@ from harness.api import (
 from nodes.systems.releases import Build
 from nodes.systems.servers import (
     RoamingClient,
+    ServerOptions,
     asking,
     cannot_connect,
     endpoint,
@@ -98,19 +98,23 @@ class EtcdClient:
         ]
 
 
+class _Options(ServerOptions, frozen=True):
+    writes: Literal["put", "txn"] = "put"
+
+
 class EtcdSystem:
     """An etcd cluster. The first node is its first leader, and the clients are spread over all members."""
 
     name = "etcd"
 
     def __init__(self, config: SystemConfig) -> None:
-        options = Options(config.settings, (*Build.SETTINGS, "writes", "parameters", "ports"))
+        options = _Options.read(config.settings)
         require_mode(config, Mode.QUORUM, self.name)
         self._build = Build(self.name, config.settings)
         self.origin = self._build.origin
-        self._guarded = options.choice("writes", "put", ("put", "txn")) == "txn"
+        self._guarded = options.writes == "txn"
         self._parameters = server_parameters(options, _RESERVED)
-        self.ports = options.ports(client=2379, peer=2380)
+        self.ports = options.chosen_ports(client=2379, peer=2380)
         self._nodes = config.nodes
         self._programs: dict[str, str] = {}
         self._formed = False

@@ -5,7 +5,7 @@ the database from that folder after a lost disk.
 """
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from urllib.parse import quote
 
 from harness.api import (
@@ -15,7 +15,6 @@ from harness.api import (
     Mode,
     NodeError,
     NodeStatus,
-    Options,
     OwnFiles,
     Process,
     Reply,
@@ -25,7 +24,7 @@ from harness.api import (
     contract_for,
 )
 from nodes.systems.releases import Build
-from nodes.systems.servers import output_of, require_mode, server_parameters, until, write_file
+from nodes.systems.servers import ServerOptions, output_of, require_mode, server_parameters, until, write_file
 
 _SCHEMA = "PRAGMA journal_mode = WAL; CREATE TABLE elements (list BLOB, element INTEGER);"
 
@@ -67,16 +66,16 @@ class LitestreamSystem:
     """One SQLite database, and the Litestream process that replicates it."""
 
     name = "litestream"
-    ports: Mapping[str, int] = {}
 
     def __init__(self, config: SystemConfig) -> None:
-        options = Options(config.settings, (*Build.SETTINGS, "parameters"))
+        options = ServerOptions.read(config.settings)
         require_mode(config, Mode.ASYNC, self.name)
         if len(config.nodes) != 1:
             raise SettingError("nodes", f"litestream has one node, not {len(config.nodes)}", ("1",))
         self._build = Build(self.name, config.settings)
         self.origin = self._build.origin
         self._parameters = server_parameters(options, ("path", "replica"))
+        self.ports = options.chosen_ports()
         self._nodes = config.nodes
         self._process: Process | None = None
 

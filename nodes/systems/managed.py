@@ -84,14 +84,19 @@ _UPTIME_ERROR_S = 1.0
 """MariaDB counts its uptime in whole seconds."""
 
 
+class _Options(api.Options, frozen=True):
+    url: str = ""
+    url_env: str = ""
+
+
 class ManagedSystem(api.System, api.Identifies, api.Versioned):
     """Settings: `url`, or `url_env`, the environment variable that holds a URL with a password."""
 
     name = "managed"
 
     def __init__(self, config: api.SystemConfig) -> None:
-        read = api.Options(config.settings, ("url", "url_env"))
-        self._url, self._variable = read.text("url", ""), read.text("url_env", "")
+        read = _Options.read(config.settings)
+        self._url, self._variable = read.url, read.url_env
         if bool(self._url) == bool(self._variable):
             raise SettingError("url", "set either url or url_env")
         if self._url and _dialect_of(self._url) is None:

@@ -1,11 +1,12 @@
 """The reference store as a system under test: how to start it, talk to it, promote it and read its reports."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
+from msgspec import Meta
 
 from harness import interpreter
 from harness.api.contract import Contract, Failover, Mode, Visibility, contract_for
@@ -23,7 +24,7 @@ from harness.api.events import (
     Waiting,
 )
 from harness.api.machine import Cluster, Machine, OwnFiles
-from harness.api.options import OptionField, Options, OptionSurvey
+from harness.api.options import PortOptions
 from harness.api.system import NodeStatus, Role, SystemConfig
 from harness.errors import NodeError, OperationFailed, SettingError
 from harness.history.operation import Reply
@@ -61,24 +62,38 @@ _RANGES = {
     "snapshot_rows": (1, 1 << 20),
     "backlog_kb": (0, 1 << 20),
     "sessions": (1, 1 << 20),
-    "timeout_ms": (1, 600_000),
 }
-_CHOICES = {
-    "failover": tuple(kind.value for kind in Failover),
-    "visibility": tuple(kind.value for kind in Visibility),
-}
-_TIMEOUT_MS = 900
-_OTHERS = {
-    "failover": (Failover.AUTOMATIC, "who chooses a new primary"),
-    "visibility": (Visibility.ON_ACK, "when a write becomes readable"),
-    "sync_set": (None, "the sync set of sync (otherwise all nodes), or the pair of hybrid (the first two)"),
-    "retries": (True, "whether clients retry an operation of unknown outcome; the store applies it once"),
-    "timeout_ms": (_TIMEOUT_MS, "the time-out of a client's operation"),
-    "ports": (None, "the TCP port of each node, as in {store: 7400}"),
-    "code": (None, "a folder with a changed nodes/reference, which nodes and clients then run"),
-    "bug": (None, "the name of a planted bug"),
-}
-"""The default and the meaning of each setting that is not among the store's `NUMBERS`."""
+
+
+class _OtherOptions(PortOptions, frozen=True):
+    """The settings that are not among the store's `NUMBERS`."""
+
+    failover: Annotated[Failover, Meta(description="who chooses a new primary")] = Failover.AUTOMATIC
+    visibility: Annotated[Visibility, Meta(description="when a write becomes readable")] = Visibility.ON_ACK
+    sync_set: Annotated[
+        Sequence[str],
+        Meta(description="the sync set of sync (otherwise all nodes), or the pair of hybrid (the first two)"),
+    ] = ()
+    retries: Annotated[
+        bool,
+        Meta(description="whether clients retry an operation of unknown outcome; the store applies it once"),
+    ] = True
+    timeout_ms: Annotated[int, Meta(ge=1, le=600_000, description="the time-out of each operation")] = 900
+    code: Annotated[
+        str | None,
+        Meta(description="a folder with a changed nodes/reference, which nodes and clients then run"),
+    ] = None
+    bug: Annotated[str, Meta(description="the name of a planted bug")] | None = None
+
+
+_Options: Any = msgspec.defstruct(
+    "_Options",
+    [
+        (name, Annotated[int, Meta(ge=low, le=high, description=NUMBERS[name])], default_of(name))
+        for name, (low, high) in _RANGES.items()
+    ],
+    bases=(_OtherOptions,),
+)
 
 
 class ReferenceSystem:
@@ -87,11 +102,10 @@ class ReferenceSystem:
     def __init__(self, config: SystemConfig) -> None:
         self._config = config
         self._settings = dict(config.settings)
-        _check(self._settings, config)
-        self.ports = Options(self._settings, tuple(self._settings)).ports(store=7400)
-        if isinstance(config.settings, OptionSurvey):
-            _describe(config.settings)
-        self._failover = Failover(self._settings.get("failover", "automatic"))
+        options: _OtherOptions = _Options.read(config.settings)
+        _check(options, config)
+        self.ports = options.chosen_ports(store=7400)
+        self._failover, self._timeout_s = options.failover, options.timeout_ms / 1000
         mirror = self._failover is Failover.MIRROR
         self._data = config.nodes[:-1] if mirror else config.nodes
         self._addresses: dict[str, Address] = {}
@@ -196,7 +210,7 @@ class ReferenceSystem:
             code.StoreClient(
                 self._addresses,
                 only=node,
-                timeout_s=self._settings.get("timeout_ms", _TIMEOUT_MS) / 1000,
+                timeout_s=self._timeout_s,
                 session=f"p{process}" if node is None and self._settings.get("retries", True) else None,
                 first=process,
             ),
@@ -255,7 +269,7 @@ class ReferenceSystem:
             witness = ":witness" if name not in self._data else ""
             options += ["--member", f"{name}={written}:{port}{witness}"]
         for field, value in self._settings.items():
-            if field in (*NUMBERS, *_CHOICES):
+            if field in (*NUMBERS, "failover", "visibility"):
                 options += [f"--{field.replace('_', '-')}", str(value)]
         if sync_set := self._settings.get("sync_set"):
             options += ["--sync-set", ",".join(sync_set)]
@@ -362,40 +376,17 @@ _EVENTS: dict[str, type[NodeEvent]] = {
 """The events by the store's names for them. The fields have the same names too, except for `at`."""
 
 
-def _describe(survey: OptionSurvey) -> None:
-    numbers = {name: (default_of(name), meaning) for name, meaning in NUMBERS.items()}
-    for name, (default, meaning) in (*_OTHERS.items(), *numbers.items()):
-        survey.fields[name] = OptionField(name, default, meaning=meaning, allowed=_CHOICES.get(name, ()))
-
-
-def _check(settings: Mapping[str, Any], config: SystemConfig) -> None:
-    for field, value in settings.items():
-        if field in _RANGES:
-            low, high = _RANGES[field]
-            if type(value) is not int or not low <= value <= high:
-                raise SettingError(field, f"must be a whole number from {low} to {high}, not {value!r}")
-        elif field in _CHOICES:
-            if value not in _CHOICES[field]:
-                raise SettingError(field, f"{value!r} is not allowed", _CHOICES[field])
-        elif field == "sync_set":
-            if not isinstance(value, list | tuple):
-                raise SettingError(field, f"must be a list of nodes, not {value!r}", config.nodes)
-            if unknown := [str(name) for name in value if name not in config.nodes]:
-                raise SettingError(field, f"no node is called {', '.join(unknown)}", config.nodes)
-        elif field == "retries":
-            if not isinstance(value, bool):
-                raise SettingError(field, f"must be true or false, not {value!r}", ("true", "false"))
-        elif field == "code":
-            if not (Path(str(value)) / "nodes" / "reference").is_dir():
-                raise SettingError(field, f"there is no nodes/reference in {value}")
-        elif field == "bug":
-            if value not in tuple(planted.BUGS):
-                raise SettingError(field, f"{value!r} is no planted bug", tuple(planted.BUGS))
-            if "code" in settings:
-                raise SettingError(field, "a bug is planted in the store as it is, not in other code")
-        elif field != "ports":
-            raise SettingError(field, "there is no such setting", (*NUMBERS, *_OTHERS))
-    if settings.get("failover") == Failover.MIRROR and len(config.nodes) != 3:
+def _check(options: _OtherOptions, config: SystemConfig) -> None:
+    """Raise SettingError for settings that contradict each other, the nodes or the mode."""
+    if unknown := [name for name in options.sync_set if name not in config.nodes]:
+        raise SettingError("sync_set", f"no node is called {', '.join(unknown)}", config.nodes)
+    if options.code is not None and not Path(options.code, "nodes", "reference").is_dir():
+        raise SettingError("code", f"there is no nodes/reference in {options.code}")
+    if options.bug is not None and options.bug not in planted.BUGS:
+        raise SettingError("bug", f"{options.bug!r} is no planted bug", tuple(planted.BUGS))
+    if options.bug is not None and options.code is not None:
+        raise SettingError("bug", "a bug is planted in the store as it is, not in other code")
+    if options.failover is Failover.MIRROR and len(config.nodes) != 3:
         raise SettingError("failover", "mirror needs three nodes: a pair and a witness")
-    if config.mode in (Mode.ASYNC, Mode.QUORUM) and settings.get("degrade_after_ms"):
+    if config.mode in (Mode.ASYNC, Mode.QUORUM) and config.settings.get("degrade_after_ms"):
         raise SettingError("degrade_after_ms", f"{config.mode} has no fewer copies to degrade to")

@@ -60,8 +60,6 @@ class Build:
     checkable on a host that does not have the server.
     """
 
-    SETTINGS = ("version", "build")
-
     def __init__(self, system: str, settings: Mapping[str, Any]) -> None:
         version, folder = settings.get("version"), settings.get("build")
         if version is not None and folder is not None:

@@ -5,9 +5,11 @@ import contextlib
 import itertools
 import os
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import PurePosixPath
-from typing import Protocol, TypeVar
+from typing import Annotated, Any, Protocol, TypeVar
+
+from msgspec import Meta
 
 from harness.api import (
     DoesNotExist,
@@ -15,7 +17,7 @@ from harness.api import (
     Mode,
     NodeError,
     OperationFailed,
-    Options,
+    PortOptions,
     Reply,
     SettingError,
     SystemConfig,
@@ -76,9 +78,22 @@ class RoamingClient:
             raise
 
 
-def server_parameters(options: Options, reserved: Collection[str]) -> dict[str, Parameter]:
+FAILOVER_AFTER_S = 2.0
+FailoverAfter = Annotated[float, Meta(gt=0, lt=3600)]
+"""The setting `failover_after_s`: how long the primary may be silent before it is replaced."""
+
+
+class ServerOptions(PortOptions, frozen=True):
+    """The settings of every real server. `Build` checks `version` and `build`."""
+
+    version: Any = None
+    build: Any = None
+    parameters: Mapping[str, Any] = {}
+
+
+def server_parameters(options: ServerOptions, reserved: Collection[str]) -> dict[str, Parameter]:
     """Return the setting `parameters`. The adapter sets the `reserved` parameters itself, so they are refused."""
-    parameters = dict(options.mapping("parameters"))
+    parameters = dict(options.parameters)
     for name, value in parameters.items():
         if not re.fullmatch(r"\w[\w.-]*", str(name), re.ASCII):
             raise SettingError("parameters", f"{name!r} is not the name of a server parameter")

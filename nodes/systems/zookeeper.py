@@ -23,7 +23,6 @@ from harness.api import (
     NodeError,
     NodeStatus,
     OperationFailed,
-    Options,
     Reply,
     Role,
     SettingError,
@@ -33,6 +32,7 @@ from harness.api import (
 from nodes.systems.releases import Build
 from nodes.systems.servers import (
     RoamingClient,
+    ServerOptions,
     asking,
     endpoint,
     output_of,
@@ -127,7 +127,7 @@ class ZooKeeperSystem:
     name = "zookeeper"
 
     def __init__(self, config: SystemConfig) -> None:
-        options = Options(config.settings, (*Build.SETTINGS, "parameters", "ports"))
+        options = ServerOptions.read(config.settings)
         require_mode(config, Mode.QUORUM, self.name)
         self._build = Build(self.name, config.settings)
         self.origin = self._build.origin
@@ -136,7 +136,7 @@ class ZooKeeperSystem:
             raise SettingError(
                 "parameters", "forceSync is yes or no: ZooKeeper takes all other values as yes"
             )
-        self.ports = options.ports(client=2181, quorum=2888, election=3888)
+        self.ports = options.chosen_ports(client=2181, quorum=2888, election=3888)
         self._nodes = config.nodes
         self._commands: dict[str, list[str]] = {}
 

@@ -25,7 +25,7 @@ from harness.api.fault import Fault
 from harness.api.system import Promotes
 from harness.errors import SettingError
 
-FLAKY = ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "rate_kbps", "clients")
+FLAKY = ("clients", "delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "rate_kbps")
 SHAPES = tuple(shape.value for shape in Shape)
 
 

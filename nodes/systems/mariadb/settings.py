@@ -1,10 +1,17 @@
 """How a scenario's mode and settings become MariaDB's options, and which contract follows from those."""
 
-from harness.api import Contract, Mode, Options, SettingError, SystemConfig, Visibility, contract_for
+from harness.api import (
+    Contract,
+    Failover,
+    Mode,
+    SettingError,
+    SystemConfig,
+    Visibility,
+    contract_for,
+)
 from nodes.systems.releases import Build
-from nodes.systems.sql.settings import FAILOVER_SETTINGS, read_failover, read_parameters
-
-SETTINGS = ("parameters", "visibility", "ports", *FAILOVER_SETTINGS, *Build.SETTINGS)
+from nodes.systems.servers import FAILOVER_AFTER_S, FailoverAfter, ServerOptions
+from nodes.systems.sql.settings import FailoverKind, read_parameters
 
 _MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)
 _WAIT_POINTS = {"AFTER_SYNC": Visibility.ON_ACK, "AFTER_COMMIT": Visibility.ON_APPLY}
@@ -34,10 +41,18 @@ _DEFAULTS = {
 }
 
 
+class MariaDBOptions(ServerOptions, frozen=True):
+    """The settings as a scenario gives them."""
+
+    visibility: Visibility | None = None
+    failover: FailoverKind = "manual"
+    failover_after_s: FailoverAfter = FAILOVER_AFTER_S
+
+
 class MariaDBSettings:
     """The checked settings of a scenario; raises SettingError if the parameters contradict the mode."""
 
-    def __init__(self, config: SystemConfig, options: Options) -> None:
+    def __init__(self, config: SystemConfig, options: MariaDBOptions) -> None:
         mode = config.mode
         if mode not in _MODES:
             raise SettingError("mode", f"MariaDB has no mode {mode}", _MODES)
@@ -53,9 +68,9 @@ class MariaDBSettings:
         point = self.parameters["rpl_semi_sync_master_wait_point"].upper()
         if point not in _WAIT_POINTS:
             raise SettingError("parameters", f"there is no wait point {point!r}", tuple(_WAIT_POINTS))
-        visibility = Visibility(options.choice("visibility", _WAIT_POINTS[point], tuple(Visibility)))
-        self.ports = options.ports(server=3306)
+        visibility = options.visibility or _WAIT_POINTS[point]
+        self.ports = options.chosen_ports(server=3306)
         self.build = Build("mariadb", config.settings)
         self.contract: Contract = contract_for(
-            mode, config.nodes, visibility=visibility, failover=read_failover(options)
+            mode, config.nodes, visibility=visibility, failover=Failover(options.failover)
         )

@@ -2,9 +2,9 @@
 
 from typing_extensions import override
 
-from harness.api import Machine, OperationFailed, Options, SystemConfig
+from harness.api import Machine, OperationFailed, SystemConfig
 from nodes.systems.mariadb.server import MariaDBServer
-from nodes.systems.mariadb.settings import SETTINGS, MariaDBSettings
+from nodes.systems.mariadb.settings import MariaDBOptions, MariaDBSettings
 from nodes.systems.sql.connections import WAIT_S
 from nodes.systems.sql.system import BACKUP_OPERATIONS, SqlSystem
 
@@ -18,11 +18,11 @@ class MariaDBSystem(SqlSystem[MariaDBServer]):
     operations = _OPERATIONS
 
     def __init__(self, config: SystemConfig) -> None:
-        options = Options(config.settings, SETTINGS)
+        options = MariaDBOptions.read(config.settings)
         self._settings = MariaDBSettings(config, options)
         self.origin = self._settings.build.origin
         self.ports = self._settings.ports
-        super().__init__(self._settings.contract, options)
+        super().__init__(self._settings.contract, options.failover_after_s)
 
     async def stop_applying(self, node: str) -> str:
         """Make a replica lag until the next failover or restart. It still receives and acknowledges events."""

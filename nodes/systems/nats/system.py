@@ -21,7 +21,6 @@ from harness.api import (
     NodeError,
     NodeStatus,
     OperationFailed,
-    Options,
     Process,
     Role,
     SettingError,
@@ -33,6 +32,7 @@ from nodes.systems.nats.client import DIRECT_GET, STREAM, NatsClient
 from nodes.systems.releases import Build
 from nodes.systems.servers import (
     RoamingClient,
+    ServerOptions,
     asking,
     endpoint,
     output_of,
@@ -49,6 +49,11 @@ _RESERVED = (
 )
 
 
+class _Options(ServerOptions, frozen=True):
+    sync_interval: str = ""
+    batch_reads: bool = False
+
+
 class NatsSystem:
     """JetStream with one to five servers. The leader of the stream is the primary."""
 
@@ -62,9 +67,7 @@ class NatsSystem:
     }
 
     def __init__(self, config: SystemConfig) -> None:
-        options = Options(
-            config.settings, (*Build.SETTINGS, "sync_interval", "batch_reads", "parameters", "ports")
-        )
+        options = _Options.read(config.settings)
         count = len(config.nodes)
         if count > 5:
             raise SettingError("nodes", f"a stream has at most 5 replicas, not {count}")
@@ -72,14 +75,12 @@ class NatsSystem:
         self._build = Build(self.name, config.settings)
         self.origin = self._build.origin
         self._parameters = server_parameters(options, _RESERVED)
-        if interval := options.text("sync_interval", ""):
+        if interval := options.sync_interval:
             if not re.fullmatch(r"always|([0-9]+(ms|s|m|h))+", interval):
                 raise SettingError("sync_interval", f"{interval!r} is neither always nor a time such as 2m")
             self._parameters["jetstream.sync_interval"] = interval
-        self.ports = options.ports(client=4222, monitor=8222, cluster=6222)
-        self._connect = partial(
-            NatsClient, port=self.ports["client"], batch_reads=options.flag("batch_reads", False)
-        )
+        self.ports = options.chosen_ports(client=4222, monitor=8222, cluster=6222)
+        self._connect = partial(NatsClient, port=self.ports["client"], batch_reads=options.batch_reads)
         self._config = config
         self._draws = Draws(derive(config.seed, "bits"))
         self._programs: dict[str, str] = {}

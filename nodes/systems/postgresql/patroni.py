@@ -9,7 +9,7 @@ import contextlib
 import json
 import secrets
 from collections.abc import Collection, Mapping
-from typing import Any
+from typing import Any, Literal
 
 from harness.api import (
     Cluster,
@@ -20,7 +20,6 @@ from harness.api import (
     Mode,
     NodeError,
     NodeStatus,
-    Options,
     Role,
     SettingError,
     SystemConfig,
@@ -28,7 +27,7 @@ from harness.api import (
     together,
 )
 from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, PostgresNode
-from nodes.systems.postgresql.settings import SETTINGS, PostgresSettings
+from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
 from nodes.systems.releases import Build
 from nodes.systems.servers import endpoint
 from nodes.systems.sql.connections import WAIT_S, RoutedClient
@@ -37,6 +36,11 @@ from nodes.systems.sql.settings import require_users
 _MODES = (Mode.ASYNC, Mode.SEMI_SYNC)
 _POLL_S = 0.25
 _OPERATIONS: Mapping[str, Collection[Effect]] = {"cancel_waits": ()}
+
+
+class _Options(PostgresOptions, frozen=True):
+    patroni: Mapping[str, Any] = {}
+    etcd_api: Literal["v2", "v3"] = "v3"
 
 
 class PatroniSystem:
@@ -48,16 +52,16 @@ class PatroniSystem:
     def __init__(self, config: SystemConfig) -> None:
         if config.mode not in _MODES:
             raise SettingError("mode", f"Patroni has no mode {config.mode}", _MODES)
-        options = Options(config.settings, (*SETTINGS, "patroni", "etcd_api"))
-        self._etcd_v2 = options.choice("etcd_api", "v3", ("v2", "v3")) == "v2"
-        if "synchronous_standby_names" in options.mapping("parameters"):
+        options = _Options.read(config.settings)
+        self._etcd_v2 = options.etcd_api == "v2"
+        if "synchronous_standby_names" in options.parameters:
             raise SettingError("parameters", "Patroni sets synchronous_standby_names itself")
         self._settings = PostgresSettings(
             config, options, Failover.AUTOMATIC, api=8008, etcd_client=2379, etcd_peer=2380
         )
         self.origin = self._settings.build.origin
         self.ports = self._settings.ports
-        self._dynamic = _dynamic_configuration(self._settings, options.mapping("patroni"))
+        self._dynamic = _dynamic_configuration(self._settings, options.patroni)
         self._password = secrets.token_hex(16)
         self._nodes: dict[str, PostgresNode] = {}
         self._primary = config.nodes[0]

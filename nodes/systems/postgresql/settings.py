@@ -2,12 +2,14 @@
 
 import re
 from collections.abc import Mapping
+from typing import Annotated, Literal
 
-from harness.api import Contract, Failover, Mode, Options, SettingError, SystemConfig, contract_for
+from msgspec import Meta
+
+from harness.api import Contract, Failover, Mode, SettingError, SystemConfig, contract_for
 from nodes.systems.releases import Build
+from nodes.systems.servers import ServerOptions
 from nodes.systems.sql.settings import read_parameters
-
-SETTINGS = ("k", "parameters", "warnings", "cancel_after_ms", "ports", *Build.SETTINGS)
 
 _RESERVED = ("listen_addresses", "port", "data_directory", "hba_file", "primary_conninfo", "cluster_name")
 
@@ -29,20 +31,30 @@ _DEFAULTS = {
 _STANDBY_NAMES = re.compile(r"(?:(?:ANY|FIRST)\s+)?([0-9]{1,4})\s*\(.+\)", re.IGNORECASE)
 
 
+class PostgresOptions(ServerOptions, frozen=True):
+    """The settings as a scenario gives them."""
+
+    k: Annotated[int, Meta(ge=1)] | None = None
+    warnings: Literal["degraded", "ignore"] = "degraded"
+    cancel_after_ms: Annotated[int, Meta(ge=0)] = 0
+
+
 class PostgresSettings:
     """The checked settings of a scenario; raises SettingError if the parameters contradict the mode.
 
     `ports` are the default ports of the programs that run beside the server.
     """
 
-    def __init__(self, config: SystemConfig, options: Options, failover: Failover, **ports: int) -> None:
-        self.ports = options.ports(server=5432, **ports)
+    def __init__(
+        self, config: SystemConfig, options: PostgresOptions, failover: Failover, **ports: int
+    ) -> None:
+        self.ports = options.chosen_ports(server=5432, **ports)
         mode, standbys = config.mode, len(config.nodes) - 1
         if mode is Mode.HYBRID:
             others = tuple(other for other in Mode if other is not mode)
             raise SettingError("mode", "PostgreSQL has no mode hybrid", others)
         fixed = {Mode.ASYNC: 0, Mode.QUORUM: len(config.nodes) // 2, Mode.SYNC: standbys}
-        k = fixed.get(mode, options.whole("k", 1, least=1))
+        k = fixed.get(mode, options.k or 1)
         self.parameters = {
             **_DEFAULTS,
             "synchronous_commit": "remote_write" if mode is Mode.SEMI_SYNC_MEMORY else "on",
@@ -52,13 +64,13 @@ class PostgresSettings:
         basic_mode, k = _awaited(self.parameters)
         if mode is not basic_mode and (basic_mode, k) != (Mode.SEMI_SYNC, fixed.get(mode)):
             raise SettingError("parameters", f"these parameters mean the mode {basic_mode}, not {mode}")
-        if options.whole("k", k) != k:
+        if options.k not in (None, k):
             raise SettingError("k", f"the mode and the parameters make k {k}: leave k out")
         if k > standbys:
             raise SettingError("k", f"commits would wait for {k} standbys, but the cluster has {standbys}")
         self.build = Build("postgresql", config.settings)
-        self.ignore_warnings = options.choice("warnings", "degraded", ("degraded", "ignore")) == "ignore"
-        self.cancel_after_s = options.whole("cancel_after_ms", 0) / 1000 or None
+        self.ignore_warnings = options.warnings == "ignore"
+        self.cancel_after_s = options.cancel_after_ms / 1000 or None
         self.contract: Contract = contract_for(
             mode, config.nodes, k=k, degrades=k > 0 and not self.ignore_warnings, failover=failover
         )

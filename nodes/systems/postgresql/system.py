@@ -2,13 +2,19 @@
 
 from typing_extensions import override
 
-from harness.api import Machine, OperationFailed, Options, SystemConfig
+from harness.api import Failover, Machine, OperationFailed, SystemConfig
 from nodes.systems.postgresql.server import PostgresServer
-from nodes.systems.postgresql.settings import SETTINGS, PostgresSettings
-from nodes.systems.sql.settings import FAILOVER_SETTINGS, read_failover
+from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
+from nodes.systems.servers import FAILOVER_AFTER_S, FailoverAfter
+from nodes.systems.sql.settings import FailoverKind
 from nodes.systems.sql.system import BACKUP_OPERATIONS, SqlSystem
 
 _OPERATIONS = {**BACKUP_OPERATIONS, "cancel_waits": (), "empty_standby_names": ()}
+
+
+class _Options(PostgresOptions, frozen=True):
+    failover: FailoverKind = "manual"
+    failover_after_s: FailoverAfter = FAILOVER_AFTER_S
 
 
 class PostgresSystem(SqlSystem[PostgresServer]):
@@ -18,11 +24,11 @@ class PostgresSystem(SqlSystem[PostgresServer]):
     operations = _OPERATIONS
 
     def __init__(self, config: SystemConfig) -> None:
-        options = Options(config.settings, (*SETTINGS, *FAILOVER_SETTINGS))
-        self._settings = PostgresSettings(config, options, read_failover(options))
+        options = _Options.read(config.settings)
+        self._settings = PostgresSettings(config, options, Failover(options.failover))
         self.origin = self._settings.build.origin
         self.ports = self._settings.ports
-        super().__init__(self._settings.contract, options)
+        super().__init__(self._settings.contract, options.failover_after_s)
 
     async def cancel_waits(self, node: str) -> str:
         """Cancel the commits that wait for a standby."""

@@ -1,5 +1,8 @@
 """Redis and Valkey: the settings, the contract that follows from them, and the roles of the nodes."""
 
+from typing import Annotated, Literal
+
+from msgspec import Meta
 from msgspec.structs import replace
 
 from harness.api import (
@@ -9,7 +12,6 @@ from harness.api import (
     Machine,
     Mode,
     NodeStatus,
-    Options,
     Role,
     SettingError,
     SystemConfig,
@@ -20,10 +22,24 @@ from nodes.systems.redis.client import RedisClient, ReplicaWait
 from nodes.systems.redis.failover import OperatedGroup, SentinelGroup, node_at
 from nodes.systems.redis.server import RedisServer
 from nodes.systems.releases import Build
-from nodes.systems.servers import require_mode, server_parameters, until
+from nodes.systems.servers import (
+    FAILOVER_AFTER_S,
+    FailoverAfter,
+    ServerOptions,
+    require_mode,
+    server_parameters,
+    until,
+)
 
-_SETTINGS = ("failover", "failover_after_s", "wait", "wait_ms", "ignore_count", "parameters", "ports")
 _RESERVED = ("bind", "port", "dir", "replicaof", "slaveof", "daemonize")
+
+
+class _Options(ServerOptions, frozen=True):
+    failover: Literal["manual", "automatic", "sentinel"] = "manual"
+    failover_after_s: FailoverAfter = FAILOVER_AFTER_S
+    wait: Annotated[int, Meta(ge=0)] | None = None
+    wait_ms: Annotated[int, Meta(ge=0)] = 200
+    ignore_count: bool = False
 
 
 class RedisSystem:
@@ -32,19 +48,20 @@ class RedisSystem:
     name = "redis"
 
     def __init__(self, config: SystemConfig) -> None:
-        options = Options(config.settings, (*Build.SETTINGS, *_SETTINGS))
+        options = _Options.read(config.settings)
         self._build = Build(self.name, config.settings)
         self.origin = self._build.origin
         self._parameters = server_parameters(options, _RESERVED)
-        self._failover = options.choice("failover", "manual", ("manual", "automatic", "sentinel"))
-        self.ports = options.ports(
+        self._failover = options.failover
+        self.ports = options.chosen_ports(
             server=6379, **({"sentinel": 26379} if self._failover == "sentinel" else {})
         )
-        self._silence_s = options.number("failover_after_s", 2.0, above=0, below=3600)
+        self._silence_s = options.failover_after_s
+        usual_wait = 1 if config.mode is Mode.SEMI_SYNC_MEMORY else 0
         self._wait = ReplicaWait(
-            replicas=options.whole("wait", 1 if config.mode is Mode.SEMI_SYNC_MEMORY else 0),
-            timeout_ms=options.whole("wait_ms", 200),
-            ignore_count=options.flag("ignore_count", False),
+            replicas=usual_wait if options.wait is None else options.wait,
+            timeout_ms=options.wait_ms,
+            ignore_count=options.ignore_count,
         )
         if self._wait.replicas >= len(config.nodes):
             raise SettingError("wait", f"wait must be less than the number of nodes, {len(config.nodes)}")

@@ -1,17 +1,15 @@
 """The settings and requirements that the SQL systems have in common."""
 
-from harness.api import Cluster, Failover, MissingError, Options, UserFolders
-from nodes.systems.servers import server_parameters
+from typing import Literal
 
-FAILOVER_SETTINGS = ("failover", "failover_after_s")
+from harness.api import Cluster, MissingError, UserFolders
+from nodes.systems.servers import ServerOptions, server_parameters
 
-
-def read_failover(options: Options) -> Failover:
-    """Return who replaces a dead primary: an operator, or Acked's watcher."""
-    return Failover(options.choice("failover", "manual", ("manual", "automatic")))
+FailoverKind = Literal["manual", "automatic"]
+"""The setting `failover`: an operator replaces a dead primary, or Acked's watcher does."""
 
 
-def read_parameters(options: Options, reserved: tuple[str, ...]) -> dict[str, str]:
+def read_parameters(options: ServerOptions, reserved: tuple[str, ...]) -> dict[str, str]:
     """Return the setting `parameters` as text. Acked sets the `reserved` parameters itself, and refuses them."""
     parameters = {}
     for given, value in server_parameters(options, reserved).items():

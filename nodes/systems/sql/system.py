@@ -14,7 +14,6 @@ from harness.api import (
     Machine,
     NodeStatus,
     OperationFailed,
-    Options,
     ReplicaGroup,
     ReplicatedServer,
     Role,
@@ -62,9 +61,9 @@ class SqlSystem(abc.ABC, Generic[ServerT]):
     name: str
     operations = BACKUP_OPERATIONS
 
-    def __init__(self, contract: Contract, options: Options) -> None:
+    def __init__(self, contract: Contract, silence_s: float) -> None:
         self._contract = contract
-        self._silence_s = options.number("failover_after_s", 2.0, above=0, below=3600)
+        self._silence_s = silence_s
         self._servers: dict[str, ServerT] = {}
 
     @abc.abstractmethod

@@ -10,7 +10,7 @@ It is written against the public interface of `harness` only, and needs `redis-s
 import asyncio
 import contextlib
 import ipaddress
-from typing import Any
+from typing import Any, Literal
 
 from redis.asyncio import Redis
 from redis.asyncio.retry import Retry
@@ -27,7 +27,7 @@ from harness.api import (
     NodeError,
     NodeStatus,
     OperationFailed,
-    Options,
+    PortOptions,
     Reply,
     Role,
     SettingError,
@@ -37,6 +37,10 @@ from harness.api import (
 
 UP_S = 10.0
 """How long a server may take until it answers."""
+
+
+class _Options(PortOptions, frozen=True):
+    appendfsync: Literal["always", "everysec", "no"] = "always"
 
 
 class RedisSystem:
@@ -49,9 +53,9 @@ class RedisSystem:
             raise SettingError(
                 "mode", f"redis acknowledges before it replicates, so not {config.mode}", ("async",)
             )
-        options = Options(config.settings, ("appendfsync", "ports"))
-        self._fsync = options.choice("appendfsync", "always", ("always", "everysec", "no"))
-        self.ports = options.ports(server=6379)
+        options = _Options.read(config.settings)
+        self._fsync = options.appendfsync
+        self.ports = options.chosen_ports(server=6379)
         self.port = self.ports["server"]
         self._nodes = config.nodes
         self._primary = config.nodes[0]

@@ -13,19 +13,19 @@ from nodes.systems.reference import ReferenceSystem
 
 
 @pytest.mark.parametrize(
-    "value,message",
+    "value,message,allowed",
     [
-        (["n1", "n9", "n7"], "no node is called n9, n7"),
-        ([1], "no node is called 1"),
-        ("n1", "must be a list of nodes, not 'n1'"),
+        (["n1", "n9", "n7"], "no node is called n9, n7", ("n1", "n2", "n3")),
+        ([1], "sync_set cannot be [1]: Expected `str`, got `int` - at `$[0]`", ()),
+        ("n1", "sync_set is a list, not 'n1'", ()),
     ],
 )
-def test_a_sync_set_of_strangers_names_them(value: Any, message: str) -> None:
+def test_a_sync_set_of_strangers_names_them(value: Any, message: str, allowed: tuple[str, ...]) -> None:
     config = SystemConfig(mode=Mode.SYNC, nodes=("n1", "n2", "n3"), settings={"sync_set": value}, seed=1)
     with pytest.raises(SettingError) as caught:
         ReferenceSystem(config)
     assert str(caught.value) == message
-    assert caught.value.allowed == ("n1", "n2", "n3")
+    assert caught.value.allowed == allowed
 
 
 def test_the_sizes_that_a_scenario_names_are_those_of_the_node() -> None:

@@ -1,0 +1,57 @@
+"""One validator reads the options of all plug-ins."""
+
+import math
+from typing import Annotated, Any, Literal
+
+import msgspec
+import pytest
+from msgspec import Meta
+
+from harness.api import OptionField, Options, OptionSurvey, SettingError, Visibility
+
+
+class Mine(Options):
+    name: Annotated[str, Meta(description="what it is called")]
+    share: Annotated[float, Meta(ge=0, lt=1, description="how much")] | None = None
+    count: Annotated[int, Meta(ge=1)] = 3
+    side: Literal["left", "right"] = "left"
+    visibility: Visibility = Visibility.ON_ACK
+    words: list[str] = msgspec.field(name="with", default_factory=list)
+
+
+def test_values_get_their_types_and_the_rest_its_defaults() -> None:
+    read = Mine.read({"name": "a", "visibility": "on_apply", "with": ["b"]})
+    assert read == Mine(name="a", words=["b"], visibility=Visibility.ON_APPLY)
+    assert read.visibility is Visibility.ON_APPLY
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "message", "allowed"),
+    [
+        ("cuont", 1, "unknown option 'cuont'", ("name", "share", "count", "side", "visibility", "with")),
+        ("count", True, "count is a whole number of at least 1, not True", ()),
+        ("count", 0, "count is a whole number of at least 1, not 0", ()),
+        ("share", "0.5", "share is a number of at least 0 and below 1, not '0.5'", ()),
+        ("share", math.nan, "share is a number of at least 0 and below 1, not nan", ()),
+        ("share", 10**400, "share is a number of at least 0 and below 1, not 1000", ()),
+        ("side", "up", "side cannot be 'up'", ("left", "right")),
+        ("visibility", [], "visibility cannot be []", ("on_ack", "on_apply")),
+        ("with", "b", "with is a list, not 'b'", ()),
+        ("with", [1], "with cannot be [1]: Expected `str`", ()),
+    ],
+    ids=lambda each: str(each)[:12],
+)
+def test_a_mistake_names_its_field(field: str, value: Any, message: str, allowed: tuple[str, ...]) -> None:
+    with pytest.raises(SettingError) as caught:
+        Mine.read({"name": "a", field: value})
+    assert (caught.value.field, caught.value.allowed) == (field, allowed)
+    assert str(caught.value).startswith(message)
+
+
+def test_a_survey_learns_every_option_although_one_is_missing() -> None:
+    survey = OptionSurvey()
+    with pytest.raises(SettingError, match="name is missing"):
+        Mine.read(survey)
+    assert survey.fields["name"] == OptionField("name", required=True, meaning="what it is called")
+    assert survey.fields["share"] == OptionField("share", meaning="how much")
+    assert survey.fields["visibility"] == OptionField("visibility", "on_ack", allowed=("on_ack", "on_apply"))

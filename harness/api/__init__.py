@@ -3,7 +3,7 @@
     from harness.api import Machine, NodeError, Reply
 
 Other packages should import from here only, because the modules behind these names may move. The functions that
-combine generators are in `generators`.
+limit and pace a generator are in `generators`.
 """
 
 from harness.api import generators
@@ -13,7 +13,6 @@ from harness.api.checker import (
     CheckResult,
     Descriptive,
     Evidence,
-    Exclusive,
     Finding,
     FitsWorkloads,
     HasHistoryOptions,
@@ -108,7 +107,7 @@ from harness.api.network import (
     TrafficShaper,
 )
 from harness.api.observer import Observer, StatusSample
-from harness.api.options import OptionField, Options, OptionSurvey
+from harness.api.options import OptionField, Options, OptionSurvey, PortOptions
 from harness.api.planning import ChoosesMatrix, Column, DefaultMatrix, Drawn, Strike, Variant, aimed_at
 from harness.api.planted_bug import Bug, Edit, Where
 from harness.api.replica_group import ReplicaGroup, ReplicatedServer

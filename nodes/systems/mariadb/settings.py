@@ -2,12 +2,18 @@
 
 from msgspec.structs import replace
 
-from harness.api import Contract, Mode, Options, SettingError, SystemConfig, Visibility, contract_for
+from harness.api import (
+    Contract,
+    Failover,
+    Mode,
+    SettingError,
+    SystemConfig,
+    Visibility,
+    contract_for,
+)
 from nodes.systems.releases import Build
-from nodes.systems.servers import timer_s
-from nodes.systems.sql.settings import FAILOVER_SETTINGS, read_failover, read_parameters
-
-SETTINGS = ("parameters", "ports", *FAILOVER_SETTINGS, *Build.SETTINGS)
+from nodes.systems.servers import FAILOVER_AFTER_S, FailoverAfter, ServerOptions, timer_s
+from nodes.systems.sql.settings import FailoverKind, read_parameters
 
 CONNECT_RETRY_S = 1
 
@@ -39,10 +45,17 @@ _DEFAULTS = {
 }
 
 
+class MariaDBOptions(ServerOptions, frozen=True):
+    """The settings as a scenario gives them."""
+
+    failover: FailoverKind = "manual"
+    failover_after_s: FailoverAfter = FAILOVER_AFTER_S
+
+
 class MariaDBSettings:
     """The checked settings of a scenario; raises SettingError if the parameters contradict the mode."""
 
-    def __init__(self, config: SystemConfig, options: Options) -> None:
+    def __init__(self, config: SystemConfig, options: MariaDBOptions) -> None:
         mode = config.mode
         if mode not in _MODES:
             raise SettingError("mode", f"MariaDB has no mode {mode}", _MODES)
@@ -58,11 +71,13 @@ class MariaDBSettings:
         point = self.parameters["rpl_semi_sync_master_wait_point"].upper()
         if point not in _WAIT_POINTS:
             raise SettingError("parameters", f"there is no wait point {point!r}", tuple(_WAIT_POINTS))
-        self.ports = options.ports(server=3306)
+        self.ports = options.chosen_ports(server=3306)
         self.build = Build("mariadb", config.settings)
         timers = ("slave_net_timeout", "rpl_semi_sync_slave_kill_conn_timeout")
         self.contract: Contract = replace(
-            contract_for(mode, config.nodes, visibility=_WAIT_POINTS[point], failover=read_failover(options)),
+            contract_for(
+                mode, config.nodes, visibility=_WAIT_POINTS[point], failover=Failover(options.failover)
+            ),
             eager_replicas=True,
             reconnect_s=CONNECT_RETRY_S + sum(timer_s(self.parameters, name) for name in timers),
         )

@@ -19,7 +19,7 @@ PYTEST := pytest --numprocesses $(WORKERS)
 # Tests start thousands of interpreters. Without bytecode, each would compile Acked again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install verify test test-quick test-long test-newest test-sanitized test-vm docs databases grouping mutation \
+.PHONY: install verify test test-quick test-long test-newest test-sanitized test-vm docs databases grouping blind mutation \
 	teeth schemas constraints vm clean
 
 install:
@@ -85,6 +85,10 @@ grouping: install-test
 # Runs the self-test, and writes its table into docs/teeth.md: ARGS="--machines local".
 teeth: install
 	set -o pipefail; $(RUN) harness selftest --json $(ARGS) | $(VENV)/bin/python tests/support/teeth_table.py docs/teeth.md
+
+# Judges simulated runs with and without the nodes' reports, and prints the tables of docs/blind.md: ARGS="RUNS FIRST".
+blind: install-test
+	@$(RUN) tests.detection.blind $(or $(ARGS),5000)
 
 # Mutation testing of the checkers: ARGS="--minutes 60 --only transactions".
 mutation: install-test

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 import numpy as np
+from msgspec.structs import replace
 
 from checkers.arrays import Mask
 from checkers.evidence.facts import RunFacts
@@ -135,7 +136,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
     context = [step for step in map(fault_step, faults) if not situation or step.at_ns != situation.at_ns]
     primary = holders.primary or "the system"
     count = share_of(ledger.operations(mask), ledger.operations(ledger.acknowledged()), "acknowledged write")
-    return Diagnosis(
+    diagnosis = Diagnosis(
         clause="degraded-ack" if holders.demand and not situation else "ack",
         title=f"{count} had fewer copies than {contract.mode} promises",
         sentence=f"At {at(write.end_ns)} {primary} acknowledged {what}; {contract.mode} promises that "
@@ -151,4 +152,14 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
         ),
         episodes=tuple(each.id for each in faults),
         operations=[write.id, *ledger.id[mask].tolist()],
+    )
+    if facts.run.reports:
+        return diagnosis
+    # The story of a loss is more complete: it also has the writes from before the cut was proved.
+    had = "acknowledged while too few nodes could be reached"
+    return replace(
+        diagnosis,
+        follows=("durability/forbidden-loss",),
+        through=[diagnosis.operations],
+        consequence=(ledger.operations(mask), f"write was {had}", f"writes were {had}"),
     )

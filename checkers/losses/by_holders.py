@@ -27,7 +27,7 @@ def classify(loss: UnreportedLoss) -> Classification:
     """Classify the loss of a write."""
     promise = f"the contract promises copies {loss.contract.promise}"
     if not loss.holder_sets:
-        return forbidden(Breach.TOO_FEW_COPIES, f"{promise}, but the write could not reach enough nodes")
+        return forbidden(Breach.COPY_REMAINED, f"{promise}, but the write could not reach enough nodes")
     if excuses := list(_excuses(loss)):
         return next((each for each in excuses if each.status is LossStatus.PERMITTED), excuses[0])
     if loss.degraded:

@@ -99,7 +99,8 @@ class LossClassifier:
 
     def _unreported(self, trace: WriteTrace) -> Classification:
         facts, loss = self._facts, UnreportedLoss(self._facts, trace)
-        found = (by_roles if Permit.FAILOVER_SUFFIX in facts.contract.permits else by_holders).classify(loss)
+        by_failover = Permit.FAILOVER_SUFFIX in facts.contract.permits
+        found = by_roles.classify(loss) if by_failover else by_holders.classify(loss)
         if found.status is LossStatus.FORBIDDEN and (lied_to := facts.lied_to(since_ns=loss.call_ns)):
             found = unproved(f"the disks of {names(lied_to)} lied about flushes, and may have lost the write")
         until_ns = min(loss.horizon_ns, facts.run.stopped_ns)

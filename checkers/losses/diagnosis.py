@@ -45,7 +45,7 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         sentence, steps = _vanished(facts, first, faults, one=len(ids) == 1, alone=alone is not None)
     if found.election and (more := len(np.unique(ledger.epoch[np.isin(ledger.id, ids)])) - 1):
         sentence += f" Writes of {plural(more, 'later epoch')} were lost in the same way."
-    follows, through = _explained_by(found, ids)
+    follows, through = _explained_by(found, ids, reports=facts.run.reports)
     faults += [each for each in destroyers(facts, first) if each not in faults]
     return Diagnosis(
         clause=f"{found.status}-loss",
@@ -89,7 +89,7 @@ def _certain_ns(facts: RunFacts, lost: LostElement) -> int | None:
 
 
 def _explained_by(
-    found: Classification, ids: Sequence[int]
+    found: Classification, ids: Sequence[int], *, reports: bool
 ) -> tuple[tuple[str, ...], Sequence[Sequence[int]]]:
     """Return the causes that would explain a group of losses, and the writes that such a cause must concern.
 
@@ -102,7 +102,8 @@ def _explained_by(
         return ("durability/atomicity", "convergence", *logs), [ids]
     if found.how in (Breach.VOTER_HELD, Breach.WINNER_HELD):  # one copy would have been enough
         return logs, list(zip(ids))
-    return ("copies", *logs, *(() if found.election else ("convergence",))), list(zip(ids))
+    copies = ("copies",) if reports else ()  # without reports only some missing copies are ever proved
+    return (*copies, *logs, *(() if found.election else ("convergence",))), list(zip(ids))
 
 
 def _faults(facts: RunFacts, lost: LostElement) -> list[Episode]:
@@ -211,7 +212,7 @@ def _vanished(
         turn = StoryStep(successor.end_ns, f"{successor.node} acknowledges writes in place of {primary}")
         steps.append(turn)
     later = [each for each in faults if each.from_ns > lost.write.end_ns]
-    if alone and kind == Breach.TOO_FEW_COPIES:
+    if alone and kind == Breach.COPY_REMAINED:
         turn, kind = acknowledged, "acknowledged-while-cut-off"
     elif not (successor or found.copies) and later and later[0].has_effect(*POWER_LOST):
         kind += "+power-cut"
@@ -223,7 +224,7 @@ def _vanished(
         which = "the write" if one else "one of these writes"
         sentence = f"At {at(lost.write.end_ns)} {primary or 'the system'} acknowledged {which}"
         if alone:
-            sentence += " while it could reach no replica"
+            sentence += " while it was cut off from all replicas"
         elif faults and faults[0] not in later:
             sentence += f", during {fault_name(faults[0])}"
         sentence += f"; {_afterwards(facts, later, successor)}."

@@ -2,7 +2,8 @@
 
     python tests/bench/bench_durability.py [OPERATIONS]
 
-Prints operations a second and the peak memory of each checker, each in a process of its own.
+Prints operations a second and the peak memory of each checker, each in a process of its own. "Blind" is
+`Durability` without reports, after a hundred faults.
 """
 
 import resource
@@ -11,8 +12,11 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from functools import partial
 from itertools import groupby, islice
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from checkers.runs.convergence import Convergence
 from checkers.runs.copies import CopiesAtAck
@@ -20,6 +24,7 @@ from checkers.runs.durability import Durability
 from checkers.runs.phantom import PhantomReads
 from harness.api.checker import RecordedRun
 from harness.api.contract import Mode, contract_for
+from harness.api.episode import Effect, Episode, Proof
 from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored
 from harness.api.generator import Context
 from harness.clock import Origin
@@ -93,6 +98,22 @@ def reports(path: Path, count: int) -> Iterator[NodeEvent]:
                 yield Stored(node=node, at_ns=at_ns, epoch=epoch, first=first, last=last, medium=Medium.DISK)
 
 
+def kills(count: int) -> list[Episode]:
+    """Return a hundred kills of a replica, spread over the run."""
+    every_ns = count * STEP_NS // 100
+    kill = partial(
+        Episode,
+        fault="kill",
+        targets=("n3",),
+        effects=(Effect.KILLED,),
+        injected=(Proof(what="gone", shown=True),),
+    )
+    return [
+        kill(id=id_, from_ns=at_ns, injected_ns=at_ns, healing_ns=at_ns + STEP_NS, until_ns=at_ns + STEP_NS)
+        for id_, at_ns in enumerate(range(0, 100 * every_ns, every_ns))
+    ]
+
+
 def judge(path: Path, count: int, name: str) -> None:
     run = RecordedRun(
         contract=contract_for(Mode.ASYNC, NODES),
@@ -106,8 +127,10 @@ def judge(path: Path, count: int, name: str) -> None:
         recovered=True,
         stopped_ns=(count + 500) * STEP_NS,
     )
+    if name == "Blind":
+        run = replace(run, reports=False, events=(), episodes=kills(count))
     loaded_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
-    checker = next(kind for kind in CHECKERS if kind.__name__ == name)()
+    checker = next(kind for kind in CHECKERS if kind.__name__ == name.replace("Blind", "Durability"))()
     before = time.monotonic()
     (result,), _ = fold([checker.check(run)])
     took = time.monotonic() - before
@@ -128,8 +151,8 @@ def main() -> None:
         path = Path(folder) / "history.jsonl"
         write_history(path, count)
         print(f"{count:,} operations, history {path.stat().st_size / 1e6:.0f} MB")
-        for kind in CHECKERS:
-            subprocess.run([sys.executable, __file__, str(path), str(count), kind.__name__], check=True)
+        for name in (*(kind.__name__ for kind in CHECKERS), "Blind"):
+            subprocess.run([sys.executable, __file__, str(path), str(count), name], check=True)
 
 
 if __name__ == "__main__":

@@ -6,6 +6,7 @@ from recorded_runs import NODES, Script, ms, told
 
 from checkers.runs.copies import CopiesAtAck
 from checkers.runs.durability import Durability
+from checkers.runs.phantom import PhantomReads
 from harness.api import Failover, Mode, Outcome, Proof, Role, Verdict
 from harness.api.observer import StatusSample
 
@@ -213,3 +214,22 @@ class TestAsynchronousFailover:
         script = self.lost(at=1_500, survivor="n2")
         script.contract = replace(script.contract, stale_reads=stale_reads)
         assert ruling(script, "n2", statuses=samples((0, "n1", 1), (500, "n2", 2))) == expected
+
+
+@pytest.mark.parametrize(
+    ("later", "violated"),
+    [({}, True), ({"degraded": True}, False), ({"role": None}, False)],
+)
+def test_a_primary_may_show_an_unanswered_write_alone_only_if_it_may_have_degraded(later, violated):
+    script = Script(Mode.SEMI_SYNC, reports=False, degrades=True)
+    cut(script, apart("n1", ("n2", "n3")))
+    script.op("append", "list-0", 1, at=200, outcome=Outcome.INFO)
+    script.op("get", "list-0", at=900, value=[1], node="n1")
+    script.episode("disk-loss", "n1", at=2_000, until=3_000)
+    script.final("n2", {"list-0": []})
+    statuses = [
+        replace(each, **later) if each.node == "n1" and each.at_ns >= ms(1_000) else each
+        for each in samples((0, "n1", 1), (2_500, "n2", 2))
+    ]
+    result = PhantomReads().check(script.run("n2", statuses=statuses))
+    assert (result.verdict is Verdict.VIOLATED) is violated

@@ -3,7 +3,8 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from recorded_runs import Script
+from msgspec.structs import replace
+from recorded_runs import Script, effects
 
 from checkers.runs.recency import Recency
 from harness.api.contract import Failover, Mode
@@ -110,3 +111,14 @@ def test_it_agrees_with_the_definition(writes, reads, lost):
     script.final("n1", {"list-0": sorted(survived)})
     stale = any(acknowledged[value] < at and value not in shown for at, shown in reads for value in survived)
     assert judged(script).verdict is (Verdict.VIOLATED if stale else Verdict.HOLDS)
+
+
+@pytest.mark.parametrize(("force", "verdict"), [(False, Verdict.VIOLATED), (True, Verdict.HOLDS)])
+def test_a_forced_promotion_overrides_the_lease(force, verdict):
+    script = Script(Mode.ASYNC, reports=False)
+    promotion = script.episode("promote", "n2", at=100)
+    script.episodes[-1] = replace(promotion, effects=effects("promote", force=force))
+    script.append(1, at=200, by="n2")
+    script.op("get", "list-0", at=300, value=[], node="n1")
+    script.final("n2", {"list-0": [1]})
+    assert Recency().check(script.run("n2")).verdict is verdict

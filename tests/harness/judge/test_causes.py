@@ -106,8 +106,8 @@ def test_without_reports_the_story_has_neither_holders_nor_votes():
 @pytest.mark.parametrize(
     ("unreached", "shape"),
     [
-        (("n2", "n3"), "copies/ack/acknowledged-while-cut-off"),
-        (("n3",), "durability/forbidden-loss/promised-copy-not-destroyed"),
+        (("n2", "n3"), "acknowledged-while-cut-off"),
+        (("n3",), "promised-copy-not-destroyed"),
     ],
 )
 def test_a_primary_is_called_cut_off_only_if_it_reached_no_replica(unreached, shape):
@@ -116,9 +116,14 @@ def test_a_primary_is_called_cut_off_only_if_it_reached_no_replica(unreached, sh
     partition = script.episode("partition", "n1", at=150, until=900)
     script.episodes[-1] = replace(partition, injected=(proof,))
     (cause,) = causes_of(script)
-    assert cause.key == shape
-    assert ("could not reach n2 and n3" in cause.sentence) is (len(unreached) == 2)
-    assert (cause.lost_write, cause.lost_ns) == (1, 601_000_000), "when n3 acknowledged its first write"
+    assert cause.key == f"durability/forbidden-loss/{shape}"
+    times = {step.text: step.at_ns for step in cause.steps}
+    assert f"n1 acknowledges list-0={cause.lost_write}" in times
+    assert cause.lost_ns == times["n3 acknowledges writes in place of n1"]
+    assert ("cut off from all replicas" in cause.sentence) is (len(unreached) == 2)
+    assert ("2 writes were acknowledged while too few" in "".join(cause.consequences)) is (
+        len(unreached) == 2
+    )
 
 
 def test_a_permitted_loss_is_a_cause_that_holds_and_lends_its_story_to_an_expectation():

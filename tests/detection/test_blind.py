@@ -1,0 +1,41 @@
+"""The judge of systems that report nothing agrees with the simulator's truth."""
+
+import pytest
+from effort import size
+
+from checkers.losses.classification import Breach, LossStatus
+from tests.detection import blind
+
+pytestmark = pytest.mark.slow
+
+INVISIBLE = {
+    Breach.TOO_FEW_COPIES,
+    Breach.VOTER_HELD,
+    Breach.WINNER_HELD,
+    Breach.HOLDER_UNHEARD,
+    Breach.STALE_PRIMARY,
+    Breach.NOT_IN_STATE,
+}
+"""The breaches that can hide behind a real excuse. docs/blind.md says how."""
+
+
+@pytest.fixture(scope="module")
+def compared() -> list[blind.Comparison]:
+    return [each for seed in range(size(200, 2000)) for each in blind.compare(seed)]
+
+
+def test_the_blind_judge_never_forbids_what_the_truth_permits(compared):
+    assert [(each.seed, each.accusations) for each in compared if each.accusations] == []
+
+
+def test_it_decides_nine_of_ten_runs_with_losses_if_replies_name_their_node(compared):
+    lossy = [each for each in compared if each.named and each.losses]
+    assert len(lossy) > 40
+    assert sum(each.undecided for each in lossy) <= len(lossy) / 10
+
+
+def test_it_misses_only_what_a_real_excuse_hides(compared):
+    assert set().union(*(each.missed for each in compared)) <= INVISIBLE
+    both = {(true, own) for each in compared for true, own, _ in each.losses}
+    assert (LossStatus.FORBIDDEN, LossStatus.FORBIDDEN) in both
+    assert any(each.found for each in compared), "too few copies are found without reports"

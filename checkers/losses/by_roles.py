@@ -17,7 +17,8 @@ def classify(loss: UnreportedLoss) -> Classification:
     """Classify the loss of a write."""
     sampled = loss.terms.at(None, loss.existed_ns)
     primary = loss.node or (sampled.node if sampled else None)
-    if primary in loss.destroyed(primary):
+    spared = _spared(loss, primary)
+    if primary in loss.destroyed(primary) and not spared:
         reason = f"a fault destroyed or damaged the disk of {primary}, which acknowledged the write"
         return permitted(Permit.PRIMARY_DISK_LOST, reason)
     promotions = [each for each in loss.promotions if loss.node not in (each.node, *each.compared)]
@@ -38,10 +39,21 @@ def classify(loss: UnreportedLoss) -> Classification:
         return permitted(Permit.FAILOVER_SUFFIX, takeover)
     if doubt := next(map(str, promotions), None) or _unseen_takeover(loss):
         return unproved(doubt)
+    if spared:
+        reason = f"{primary} lost its disk and went on without the write, although {names(spared)} held it"
+        return forbidden(Breach.HOLDER_UNHEARD, reason, spared)
     if loss.heir is not None and loss.node not in (None, loss.heir) and not loss.run.reports:
         return forbidden(Breach.WINNER_HELD, f"{loss.heir} took over, and must have held the write then")
     reason = "nothing shows a failover after the write, and no fault destroyed the primary's disk"
     return forbidden(Breach.NO_FAILOVER, reason)
+
+
+def _spared(loss: UnreportedLoss, primary: str | None) -> list[str]:
+    """Return the replicas that had shown the write, if only the primary's disk was lost, and that node went on."""
+    damaged = any(each.damage for each in loss.facts.destructions)
+    if damaged or loss.heir != primary or loss.destroyed(primary) != {primary}:
+        return []
+    return [node for node in loss.contract.nodes if node != primary and loss.seen_on(node, loss.horizon_ns)]
 
 
 def _rival(loss: UnreportedLoss) -> Term | None:

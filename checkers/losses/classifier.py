@@ -95,7 +95,9 @@ class LossClassifier:
             yield from self._of_epoch(epoch, by_epoch[epoch])
         for row in untraced:
             write = ledger.write(row)
-            yield LostElement(write=write, classification=self._unreported(WriteTrace.of(write)))
+            yield LostElement(
+                write=write, classification=self._unreported(WriteTrace.of(write, self._facts.contract))
+            )
 
     def _unreported(self, trace: WriteTrace) -> Classification:
         facts, loss = self._facts, UnreportedLoss(self._facts, trace)

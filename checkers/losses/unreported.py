@@ -18,20 +18,23 @@ from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.reach import Nodes, Reach
 from checkers.evidence.sightings import Sightings
 from checkers.evidence.terms import SAMPLE_NS, Promotion, Terms
-from harness.api import Medium
+from harness.api import Contract, Medium
 
 
 class WriteTrace(Struct, frozen=True, kw_only=True):
-    """A write that certainly existed at `existed_ns`, and by the contract had its copies then."""
+    """A write that certainly existed at `existed_ns`, and by the contract had its copies then.
+
+    If it is `degraded`, the contract promised only the primary's own copy.
+    """
 
     write: LedgerRow
     existed_ns: int
     degraded: bool
 
     @classmethod
-    def of(cls, write: LedgerRow) -> "WriteTrace":
+    def of(cls, write: LedgerRow, contract: Contract) -> "WriteTrace":
         """Return the trace of an acknowledged write."""
-        return cls(write=write, existed_ns=write.end_ns, degraded=write.degraded)
+        return cls(write=write, existed_ns=write.end_ns, degraded=write.degraded and contract.degrades)
 
 
 class UnreportedLoss:
@@ -41,12 +44,12 @@ class UnreportedLoss:
         self.facts, self.run, self.contract = facts, facts.run, facts.contract
         self.terms, self.reach = facts.run.derived(Terms), facts.run.derived(Reach)
         self.node, self.call_ns, self.existed_ns = trace.write.node, trace.write.call_ns, trace.existed_ns
-        self.degraded = trace.degraded and self.contract.degrades
+        self.degraded = trace.degraded
         self._write = trace.write
         following = facts.next_survivor(trace.write.key, trace.existed_ns)
         self.heir = following.node if following else facts.run.survivor
         self.heir_ns = following.end_ns if following else FOREVER
-        self.horizon_ns = FOREVER if self._two_primaries() else self.heir_ns
+        self.horizon_ns = FOREVER if following is None or self._two_primaries(following) else self.heir_ns
 
     @cached_property
     def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
@@ -121,11 +124,19 @@ class UnreportedLoss:
             return not self.contract.fenced and any(node != earlier.node for node in former)
         return not all(self.terms.heard_of(primary, earlier, self.call_ns) for primary, _ in self.holder_sets)
 
-    def _two_primaries(self) -> bool:
-        """Return whether the heir may have been a second primary, whose history won only after its reply."""
+    def _two_primaries(self, following: LedgerRow) -> bool:
+        """Return whether the following write may have survived through a second primary that won only later.
+
+        The heir may be that primary. Or the client may have sent the following write to both.
+        """
         promotions = [each for each in self.terms.promotions if each.from_ns <= self.heir_ns]
-        if self.node is None or self.heir is None:
+        if not promotions or self.node is None or self.heir is None:
             return bool(promotions)
         promoted = any(each.node == self.heir and each.until_ns >= self.call_ns for each in promotions)
         followed = promoted or self.terms.stepped_down(self.heir, self.call_ns, self.heir_ns)
-        return bool(promotions) and self.heir != self.node and not followed
+        return (self.heir != self.node and not followed) or any(
+            term.node != self.heir
+            and term.first_ns <= self.heir_ns + 2 * SAMPLE_NS
+            and term.last_ns >= following.call_ns - SAMPLE_NS
+            for term in self.terms.terms
+        )

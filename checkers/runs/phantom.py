@@ -100,7 +100,7 @@ def _phantoms(facts: RunFacts) -> Iterator[LostElement]:
         if outcome == OK:
             acknowledged.append(write.row)
         elif outcome == INFO:
-            degraded = _perhaps_degraded(facts, seen)
+            degraded = _perhaps_degraded(facts, write, seen)
             trace = WriteTrace(write=replace(write, node=None), existed_ns=seen.return_ns, degraded=degraded)
             classification = replace(classifier.classify_trace(trace), how=_UNACKNOWLEDGED)
             if (promise := facts.run.promise) is Promise.READS_LAST:
@@ -112,15 +112,22 @@ def _phantoms(facts: RunFacts) -> Iterator[LostElement]:
     yield from classifier.classify(acknowledged)
 
 
-def _perhaps_degraded(facts: RunFacts, seen: Sighting) -> bool:
-    """Return whether a primary may have gone on with fewer copies by the time of a read.
+def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: Sighting) -> bool:
+    """Return whether a read had the right to show a write with fewer copies than the mode promises.
 
-    Without reports, only the next sample of the node that answered as the primary can rule that out.
+    A promoted node shows all that it has inherited. A primary may also have degraded by then. Without reports, only
+    the next sample of the node that answered as the primary can rule that out.
     """
-    run = facts.run
+    run, terms = facts.run, facts.run.derived(Terms)
+    promoted = (
+        each for each in terms.promotions if each.from_ns <= seen.return_ns and each.until_ns >= write.call_ns
+    )
+    if any(each.node == seen.node for each in promoted):
+        return True
+    if not run.contract.degrades:
+        return False
     if run.reports:
         return facts.reports.degraded_by(seen.return_ns)
-    terms = run.derived(Terms)
     sampled = not run.statuses or terms.serves(seen.node or run.contract.nodes[0], seen.return_ns)
     return not sampled or terms.degraded_ns <= seen.return_ns + 2 * SAMPLE_NS
 

@@ -4,8 +4,8 @@ A lease lets only one node at a time answer as the primary. A deposed primary th
 primary that has not caught up, returns an old state. Each such read looks valid on its own.
 
 The checker compares each `get` with the surviving writes. Reads of a named node (`peek`) may be stale. With manual
-failover there is no lease, so nothing is promised. A forced promotion overrides the lease, so after it a node need
-only show the writes that it acknowledged itself.
+failover there is no lease, so nothing is promised. A forced promotion overrides the lease, so later reads
+are not judged.
 """
 
 from collections.abc import Iterator, Sequence
@@ -29,7 +29,6 @@ from harness.api import (
     result_of,
     violation,
 )
-from harness.history.history import OK
 from harness.text import plural
 
 STORIES = 5
@@ -50,14 +49,11 @@ class Recency:
             return result
         surviving = SurvivingWrites(run)
         forced_ns = RunFacts(run).forced_ns
-        reads = (op for op in run.history if op.f == "get" and op.outcome is Outcome.OK)
-        stale = [
-            (read, write)
-            for read in reads
-            for write in surviving.missed(read, before_ns=read.call_ns)
-            if write.return_ns < forced_ns or (read.node is not None and read.node == write.node)
-        ]
-        answered = int((run.history.outcome[run.history.rows("get")] == OK).sum())
+        answered, stale = 0, []
+        for read in run.history:
+            if read.f == "get" and read.outcome is Outcome.OK and (read.return_ns or 0) < forced_ns:
+                answered += 1
+                stale += [(read, write) for write in surviving.missed(read, before_ns=read.call_ns)]
         if not answered:
             return not_judged(self.name, "the primary answered no read")
         judged = plural(answered, "read")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from effort import sample
 
-from harness.history.reading.read import read_recorded
+from harness.record.recording import Recording
 
 pytestmark = [
     pytest.mark.cluster,
@@ -48,7 +48,9 @@ def test_a_case_gets_its_verdict(tmp_path: Path, case: str, checker: str, right:
     assert result["verdict"] in right and checks[checker]["verdict"] in right, result["causes"]
     if case == "isolated-standby-promoted":
         assert result["permitted"] > 0
-        history = read_recorded(tmp_path / "run" / "history.jsonl")
-        (promotion,) = (each for each in result["episodes"] if each["fault"] == "promote")
-        read = next(each for each in history if each.process < 0 and each.call_ns >= promotion["injected_ns"])
-        assert (read.f, read.node, read.call_ns < promotion["healing_ns"]) == ("peek", "n3", True)
+        recording = Recording(tmp_path / "run")
+        (promotion,) = (each for each in recording.episodes if each.fault == "promote")
+        read = next(
+            each for each in recording.history if each.process < 0 and each.call_ns >= promotion.injected_ns
+        )
+        assert (read.f, read.node, read.call_ns < promotion.healing_ns) == ("peek", "n3", True)

@@ -180,6 +180,29 @@ def test_what_a_node_shows_after_its_promotion_decides(shown, expected):
     assert ruling(script, "n2", statuses=samples((0, "n1", 1), (1_100, "n2", 2))) == expected
 
 
+@pytest.mark.parametrize(("shown", "expected"), [([], "permitted"), ([1], "forbidden")])
+def test_a_blank_primary_may_not_wipe_out_what_its_replicas_hold(shown, expected):
+    script = Script(Mode.ASYNC, reports=False)
+    script.append(1, at=200)
+    script.final("n2", {"list-0": shown}, at=500)
+    script.episode("disk-loss", "n1", at=1_000, until=1_100)
+    script.final("n1", {"list-0": []})
+    assert ruling(script, "n1", statuses=samples((0, "n1", 1))) == expected
+
+
+def test_a_later_write_is_no_horizon_if_its_client_may_have_sent_it_to_a_second_primary():
+    script = Script(Mode.ASYNC, reports=False, failover=Failover.MANUAL)
+    script.episode("promote", "n2", at=100)
+    script.append(1, at=1_000, by="n2")
+    script.append(2, at=2_000, by="n2")
+    script.episode("promote", "n3", at=3_000)
+    script.final("n3", {"list-0": [2]})
+    alone = samples((0, "n1", 1), (200, "n2", 2), (3_100, "n3", 3))
+    rivals = [replace(each, role=Role.PRIMARY, epoch=1) if each.node == "n1" else each for each in alone]
+    assert ruling(script, "n3", statuses=alone) == "forbidden"
+    assert ruling(script, "n3", statuses=rivals) == "permitted"
+
+
 class TestAsynchronousFailover:
     def lost(self, *, at=1_000, by="n1", survivor="n1"):
         script = Script(Mode.ASYNC, reports=False)

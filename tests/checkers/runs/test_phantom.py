@@ -84,6 +84,20 @@ def test_an_operator_may_promote_a_node_that_lacks_an_unacknowledged_write():
     assert check(script).verdict is Verdict.INCONCLUSIVE
 
 
+def test_a_promoted_node_may_show_a_write_that_only_it_holds():
+    script = Script(Mode.SEMI_SYNC, failover=Failover.MANUAL)
+    script.bootstrap()
+    script.episode("kill", "n2", "n3", at=100, until=900)
+    script.op("append", "list-0", 1, at=200, outcome=Outcome.INFO)
+    script.op("get", "list-0", at=400, value=[1], node="n1")
+    script.episode("disk-loss", "n1", at=500, until=900)
+    script.elected("n2", 3, at=1000, cause=Cause.OPERATOR)
+    script.final("n2", {"list-0": []})
+    assert check(script).verdict is Verdict.VIOLATED
+    script.elected("n1", 2, at=300, cause=Cause.OPERATOR)
+    assert check(script).verdict is Verdict.HOLDS
+
+
 def after_promotion(mode, *, shown_by, failover=Failover.MANUAL, survivor="n2", promotion="n2"):
     """Write 1 is called and read at 400 ms, after the operator promoted a node at 300 ms, and is lost."""
     script = Script(mode, failover=failover)

@@ -78,7 +78,7 @@ class ClockJump(BaseFault):
 
     needs: tuple[type, ...] = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
-    in_search = Drawn(place=14, virtual=True)
+    in_search = Drawn(place=14)
     in_matrix = Column(
         variants=(
             *aimed_at("primary"),

@@ -32,7 +32,7 @@ class DiskLoss(BaseFault):
 
     needs: tuple[type, ...] = (WipeableDisk,)
     effects = (Effect.KILLED, Effect.DISK_LOST)
-    in_search = Drawn(place=4, real=True)
+    in_search = Drawn(place=4)
     in_matrix = Column(usual=True, place=4)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -127,7 +127,7 @@ class BitRot(BaseFault):
     """
 
     needs: tuple[type, ...] = (RottingDisk,)
-    in_search = Drawn(place=15, real=True, covered=False)
+    in_search = Drawn(place=15, covered=False)
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:

@@ -164,7 +164,7 @@ class FlushError(BrokenDisk):
 
     fault = DiskFault.FLUSH_ERROR
     effects = (Effect.DISK_FAILED,)
-    in_search = Drawn(place=11, virtual=True)
+    in_search = Drawn(place=11)
     in_matrix = Column()
 
 

@@ -38,7 +38,7 @@ class Promote(BaseFault):
     """Makes the target the primary, as an operator would. The heal undoes nothing."""
 
     needs: tuple[type, ...] = (Promotes,)
-    in_search = Drawn(strike=_strike, place=6, real=True, operated=True, aimless=True)
+    in_search = Drawn(strike=_strike, place=6, operated=True, aimless=True)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._force = Options(options, {"force": "override the system's refusals"}).flag("force", False)

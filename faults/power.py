@@ -24,7 +24,7 @@ class PowerCut(BaseFault):
     """Cuts the power of all targets at the same time, and restores it at the heal."""
 
     effects = (Effect.KILLED, Effect.MEMORY_LOST)
-    in_search: Drawn | None = Drawn(strike=crash_point.strike, place=3, real=True, crash=True)
+    in_search: Drawn | None = Drawn(strike=crash_point.strike, place=3, crash=True)
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=3)
 
     def __init__(self, options: Mapping[str, Any]) -> None:

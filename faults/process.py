@@ -47,7 +47,7 @@ class Kill(_ProcessFault):
     """
 
     effects: tuple[Effect, ...] = (Effect.KILLED,)
-    in_search = Drawn(strike=crash_point.strike, place=0, real=True, crash=True)
+    in_search = Drawn(strike=crash_point.strike, place=0, crash=True)
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=1)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -124,7 +124,7 @@ class Pause(_ProcessFault):
 
     needs: tuple[type, ...] = (Pausable,)
     effects = (Effect.PAUSED,)
-    in_search = Drawn(strike=_strike_by_pause, place=1, real=True)
+    in_search = Drawn(strike=_strike_by_pause, place=1)
     in_matrix = Column(usual=True, place=2)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -180,7 +180,7 @@ class Slow(_ProcessFault):
 
     needs: tuple[type, ...] = (Pausable,)
     effects = (Effect.SLOWED,)
-    in_search = Drawn(strike=_strike_slowly, place=2, real=True, covered=False)
+    in_search = Drawn(strike=_strike_slowly, place=2, covered=False)
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:

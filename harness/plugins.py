@@ -33,7 +33,6 @@ GROUPS = {
     "acked.cases": "package of cases",
     "acked.commands": "command",
     "acked.cluster_commands": "command for clusters",
-    "acked.planted_bugs": "planted bugs of a system",
 }
 """The entry-point groups, and what messages call a member of each."""
 
@@ -101,6 +100,13 @@ def load(group: str, name: str) -> Any:
     if attribute.endswith(".py"):
         raise UsageError(f"{name} is a file: name the {GROUPS[group]} in it, too, like {name}:Mine")
     return _from_entry_point(group, name)
+
+
+def load_installed(group: str, name: str) -> Any:
+    """Return an installed plug-in, or None if it does not load. No file is run, so anyone may choose the name."""
+    with contextlib.suppress(AckedError), blaming(name):
+        return load(group, name) if name in installed(group) else None
+    return None
 
 
 def rooted(name: str, base: Path) -> str:

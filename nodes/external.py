@@ -27,9 +27,7 @@ class ExternalMachine(Machine):
         return ()
 
     def _no_shell(self, *_: Any, **__: Any) -> NoReturn:
-        raise UsageError(
-            "external machines have no shell: use a system that only connects, such as `managed`"
-        )
+        raise UsageError(ExternalCluster.no_shell)
 
     run = put = get = exists = start = _no_shell
     address = directory = property(_no_shell)
@@ -39,6 +37,7 @@ class ExternalCluster(Cluster):
     """The kind of machines `external`. The clients use the network of the harness's host."""
 
     kind = "external"
+    no_shell = "external machines have no shell: use a system that only connects, such as `managed`"
     missing: Mapping[str, str] = {}
 
     def __init__(self, config: ClusterConfig) -> None:

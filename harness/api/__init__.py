@@ -84,6 +84,7 @@ from harness.api.machine import (
     ClusterConfig,
     Completed,
     Death,
+    Endpoints,
     Exposed,
     Link,
     Machine,
@@ -109,23 +110,38 @@ from harness.api.network import (
 )
 from harness.api.observer import Observer, StatusSample
 from harness.api.options import OptionField, Options, OptionSurvey
-from harness.api.planning import ChoosesMatrix, Column, DefaultMatrix, Drawn, Strike, Variant, aimed_at
-from harness.api.planted_bug import Bug, Edit, Where
+from harness.api.planning import (
+    ChoosesMatrix,
+    Column,
+    DefaultMatrix,
+    Drawn,
+    HasSearchSpace,
+    Setup,
+    Strike,
+    Variant,
+    Wanted,
+    aimed_at,
+)
+from harness.api.planted_bug import Bug, Edit, HasPlantedBugs, Where
 from harness.api.replica_group import ReplicaGroup, ReplicatedServer
 from harness.api.system import (
     Client,
     Compares,
+    HasCases,
+    HasTimers,
     Identifies,
     KeepsConnections,
     KeepsLogs,
     KnowsOrigin,
     Listens,
+    ListsUnsafeSettings,
     NodeStatus,
     Operable,
     Promotes,
     Reports,
     Role,
     ServerOrigin,
+    Simulated,
     System,
     SystemConfig,
     Versioned,

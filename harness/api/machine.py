@@ -287,10 +287,19 @@ class OwnTime(Protocol):
 
 @runtime_checkable
 class OwnLoop(Protocol):
-    """A kind of machines that runs on an event loop of its own."""
+    """A simulator: a kind of machines with an event loop of its own, on which the seed determines the run."""
 
     def new_event_loop(self) -> AbstractEventLoop:
         """Return the loop on which the whole run must execute."""
+
+
+@runtime_checkable
+class Endpoints(Protocol):
+    """A kind of machines whose nodes are only addresses, each with any number of the user's servers behind it."""
+
+    @property
+    def no_shell(self) -> str:
+        """The message for a system that tries to run a program there."""
 
 
 @runtime_checkable

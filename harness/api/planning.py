@@ -1,4 +1,6 @@
-"""How `acked fuzz` and `acked verify` use a fault. Both class attributes are optional.
+"""How `acked fuzz` and `acked verify` use a fault, a system and a kind of machines.
+
+Both class attributes of a fault are optional. Its `needs` alone decide on which machines a search draws it.
 
     class Crash:
         in_search = Drawn()
@@ -50,10 +52,6 @@ class Drawn(Struct, frozen=True, kw_only=True):
     place: int = 0
     covered: bool = True
     """Contracts cover the fault. They do not cover lying disks, where only other copies can help."""
-    real: bool = False
-    """All machines with real processes support the fault."""
-    virtual: bool = False
-    """Virtual machines support the fault."""
     crash: bool = False
     """The fault can strike at a crash point, and a plan may end with it."""
     operated: bool = False
@@ -62,6 +60,44 @@ class Drawn(Struct, frozen=True, kw_only=True):
     """The search never aims the fault at the target of an earlier fault."""
     between: Callable[[Draws], Mapping[str, Any]] | None = None
     """Draws options with which only the target can reach all other nodes."""
+
+
+class Setup(Struct, frozen=True, kw_only=True):
+    """A drawn scenario before its faults. The fields are a scenario's, and `pace` multiplies the search's rate."""
+
+    nodes: int
+    settings: Mapping[str, Any]
+    workload: str = "append"
+    workload_options: Mapping[str, Any] = {}
+    clients: int = 5
+    pace: float = 1.0
+    quiet_s: float = 0.0
+    operation_timeout_s: float = 1.0
+
+
+class Wanted(Struct, frozen=True, kw_only=True):
+    """What the `Setup` of a seed must keep. None leaves the choice open.
+
+    `faults` are the faults that the user named. They are empty if the search chooses.
+    """
+
+    seed: int
+    mode: Mode
+    nodes: int | None
+    settings: Mapping[str, Any]
+    workload: str | None
+    faults: tuple[Drawn, ...]
+
+
+@runtime_checkable
+class HasSearchSpace(Protocol):
+    """The class of a system whose settings and load a search varies. Otherwise only the faults vary."""
+
+    crash_settings: Mapping[str, Any]
+    """The settings with which the short run of `acked fuzz --every-crash` takes every kind of step."""
+
+    def draw_setup(self, draws: Draws, wanted: Wanted) -> Setup:
+        """Draw the set-up of one scenario. This is a static method."""
 
 
 class Variant(Struct, frozen=True, kw_only=True):

@@ -1,13 +1,13 @@
-"""A planted bug is an edit of a system's source, together with the conditions that trigger it.
-
-Each entry point in the group `acked.planted_bugs` is named after a system, and maps names to bugs.
-"""
+"""A planted bug is an edit of a system's source, together with the conditions that trigger it."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any, Literal, Protocol, runtime_checkable
 
 from harness.api.contract import Mode
+
+BUG = "bug"
+"""The setting that names the bug to plant."""
 
 LOST_NAME = "lost-name"
 """A power cut that loses a file's new name although another file was flushed later.
@@ -57,3 +57,10 @@ class Bug:
     needs: tuple[str, ...] = ()
     real: Literal[True] | str = True
     report: str | None = None
+
+
+@runtime_checkable
+class HasPlantedBugs(Protocol):
+    """The class of a system that plants one of these bugs when the setting `bug` names it."""
+
+    planted_bugs: Mapping[str, Bug]

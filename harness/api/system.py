@@ -6,6 +6,7 @@ Acked finds a system's class by its entry point (group `acked.systems`) or by pa
 
 import enum
 from collections.abc import Collection, Mapping
+from pathlib import Path
 from typing import Any, Protocol, runtime_checkable
 
 from msgspec import Struct
@@ -222,3 +223,35 @@ class Identifies(Protocol):
 
         Raises NodeError while no server takes writes.
         """
+
+
+@runtime_checkable
+class HasTimers(Protocol):
+    """The system has time-outs. A search lets faults begin and end near them."""
+
+    @property
+    def timers_s(self) -> tuple[float, ...]:
+        """The time-outs with these settings. A system with leases lists its lease and its election first."""
+
+
+@runtime_checkable
+class Simulated(Protocol):
+    """The class of a system that also runs on simulated machines."""
+
+    simulated_program: str
+    """The module that `start` runs. An entry point of that name in the group `acked.programs` simulates it."""
+
+
+@runtime_checkable
+class HasCases(Protocol):
+    """The class of a system with scenarios of its own, which `acked verify` runs instead of the textbook's."""
+
+    cases: Path
+    """The folder of the scenario files."""
+
+
+@runtime_checkable
+class ListsUnsafeSettings(Protocol):
+    """The class of a system that says which settings can run code. Otherwise Acked assumes that all can."""
+
+    unsafe_settings: tuple[str, ...]

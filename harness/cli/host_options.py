@@ -14,9 +14,6 @@ from harness.cli.options import FILE
 from harness.errors import UsageError
 from harness.scenario import hosts_file
 
-KIND = "ssh"
-"""The default kind of machines when the user names hosts."""
-
 NO_HOSTS = "no hosts are named: use --nodes-file or --node"
 
 _PASSWORDS = {"ask_password": "ACKED_SSH_PASSWORD", "ask_sudo_password": "ACKED_SUDO_PASSWORD"}

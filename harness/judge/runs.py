@@ -22,7 +22,8 @@ from harness.record.recording import Recording
 from harness.record.result import Rpo, RunResult
 from harness.record.run_folder import RESULTS_FILE
 from harness.record.run_state import RunState
-from harness.scenario.scenario import SIMULATED, Scenario
+from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict, merge
 
 
@@ -100,7 +101,7 @@ def _for_checkers(recording: Recording, state: RunState, limits: Limits) -> Reco
         recovery_s=scenario.recovery_s,
         settled=state.settled,
         deaths=state.deaths,
-        strangers=scenario.machines != SIMULATED,
+        strangers=not assembly.is_simulator(scenario.machines),
         sealed=state.sealed,
         promise=scenario.promise,
         limits=limits,

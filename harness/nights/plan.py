@@ -4,7 +4,8 @@ from msgspec import Struct
 
 from harness.nights.known import KnownFinding
 from harness.nights.records import Night, NightCell
-from harness.scenario.scenario import SIMULATED, Scenario
+from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
 
 DAY_S = 86_400
 
@@ -27,7 +28,7 @@ class PlannedCell(Struct, frozen=True, kw_only=True):
     @property
     def least_s(self) -> float:
         """The real time that a run takes at least."""
-        return 1.0 if self.scenario.machines == SIMULATED else self.scenario.time_limit_s
+        return 1.0 if assembly.is_simulator(self.scenario.machines) else self.scenario.time_limit_s
 
 
 class KeepPolicy(Struct, frozen=True, kw_only=True):

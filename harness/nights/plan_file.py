@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from harness import plugins, units
+from harness import defaults, plugins, units
 from harness.api.contract import Mode
 from harness.nights import known
 from harness.nights.plan import KeepPolicy, NightPlan, PlannedCell
@@ -212,9 +212,9 @@ def _identity(source: _ScenarioFile | _MatrixFault, changes: Sequence[Override],
 
     parts = {
         "scenario": part("name", source.default_name()),
-        "system": system or part("system", "reference"),
+        "system": system or part("system", defaults.SYSTEM),
         "mode": part("mode", ""),
-        "machines": part("machines", "local"),
+        "machines": part("machines", defaults.MACHINES),
     }
     return NightCell(name=".".join(parts.values()), rotation=None, **parts)
 
@@ -228,8 +228,7 @@ def _files(node: YamlNode, validator: Validator) -> list[Path]:
         found = [validator.base / name for name in names]
         advice = f"no file; paths start at {validator.base.resolve()}"
     else:
-        textbook = Path(scenario_file.__file__).parent.glob("textbook/*.yaml")
-        cases = (*textbook, *(path for path, _ in calibration.catalogue() if path.exists()))
+        cases = (*matrix.textbook_files(), *(path for path, _ in calibration.catalogue() if path.exists()))
         found = [path for path in cases if pattern == path.parent.name or fnmatchcase(path.stem, pattern)]
         advice = "no case that `acked cases` lists; the name of a file ends in .yaml"
     if not found:

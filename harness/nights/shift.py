@@ -19,7 +19,7 @@ from harness.nights.past import Past
 from harness.nights.plan import NightPlan, PlannedCell
 from harness.nights.records import NightRun, Shard
 from harness.nights.schedule import NextRun, NightSchedule
-from harness.nights.shortening import ShrinkOrder
+from harness.nights.shrinking import ShrinkOrder
 from harness.nights.states import CellState, state_of, violations
 from harness.ownership import Manifest
 from harness.run.interrupts import Interrupted, Interrupts, unless

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from harness.record.summary import Certainty, RunSummary
-from harness.scenario.scenario import SIMULATED
+from harness.scenario.assembly import is_simulator
 from harness.text import plural
 from harness.verdict import Verdict
 
@@ -92,9 +92,9 @@ def _decided(run: RunSummary) -> bool:
 
 def _each_seed_once(runs: Sequence[RunSummary]) -> Sequence[RunSummary]:
     """Keep one simulated run of each seed: the run with the most failovers. No distinct loss is dropped."""
-    simulated = sorted((run for run in runs if run.machines == SIMULATED), key=lambda run: run.failovers)
+    simulated = sorted((run for run in runs if is_simulator(run.machines)), key=lambda run: run.failovers)
     by_seed = {(run.seed, run.lost): run for run in simulated}
-    return [*(run for run in runs if run.machines != SIMULATED), *by_seed.values()]
+    return [*(run for run in runs if not is_simulator(run.machines)), *by_seed.values()]
 
 
 def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
@@ -102,7 +102,7 @@ def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
         (sum(bool(run.skipped) for run in runs), "had to be skipped"),
         (sum(not run.skipped and not _decided(run) for run in runs), "could not be judged"),
         (sum(run.flaky for run in runs), "held only at the second try"),
-        (sum(run.machines == SIMULATED for run in runs), "used simulated machines"),
+        (sum(is_simulator(run.machines) for run in runs), "used simulated machines"),
     ):
         if 0 < count < len(runs):
             yield f"{count} of {len(runs)} runs {what}."

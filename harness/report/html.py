@@ -19,6 +19,7 @@ from harness.record.summary import VERIFY_FILE
 from harness.report import certainty, junit, markdown, pages, sequence
 from harness.report.links import PageLink, RunFiles, commands, files_of, to_matrix
 from harness.report.sequence import Chart
+from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
@@ -47,6 +48,11 @@ class RunPage(Struct, frozen=True, kw_only=True):
     sequence: Chart | None = None
     """The sequence chart. Only a violated run has one."""
     sequence_error: str | None = None
+
+    @property
+    def elects(self) -> bool:
+        """Whether Acked sees how a new primary is chosen. Behind an endpoint it does not."""
+        return self.scenario is not None and not assembly.is_endpoints(self.scenario.machines)
 
 
 def write(folder: Path) -> Path:

@@ -8,9 +8,12 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
+from harness import plugins
+from harness.api import Endpoints, OnHosts, OwnLoop, Provisions
 from harness.record import certificates, run_folder
 from harness.record.recording import check_command
-from harness.scenario.scenario import SIMULATED, Scenario, files_named
+from harness.scenario import assembly
+from harness.scenario.scenario import Scenario, files_named
 
 _MAIN_FILES = {
     "history": run_folder.HISTORY_FILE,
@@ -65,15 +68,18 @@ def commands(folder: Path, scenario: Scenario | None) -> Iterator[tuple[str, str
     if (file := folder / _MAIN_FILES["scenario"]).is_file():
         yield "Run the scenario again", shlex.join(("acked", "run", str(file)))
     yield "Judge the recording again", check_command(folder, scenario)
-    if scenario and scenario.machines in (SIMULATED, "local"):  # other machines need the user's hosts
-        trust = ("--trust",) if files_named(scenario) or scenario.system != "reference" else ()
+    kind = scenario and plugins.load_installed("acked.machines", scenario.machines)
+    if (
+        scenario and kind and not isinstance(kind, OnHosts | Provisions | Endpoints)
+    ):  # these need more than a host
+        trust = ("--trust",) if files_named(scenario) or assembly.has_unsafe_settings(scenario) else ()
         replay = shlex.join(("acked", "replay", str(folder), *trust))
-        if scenario.machines == SIMULATED:
+        if isinstance(kind, OwnLoop):
             yield "Replay the run exactly", replay
         else:
             yield (
                 "Replay the run ten times, and count the violations",
-                f"{replay} --machines local --times 10",
+                f"{replay} --machines {scenario.machines} --times 10",
             )
     if certificates.in_folder(folder):
         verify = shlex.join(("acked", "verify-certificate", str(folder)))

@@ -12,7 +12,7 @@ from harness.api.system import Identifies, Promotes, System
 from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep
 
-_TEXTS: Mapping[type, str] = {
+BUILT_IN: Mapping[type, str] = {
     controls.Killable: "machines whose processes can be killed",
     controls.NamedProcesses: "machines on which a single process can be killed",
     controls.Pausable: "machines whose processes can be stopped",
@@ -60,7 +60,7 @@ def lacking(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system
 
 def describe(ability: type) -> str:
     """Return an ability in words."""
-    return _TEXTS.get(ability, f"the ability {ability.__name__}")
+    return BUILT_IN.get(ability, f"the ability {ability.__name__}")
 
 
 def offered(ability: type, cluster: Cluster, system: System | None) -> bool:

@@ -32,7 +32,7 @@ from harness.run.session import Session, own_session
 from harness.run.status import ANSWER_S, ask, primary_of, silences
 from harness.run.steering import Steering
 from harness.run.targets import SILENT_S, Targets
-from harness.scenario.scenario import EXTERNAL
+from harness.scenario import assembly
 from harness.tasks import together
 
 LATE_S = 15.0
@@ -90,7 +90,8 @@ async def _start(run: RunContext) -> None:
             if not deaths and not run.state.stranger:
                 why += await silences(system, run.nodes)
             raise NodeError(f"{system.name} did not come up: {why}; logs: {run.folder / LOGS}") from error
-    if not run.simulated and run.scenario.machines != EXTERNAL:  # a probe would change a simulated history
+    # A probe would change a simulated history.
+    if not run.simulated and not assembly.is_endpoints(run.scenario.machines):
         run.state.round_trip_s = await _round_trip_s(run, primary)
     if isinstance(system, Versioned):
         try:

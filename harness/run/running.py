@@ -27,7 +27,6 @@ from harness.run import abilities, final_reads, phases, recovery, sampling
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, Interrupts, unless
 from harness.scenario import assembly
-from harness.scenario.scenario import EXTERNAL
 from harness.tasks import cancel_and_wait, own_cancellation, uninterrupted
 from harness.verdict import Verdict, merge
 
@@ -124,7 +123,7 @@ async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> N
     """Withhold the caller's variables until `stack` closes, but not yet from `up`: a login may need them."""
     generator = phases.reserve_writes(run)
     await phases.up(run)
-    if not run.simulated and run.scenario.machines != EXTERNAL:
+    if not run.simulated and not assembly.is_endpoints(run.scenario.machines):
         stack.enter_context(environment.withheld())
     if phases.check_abilities(run):  # some machines learn only now what they lack
         await phases.start(run)

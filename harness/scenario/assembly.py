@@ -16,9 +16,9 @@ from harness.api.contract import Contract
 from harness.api.expectation import Expectation
 from harness.api.fault import Fault, NeedsSystem, effects_of
 from harness.api.hosts import Hosts, OnHosts
-from harness.api.machine import MachineKind, RefusesFolders, SlowMachines
+from harness.api.machine import Endpoints, MachineKind, OwnLoop, RefusesFolders, SlowMachines
 from harness.api.options import is_port
-from harness.api.system import Listens, System, SystemConfig
+from harness.api.system import Listens, ListsUnsafeSettings, Simulated, System, SystemConfig
 from harness.api.workload import ChoosesCheckers, NeedsClients, Workload
 from harness.errors import SettingError, UsageError
 from harness.scenario.problems import hint
@@ -48,6 +48,29 @@ def machine_kind(scenario: Scenario, hosts: Hosts | None = None) -> MachineKind:
             f"{scenario.name} has {scenario.nodes} nodes, and {len(hosts.hosts)} hosts are named"
         )
     return kind.on_hosts(hosts)
+
+
+def is_simulator(machines: str) -> bool:
+    """Return whether a kind of machines is simulated."""
+    return isinstance(plugins.load_installed("acked.machines", machines), OwnLoop)
+
+
+def is_endpoints(machines: str) -> bool:
+    """Return whether a kind of machines only connects to the user's servers."""
+    return isinstance(plugins.load_installed("acked.machines", machines), Endpoints)
+
+
+def can_simulate(system: str) -> bool:
+    """Return whether a system runs on simulated machines."""
+    return isinstance(plugins.load("acked.systems", system), Simulated)
+
+
+def has_unsafe_settings(scenario: Scenario) -> bool:
+    """Return whether the settings may run code, as a server's parameter for an archive command does."""
+    maker = plugins.load_installed("acked.systems", scenario.system)
+    return not isinstance(maker, ListsUnsafeSettings) or any(
+        name in scenario.settings for name in maker.unsafe_settings
+    )
 
 
 def patience_s(scenario: Scenario) -> float:

@@ -5,6 +5,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
+from harness import defaults
 from harness.api.contract import Mode, Promise
 from harness.api.machine import LOG_LIMIT_MB
 
@@ -24,12 +25,6 @@ ROLES = (
 
 
 MOST_NODES = 99
-
-EXTERNAL = "external"
-"""The machines whose nodes are endpoints, each with any number of servers behind it."""
-
-SIMULATED = "sim"
-"""The name of the simulated kind of machines."""
 
 
 class FaultStep(Struct, frozen=True, kw_only=True):
@@ -76,10 +71,10 @@ class Scenario(Struct, frozen=True, kw_only=True):
 
     name: str
     description: str = ""
-    system: str = "reference"
+    system: str = defaults.SYSTEM
     mode: Mode
     nodes: Annotated[int, Meta(ge=1, le=MOST_NODES)] = 3
-    machines: str = "local"
+    machines: str = defaults.MACHINES
     ip: int = 4
     settings: Mapping[str, Any] = {}
     promise: Promise | None = None

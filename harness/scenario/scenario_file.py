@@ -23,7 +23,7 @@ from harness.scenario import assembly, fault_plan, fields, overrides, yaml_docum
 from harness.scenario.fields import Reader, Validator
 from harness.scenario.overrides import Override
 from harness.scenario.problems import InvalidValue, hint
-from harness.scenario.scenario import EXTERNAL, MOST_NODES, Asked, Scenario
+from harness.scenario.scenario import MOST_NODES, Asked, Scenario
 from harness.scenario.yaml_document import YamlNode
 
 FIELDS: Mapping[str, Reader[Any] | None] = {
@@ -144,7 +144,7 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     validator.require(root, "mode", f"allowed: {', '.join(Mode)}")
     scenario = Scenario(**{"name": "unnamed", "mode": Mode.ASYNC, **values})
     least, why = LEAST_NODES.get(scenario.mode, (1, ""))
-    if scenario.nodes < least and scenario.machines != EXTERNAL:
+    if scenario.nodes < least and not assembly.is_endpoints(scenario.machines):
         validator.reject(
             root["nodes"], f"{scenario.nodes} is too few for {scenario.mode}: at least {least}, {why}"
         )

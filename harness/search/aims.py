@@ -5,9 +5,9 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from harness import plugins
+from harness import defaults, plugins
 from harness.api.contract import Mode
-from harness.api.planted_bug import Bug
+from harness.api.planted_bug import BUG, Bug, HasPlantedBugs
 from harness.errors import UsageError
 from harness.scenario.planned_faults import in_search
 from harness.scenario.scenario_file import LEAST_NODES
@@ -55,7 +55,7 @@ def planted(bug: Bug) -> Aim:
         modes=bug.where.modes,
         faults=tuple(name for name in bug.needs if name in in_search()),
         nodes=bug.where.nodes,
-        settings={**bug.where.settings, "bug": bug.name},
+        settings={**bug.where.settings, BUG: bug.name},
         workload=bug.where.workload,
     )
 
@@ -66,10 +66,10 @@ def of(name: str) -> Bug:
     return known[one_of(name, known, "--bug")]
 
 
-def bugs() -> Mapping[str, Bug]:
-    """Return the planted bugs of the reference store, by name."""
-    found: Mapping[str, Bug] = plugins.load("acked.planted_bugs", "reference")
-    return found
+def bugs(system: str = defaults.SYSTEM) -> Mapping[str, Bug]:
+    """Return the planted bugs of a system, by name."""
+    maker = plugins.load("acked.systems", system)
+    return maker.planted_bugs if isinstance(maker, HasPlantedBugs) else {}
 
 
 def one_of(name: str, names: Iterable[str], option: str) -> str:

@@ -5,11 +5,13 @@ modes, the faults and the nodes, and then move to the next step. A run is inconc
 the step.
 """
 
+from harness import plugins
 from harness.api.contract import Mode
+from harness.api.planning import HasSearchSpace
 from harness.scenario import assembly
 from harness.scenario.planned_faults import in_search, ours
 from harness.scenario.scenario import FaultStep, Scenario
-from harness.search.drawn_scenarios import Aim
+from harness.search.drawn_scenarios import NODES, Aim
 
 SPAN_S = 3.0
 AT_S = 0.3
@@ -25,18 +27,20 @@ def faults() -> tuple[str, ...]:
 def crash(seed: int, aim: Aim) -> Scenario:
     """Return the scenario of crash number `seed`, counted from 0."""
     modes = aim.modes or tuple(Mode)
-    nodes = assembly.node_names(aim.nodes or 3)
+    nodes = assembly.node_names(aim.nodes or NODES)
     rest, mode = divmod(seed, len(modes))
     crashing = aim.faults or tuple(filter(ours, faults()))
     rest, fault = divmod(rest, len(crashing))
     step, node = divmod(rest, len(nodes))
+    space = plugins.load("acked.systems", aim.system)
     options = {"at": "any", "count": step + 1, "within_s": SPAN_S - AT_S - DOWN_S}
     return Scenario(
         name=f"crash-{seed}",
         mode=modes[mode],
         nodes=len(nodes),
-        machines="sim",
-        settings={"segment_kb": 16, **aim.settings},
+        system=aim.system,
+        machines=aim.machines,
+        settings={**(space.crash_settings if isinstance(space, HasSearchSpace) else {}), **aim.settings},
         workload=aim.workload or "append",
         clients=2,
         rate=RATE,

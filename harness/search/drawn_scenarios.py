@@ -1,16 +1,22 @@
-"""Draws the scenario of a seed: mode, nodes, settings, workload, and a plan of faults from `fault_plans`."""
+"""Draws the scenario of a seed: a mode, a set-up from the system's search space, and faults from `fault_plans`."""
 
-from collections.abc import Mapping, Sequence
+import contextlib
+from collections.abc import Mapping
 from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness import defaults, plugins
 from harness.api.contract import Failover, Mode
+from harness.api.planning import HasSearchSpace, Setup, Wanted
+from harness.api.system import HasTimers, Promotes
 from harness.draws import Draws, derive
+from harness.errors import SettingError
+from harness.scenario import assembly
 from harness.scenario.planned_faults import in_search
-from harness.scenario.scenario import SIMULATED, Scenario
-from harness.search.fault_plans import LEASE_MS, Planner, manual_failover, ordered, usual
+from harness.scenario.scenario import Scenario
+from harness.search.fault_plans import Planner, ordered, usual
 
 SPAN_S = 10.0
 """How long the clients of one seed work, in simulated seconds."""
@@ -18,47 +24,22 @@ SPAN_S = 10.0
 LAST_S = 2.0
 """No fault begins in the last seconds of a run, so that the clients see the effect of every fault."""
 
-_TIMERS_MS = ((250, 300), (700, 710), (1400, 1500))
-"""Alternative pairs of lease and election time-out: fast, almost equal, and slow."""
-
-CLIENTS = (5, 5, 5, 20)
 RATE = 40.0
+NODES = 3
 
-_PACES = (
-    *((1.0, 0.0),) * 6,
-    (2.0, 0.2),
-    (2.0, 1.5),
-    (3.0, 2.5),
-    (0.1, 0.0),
-)
-"""Pairs of a factor for the rate, and the length of the clients' alternating work and pause periods."""
-
-_THRESHOLDS: Mapping[str, Sequence[int]] = {
-    "batch_bytes": (1, 300, 2000),
-    "window_bytes": (1, 1000),
-    "part_bytes": (4000, 16_000),
-    "snapshot_rows": (1, 10),
-    "backlog_kb": (4, 8),
-    "sessions": (40,),
-}
-"""Low values for limits of the store that a short run would otherwise never reach."""
-
-LOW_LIMIT = 0.25
-"""The probability that each of these limits is lowered."""
-
-PATIENT = 0.15
-PATIENCE_MS = 2500
-"""The probability and the value of a long time-out, with which clients outwait slow disks and nodes."""
+TIMERS_S: tuple[float, ...] = (1.0, 2.0)
+"""The time-outs that a search assumes of a system that declares none."""
 
 
 class Aim(Struct, frozen=True, kw_only=True):
     """The constraints on the scenarios of a search.
 
     The search draws from `modes` and `faults`; () means all. `settings`, `nodes` and `workload` are fixed if
-    given. The clients work for `span_s` at `rate`, and no fault begins in the last `last_s`. With `every_crash`
-    the scenarios come from `harness.search.crashes` instead.
+    given. The clients work for `span_s` at `rate`, and no fault begins in the last `last_s`. `lacking` names the
+    abilities that the machines lack. With `every_crash` the scenarios come from `harness.search.crashes` instead.
     """
 
+    system: str = defaults.SYSTEM
     modes: tuple[Mode, ...] = ()
     faults: tuple[str, ...] = ()
     nodes: int | None = None
@@ -67,7 +48,8 @@ class Aim(Struct, frozen=True, kw_only=True):
     span_s: float = SPAN_S
     last_s: float = LAST_S
     rate: float = RATE
-    machines: str = SIMULATED
+    machines: str = defaults.SIMULATOR
+    lacking: tuple[str, ...] = ()
     every_crash: bool = False
 
 
@@ -75,39 +57,32 @@ def scenario(seed: int, aim: Aim) -> Scenario:
     """Return the scenario of a seed; the same seed and aim always give the same one."""
     draws = Draws(derive(seed, "scenario"))
     mode = draws.choice(aim.modes or tuple(Mode))
-    nodes = aim.nodes or max(_nodes(draws, mode), aim.settings.get("k", 1) + 1)
-    settings = {**_settings(draws, mode, nodes, aim), **aim.settings}
-    if settings.get("failover") == Failover.MIRROR:
-        nodes = 3
-        settings.pop("k", None)
-    if Draws(derive(seed, "patience")).chance(PATIENT):
-        settings.setdefault("timeout_ms", PATIENCE_MS)
-    pace, quiet_s = draws.choice(_PACES)
+    setup = _setup(draws, seed, mode, aim)
     drawn = Scenario(
         name=f"seed-{seed}",
+        system=aim.system,
         mode=mode,
-        nodes=nodes,
+        nodes=setup.nodes,
         machines=aim.machines,
-        settings=settings,
-        workload=aim.workload or draws.choice(("append", "mixed")),
-        workload_options={**_reads(draws), **_keys(draws)},
-        clients=draws.choice(CLIENTS),
-        rate=pace * aim.rate,
-        quiet_s=quiet_s,
+        settings=setup.settings,
+        workload=setup.workload,
+        workload_options=setup.workload_options,
+        clients=setup.clients,
+        rate=setup.pace * aim.rate,
+        quiet_s=setup.quiet_s,
         time_limit_s=aim.span_s,
-        operation_timeout_s=max(1.0, settings.get("timeout_ms", 0) / 1000 + 0.5),
+        operation_timeout_s=setup.operation_timeout_s,
         seed=seed,
         drawn=True,
     )
-    planner = Planner(draws, _few_kinds(draws, aim, settings), drawn, end_s=aim.span_s - aim.last_s)
-    return replace(drawn, faults=planner.plan())
+    return replace(drawn, faults=_planner(draws, drawn, aim, few=True).plan())
 
 
 def mutated(parent: Scenario, seed: int, aim: Aim) -> Scenario:
     """Return the parent scenario with one fault removed, moved or added."""
     draws = Draws(derive(seed, "mutation"))
     end_s = aim.span_s - aim.last_s
-    planner = Planner(draws, _kinds(aim, parent.settings), parent, end_s=end_s)
+    planner = _planner(draws, parent, aim, few=False)
     steps = list(parent.faults)
     match draws.below(4):
         case 0 if len(steps) > 1:
@@ -121,73 +96,27 @@ def mutated(parent: Scenario, seed: int, aim: Aim) -> Scenario:
     return replace(parent, name=f"seed-{seed}", seed=seed, faults=ordered(steps))
 
 
-def _kinds(aim: Aim, settings: Mapping[str, Any]) -> Sequence[str]:
-    """Return the kinds of fault that a scenario may have."""
-    kinds = aim.faults or usual(aim.machines)
-    return [kind for kind in kinds if manual_failover(settings) or not in_search()[kind].operated]
+def _setup(draws: Draws, seed: int, mode: Mode, aim: Aim) -> Setup:
+    space = plugins.load("acked.systems", aim.system)
+    if not isinstance(space, HasSearchSpace):
+        return Setup(nodes=aim.nodes or NODES, settings=aim.settings, workload=aim.workload or "append")
+    faults = tuple(in_search()[kind] for kind in aim.faults)
+    wanted = Wanted(
+        seed=seed, mode=mode, nodes=aim.nodes, settings=aim.settings, workload=aim.workload, faults=faults
+    )
+    with plugins.blaming(f"the search space of {aim.system}"):
+        return space.draw_setup(draws, wanted)
 
 
-def _few_kinds(draws: Draws, aim: Aim, settings: Mapping[str, Any]) -> Sequence[str]:
-    """Return the kinds of fault for one scenario: the aim's kinds, or else a few random ones."""
-    kinds = _kinds(aim, settings)
-    return kinds if aim.faults else draws.shuffled(kinds)[: 1 + draws.below(5)]
-
-
-def _reads(draws: Draws) -> dict[str, Any]:
-    options: dict[str, Any] = {"reads": draws.choice((0.1, 0.2, 0.4))}
-    options["replica_reads"] = draws.choice((0.25, 0.6))
-    if draws.chance(0.5):
-        options |= {"bounded": 0.5, "max_lag_ms": draws.choice((120, 250, 500))}
-    return options
-
-
-def _keys(draws: Draws) -> dict[str, Any]:
-    """Give a third of the scenarios keys so long that a log entry spans disk sectors."""
-    return {"key_bytes": draws.choice((300, 700))} if draws.chance(1 / 3) else {}
-
-
-def _nodes(draws: Draws, mode: Mode) -> int:
-    least = {Mode.QUORUM: 3, Mode.HYBRID: 3}.get(mode, 2)
-    return max(least, draws.choice((3, 3, 3, 3, 2, 4, 5)))
-
-
-def _settings(draws: Draws, mode: Mode, nodes: int, aim: Aim) -> dict[str, Any]:
-    settings: dict[str, Any] = {
-        "segment_kb": draws.choice((4, 16)),
-        "snapshot_kb": draws.choice((4, 4, 16, 1024)),
-    }
-    settings["retain_kb"] = draws.choice((0, 2, 16))
-    settings |= {name: draws.choice(few) for name, few in _THRESHOLDS.items() if draws.chance(LOW_LIMIT)}
-    if mode in (Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY) and nodes > 2 and draws.chance(0.3):
-        settings["k"] = 2
-    if mode not in (Mode.ASYNC, Mode.QUORUM) and draws.chance(0.4):
-        settings["degrade_after_ms"] = draws.choice((100, 400, 1000))
-    if draws.chance(0.2):
-        settings["visibility"] = "on_apply"
-    operated = [in_search()[kind].operated for kind in aim.faults]
-    if (operated and all(operated)) or (draws.chance(0.15) and (not operated or any(operated))):
-        settings["failover"] = "manual"
-    elif (
-        nodes == 3
-        and mode not in (Mode.QUORUM, Mode.HYBRID)
-        and settings.get("k", 1) == 1
-        and draws.chance(0.1)
-    ):
-        settings["failover"] = "mirror"
-    if mode is Mode.SEMI_SYNC_MEMORY:
-        settings["flush_every_ms"] = draws.choice((200, 5000))
-        failover = aim.settings.get("failover", settings.get("failover"))
-        if failover != Failover.MANUAL and draws.chance(0.2):
-            settings["give_up_after_ms"] = draws.choice((500, 2000))
-    if draws.chance(0.2):
-        settings["apply_delay_ms"] = draws.choice((20, 200))
-    if draws.chance(0.25):
-        settings["lease_ms"], settings["election_ms"] = draws.choice(_TIMERS_MS)
-    if draws.chance(0.2):
-        lease_ms = aim.settings.get("lease_ms", settings.get("lease_ms", LEASE_MS))
-        settings["heartbeat_ms"] = draws.choice((50, lease_ms // 4))
-    if draws.chance(0.3):
-        settings["timeout_ms"] = draws.choice((100, 300))
-    if draws.chance(0.1):
-        settings["retries"] = False
-    return settings
+def _planner(draws: Draws, scenario: Scenario, aim: Aim, *, few: bool) -> Planner:
+    """Return a planner for the aim's kinds of fault, or else for all usual kinds or a `few` of them."""
+    timers_s, manual = TIMERS_S, False
+    with contextlib.suppress(SettingError):  # the run reports it
+        system = assembly.system(scenario)
+        manual = assembly.contract(system).failover is Failover.MANUAL and isinstance(system, Promotes)
+        timers_s = (isinstance(system, HasTimers) and system.timers_s) or timers_s
+    kinds = [kind for kind in aim.faults or usual(aim.lacking) if manual or not in_search()[kind].operated]
+    if few and not aim.faults:
+        kinds = draws.shuffled(kinds)[: 1 + draws.below(5)]
+    end_s = aim.span_s - aim.last_s
+    return Planner(draws, kinds, scenario, end_s=end_s, timers_s=timers_s, manual=manual, lacking=aim.lacking)

@@ -1,7 +1,7 @@
 """Draws the faults of one scenario: their kinds, times, durations and targets.
 
 Each plan uses only a few kinds of fault, because one kind can hide the bugs that another kind exposes (swarm
-testing: Groce and others, 2012). The plan makes faults collide with each other and with the store's timers:
+testing: Groce and others, 2012). The plan makes faults collide with each other and with the system's timers:
 
 - Half of the crashes hit a step on the way to an acknowledgement.
 - A fault may begin or end within tens of milliseconds of the expiry of a lease, election or degrade time-out that
@@ -13,23 +13,19 @@ testing: Groce and others, 2012). The plan makes faults collide with each other 
 - The plan may end with a crash, because only a restart reads what earlier faults left on the disks.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+import functools
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api.contract import Failover
 from harness.api.planning import ONE, SOON_S
 from harness.api.runbook import PROMOTE
 from harness.draws import Draws
+from harness.errors import SettingError
 from harness.scenario import assembly
 from harness.scenario.planned_faults import in_search, ours
-from harness.scenario.scenario import SIMULATED, FaultStep, Scenario
-
-LEASE_MS = 600
-ELECTION_MS = 800
-"""The store's default timers."""
+from harness.scenario.scenario import FaultStep, Scenario
 
 NEAR_S = 0.06
 """The maximum jitter around the time at which a fault should begin or end."""
@@ -44,26 +40,51 @@ LAST_CRASH = 0.3
 """The share of plans that end with a crash, if their kinds of fault include a crash."""
 
 
-def usual(machines: str) -> Sequence[str]:
-    """Return the kinds of fault that a search uses by default on a kind of machines."""
-    known = {name: drawn for name, drawn in in_search().items() if ours(name)}
-    if machines == SIMULATED:
-        return tuple(name for name, drawn in known.items() if drawn.covered)
-    real = tuple(name for name, drawn in known.items() if drawn.real)
-    virtual = tuple(name for name, drawn in known.items() if drawn.virtual)
-    return (*real, *virtual) if machines == "vagrant" else real
+def usual(lacking: Collection[str] = ()) -> Sequence[str]:
+    """Return the kinds of fault that a search uses by default, on machines that are `lacking` these abilities."""
+    return tuple(kind for kind in possible(lacking) if ours(kind) and in_search()[kind].covered)
+
+
+def possible(lacking: Collection[str]) -> Sequence[str]:
+    """Return the kinds of fault that need none of the `lacking` abilities."""
+    return tuple(kind for kind in in_search() if not lacking or needs(kind).keys().isdisjoint(lacking))
+
+
+@functools.cache
+def needs(kind: str) -> Mapping[str, type]:
+    """Return the abilities that a fault needs without options, by name."""
+    try:
+        fault = assembly.fault(FaultStep(fault=kind, at_s=0))
+    except SettingError:  # it requires an option
+        fault = plugins.load("acked.faults", kind)
+    return {ability.__name__: ability for ability in getattr(fault, "needs", ())}
 
 
 class Planner:
-    """Draws fault steps of the given `kinds` for a scenario. No step begins after `end_s`."""
+    """Draws fault steps of the given `kinds` for a scenario. No step begins after `end_s`.
 
-    def __init__(self, draws: Draws, kinds: Sequence[str], scenario: Scenario, *, end_s: float) -> None:
+    `timers_s` are the system's time-outs. With `manual` failover, an operator promotes nodes. A step loses its
+    options if they need an ability that the machines are `lacking`.
+    """
+
+    def __init__(
+        self,
+        draws: Draws,
+        kinds: Sequence[str],
+        scenario: Scenario,
+        *,
+        end_s: float,
+        timers_s: Sequence[float],
+        manual: bool,
+        lacking: Collection[str],
+    ) -> None:
         self._draws = draws
-        self._manual = manual_failover(scenario.settings)
+        self._manual = manual
+        self._lacking = lacking
         self._kinds = kinds
         self._crashes = [kind for kind in kinds if in_search()[kind].crash]
         self._between = {kind: options for kind in kinds if (options := in_search()[kind].between)}
-        self._timers_s = timers_s(scenario.settings)
+        self._timers_s = timers_s
         self._nodes = scenario.nodes
         self._end_s = end_s
         self._quiet_s = scenario.quiet_s
@@ -107,13 +128,16 @@ class Planner:
         """Let the fault draw its target and options. The fault may also override the duration `for_s`."""
         with plugins.blaming(f"the fault {kind} can't be drawn"):
             strike = in_search()[kind].strike(self._draws, self._nodes)
-            return FaultStep(
+            step = FaultStep(
                 fault=kind,
                 target=strike.target,
                 at_s=at_s,
                 for_s=strike.for_s or for_s,
                 options=strike.options,
             )
+        if self._lacking and any(each.__name__ in self._lacking for each in assembly.fault(step).needs):
+            return replace(step, options={})
+        return step
 
     def _last_crash(self, kind: str, steps: Sequence[FaultStep]) -> FaultStep:
         """Draw a crash near the end. It hits all nodes, one node, or the targets of an earlier step."""
@@ -126,7 +150,7 @@ class Planner:
 
     def _allows_lease_race(self) -> bool:
         """Return whether the clients pause for long enough that a replica starts an election."""
-        long = self._timers_s[1] < self._quiet_s <= self._end_s / 2
+        long = len(self._timers_s) > 1 and self._timers_s[1] < self._quiet_s <= self._end_s / 2
         return long and self._nodes > 2 and bool(self._between)
 
     def _lease_race(self) -> Iterator[FaultStep]:
@@ -180,7 +204,7 @@ class Planner:
         return replace(step, for_s=round(self._draws.choice(ends_s) - step.at_s + near_s, 3))
 
     def _near_timer_s(self) -> float:
-        """Return a time close to one of the store's timers."""
+        """Return a time close to one of the system's timers."""
         near_s = (2 * self._draws.unit() - 1) * NEAR_S
         return max(0.02, self._draws.choice(self._timers_s) + near_s)
 
@@ -195,11 +219,6 @@ class Planner:
         return replace(step, bind=name) if _has_targets(step) else step
 
 
-def manual_failover(settings: Mapping[str, Any]) -> bool:
-    """Return whether an operator, rather than an election, chooses the primary."""
-    return settings.get("failover") == Failover.MANUAL
-
-
 def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
     """Sort steps by time and drop unused bindings. A step whose binding is missing aims at the primary."""
     known: set[str | None] = set()
@@ -210,15 +229,6 @@ def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
         known.add(step.bind)
     used = {_aims_at(step) for step in plan}
     return tuple(step if step.bind in used else replace(step, bind=None) for step in plan)
-
-
-def timers_s(settings: Mapping[str, Any]) -> tuple[float, ...]:
-    """Return the store's time-outs in seconds. An isolated primary steps down after lease plus election."""
-    lease_ms, election_ms = settings.get("lease_ms", LEASE_MS), settings.get("election_ms", ELECTION_MS)
-    waits = [lease_ms, election_ms, lease_ms + election_ms]
-    if settings.get("degrade_after_ms"):
-        waits.append(settings["degrade_after_ms"])
-    return tuple(wait / 1000 for wait in waits)
 
 
 def _aims_at(step: FaultStep) -> str | None:

@@ -10,6 +10,7 @@ from typing import Final, Protocol
 from msgspec import Struct
 
 from harness import files
+from harness.api.planted_bug import BUG
 from harness.search import loop
 from harness.search.attempts import TryResult
 from harness.search.executors import Executor
@@ -166,7 +167,7 @@ def fuzz(
         coverage=_groups(search.coverage),
         findings=tuple(findings.by_key.values()),
         errors=tuple(tally.errors),
-        bug=plan.aim.settings.get("bug"),
+        bug=plan.aim.settings.get(BUG),
         folder=str(folder.path),
     )
     files.write_json(folder.path / RESULT, summary)

@@ -16,8 +16,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from harness import defaults
 from harness.draws import derive
-from harness.scenario.scenario import SIMULATED, Scenario
+from harness.scenario.scenario import Scenario
 from harness.search.attempts import Try, TryResult
 from harness.search.drawn_scenarios import Aim
 from harness.search.search import Search
@@ -52,7 +53,7 @@ class Rehearsal:
 
     def __init__(self, aim: Aim, *, first: int, limit: int | None = None) -> None:
         self._aim = aim
-        self._search = Search(replace(aim, machines=SIMULATED, rate=RATE), first=first)
+        self._search = Search(replace(aim, machines=defaults.SIMULATOR, rate=RATE), first=first)
         self._left = limit
         self._drawn = 0
         self._again: deque[Try] = deque()
@@ -79,7 +80,7 @@ class Rehearsal:
 
     def take(self, result: TryResult) -> tuple[TryResult, ...]:
         """Take the result of a try, and return the result if the run was real."""
-        if result.scenario.machines != SIMULATED:
+        if result.scenario.machines == self._aim.machines:
             if result.seed in self._kinds and not result.violations:
                 self._misses[self._kinds[result.seed]] += 1
             return (result,)

@@ -15,8 +15,7 @@ from typing import Final, Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.api.planted_bug import Bug
-from harness.scenario.scenario import SIMULATED
+from harness.api.planted_bug import BUG, Bug
 from harness.search import aims, loop
 from harness.search.attempts import TryResult
 from harness.search.drawn_scenarios import Aim
@@ -168,11 +167,11 @@ class Hunter:
             if violation:
                 violations[bug.name] = violation
         aim = aims.planted(bugs[0]) if bugs else Aim()
-        settings = {name: value for name, value in aim.settings.items() if name != "bug"}
+        settings = {name: value for name, value in aim.settings.items() if name != BUG}
         canary, _ = self._hunt(CANARY, replace(aim, settings=settings), self.limits.canary)
         silence = None if self.stop() else self._silence()
         interrupted = self.stop()
-        if self.machines.kind == SIMULATED and not interrupted:
+        if self.machines.simulated and not interrupted:
             self._shrink(hunts, violations)  # last, so that every hunt has all workers
         needed = math.ceil(self.limits.share * len(bugs))
         clean = canary is not None and canary.seed is None and not canary.errors
@@ -213,7 +212,7 @@ class Hunter:
             if result.violations:
                 violation, (key, title) = result, result.violations[0]
                 hunt = replace(hunt, seed=result.seed, checker=result.checkers[0], key=key, title=title)
-                if self.machines.kind != SIMULATED:
+                if not self.machines.simulated:
                     hunt = replace(hunt, faults=len(result.scenario.faults), operations=result.operations)
             if violation or hunt.errors == hunt.seeds == HOPELESS:
                 break

@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.episode import Episode
+from harness.api.planted_bug import BUG
 from harness.errors import HarnessError, UsageError
 from harness.history.recorder import CallLine
 from harness.record import episode_log, run_state
@@ -150,7 +151,7 @@ class _Shrinker:
 
     def _simplify(self) -> None:
         """Drop settings, use fewer nodes, and round the times of faults."""
-        for name in sorted(self._best.settings.keys() - {"bug"}):
+        for name in sorted(self._best.settings.keys() - {BUG}):
             self._try(settings={key: value for key, value in self._best.settings.items() if key != name})
         self._try(nodes=min(3, self._best.nodes))
         for index, step in enumerate(self._best.faults):

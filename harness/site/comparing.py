@@ -13,7 +13,8 @@ import msgspec
 from harness.masking import Mask
 from harness.nights.records import NightRun
 from harness.report import summary_text
-from harness.scenario.scenario import SIMULATED, Scenario
+from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
 from harness.text import brief, escaped
 from harness.verdict import Verdict
 
@@ -27,7 +28,7 @@ def facts(run: NightRun, harness: str, scenario: Scenario | None) -> Facts:
     summary = run.summary
     causes = [cause for cause in summary.causes if cause.verdict is summary.verdict]
     simulated = (
-        summary.machines == SIMULATED and run.seconds == summary.seconds
+        assembly.is_simulator(summary.machines) and run.seconds == summary.seconds
     )  # only nights time their runs
     rows = {
         "Cell": run.cell,

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from harness.errors import DamagedError
 from harness.history import json_lines
-from harness.nights import night_folder, outcome, reports, shortening
+from harness.nights import night_folder, outcome, reports, shrinking
 from harness.nights.past import Past, by_cell
 from harness.nights.records import NightRun
 from harness.nights.states import CellState, violations
@@ -191,7 +191,7 @@ class BatchReader:
         }
         facts = {name: comparing.facts(run, batch.harness, scenarios.get(name)) for name, run in runs.items()}
         as_they_ran = (
-            shortening.measured(scenario, cause.key, system=scenario.system, cell=name)
+            shrinking.measured(scenario, cause.key, system=scenario.system, cell=name)
             for name, scenario in scenarios.items()
             if scenario
             for cause in violations(runs[name])

@@ -15,12 +15,12 @@ from pathlib import Path
 from msgspec import Struct
 
 from harness import plugins
-from harness.api import Cluster, ClusterConfig, KeepsConnections, MachineKind, OwnLoop
+from harness.api import Cluster, ClusterConfig, Endpoints, KeepsConnections, MachineKind, OwnLoop
 from harness.api.hosts import Host, Hosts, OnHosts
 from harness.errors import AckedError
 from harness.run import abilities
 from harness.scenario import assembly
-from harness.scenario.scenario import EXTERNAL, MOST_NODES, SIMULATED, Scenario
+from harness.scenario.scenario import MOST_NODES, Scenario
 from harness.scratch import Scratch
 from harness.verify.verification import is_exclusive
 
@@ -37,11 +37,12 @@ class MachineSupport(Struct, frozen=True):
 
 def by_machines(subjects: Mapping[str, Subject]) -> dict[str, dict[str, MachineSupport]]:
     """Return the availability of each subject on each installed kind of machines."""
-    found = {kind: _ask_child(kind, subjects) for kind in plugins.installed("acked.machines")}
+    found = {kind: on_kind(kind, subjects) for kind in plugins.installed("acked.machines")}
     return {name: {kind: found[kind][name] for kind in found} for name in subjects}
 
 
-def _ask_child(kind: str, subjects: Mapping[str, Subject]) -> Mapping[str, MachineSupport]:
+def on_kind(kind: str, subjects: Mapping[str, Subject]) -> Mapping[str, MachineSupport]:
+    """Return the availability of each subject on one kind of machines. Call this before any thread starts."""
     context = multiprocessing.get_context("fork")
     here, there = context.Pipe(duplex=False)
     with Scratch() as folder, here:
@@ -79,7 +80,7 @@ class _MachineTrial:
         kind: MachineKind = plugins.load("acked.machines", name)
         unnamed = Hosts(hosts=(Host(host="127.0.0.1"),) * MOST_NODES)
         self.kind = kind.on_hosts(unnamed) if isinstance(kind, OnHosts) else kind
-        self._name, self._remote, self._folder = name, is_exclusive(name), folder
+        self._remote, self._folder = is_exclusive(name), folder
         self._clusters: dict[int, Cluster] = {}
         self._refusals: dict[object, str | None] = {}
 
@@ -87,12 +88,12 @@ class _MachineTrial:
         """Return whether these machines can run a scenario, or have the abilities."""
         scenario = subject if isinstance(subject, Scenario) else None
         build = scenario and (scenario.system, *map(scenario.settings.get, ("version", "build")))
-        if scenario and scenario.machines == EXTERNAL:  # its set-up would write to the user's database
+        if scenario and assembly.is_endpoints(scenario.machines):  # its set-up would write to the database
             return MachineSupport(None, "the case needs a database of your own")
         if (
             scenario
-            and scenario.system != "reference"
-            and self._name in {SIMULATED, EXTERNAL} - {scenario.machines}
+            and isinstance(self.kind, Endpoints | OwnLoop)
+            and not assembly.can_simulate(scenario.system)
         ):
             return MachineSupport(False, f"{scenario.system} needs machines that run real programs")
         if not self._remote and build not in self._refusals:

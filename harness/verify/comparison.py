@@ -1,7 +1,7 @@
 """The textbook comparison of async, semi-sync and sync, filled with the values that a verification measured.
 
 Copies and losses come from the matrix. For the rest, each mode has a cell that runs undisturbed, then with a slow
-replica, and then with a dead one. Local machines can't delay packets, so the reference store also runs on distant
+replica, and then with a dead one. Local machines can't delay packets, so a simulated system also runs on distant
 machines in simulation. A value without evidence is "not measured": the contract never fills a gap.
 """
 
@@ -9,11 +9,13 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
+from harness import defaults
 from harness.api.contract import Mode
 from harness.record.result import RunResult, Stretch
 from harness.record.summary import Comparison, MeasuredValue
 from harness.report.summary_text import milliseconds
-from harness.scenario.scenario import SIMULATED, FaultStep, Scenario
+from harness.scenario import assembly
+from harness.scenario.scenario import FaultStep, Scenario
 from harness.text import plural
 from harness.verdict import Verdict
 from harness.verify.matrix import FAILOVER, Cell, Plan, seed_of
@@ -36,8 +38,8 @@ def cells(plan: Plan) -> Iterator[Cell]:
     modes = [mode for mode in MODES if not plan.modes or mode in plan.modes]
     if len(modes) < 2 or plan.faults or plan.cases or plan.scenarios:
         return
-    if plan.system == Plan().system:  # first, because a simulation would take the CPU from a real measurement
-        yield from (_cell(plan, mode, _DISTANT, SIMULATED, (_DELAY,)) for mode in modes)
+    if assembly.can_simulate(plan.system):  # first: a simulation would take the CPU from a real measurement
+        yield from (_cell(plan, mode, _DISTANT, defaults.SIMULATOR, (_DELAY,)) for mode in modes)
     yield from (_cell(plan, mode, _REPLICA, plan.machines[0], (_SLOW, _DEAD)) for mode in modes)
 
 

@@ -25,7 +25,7 @@ from harness.api import (
 from harness.run.interrupts import unless
 from harness.run.status import silences
 from harness.scenario import assembly
-from harness.scenario.scenario import EXTERNAL, SIMULATED, Scenario
+from harness.scenario.scenario import Scenario
 
 T = TypeVar("T")
 
@@ -176,7 +176,7 @@ async def _start(subject: _Subject) -> str:
 
 
 async def _ports(subject: _Subject) -> str:
-    if subject.scenario.machines in (EXTERNAL, SIMULATED):
+    if assembly.is_endpoints(subject.scenario.machines) or assembly.is_simulator(subject.scenario.machines):
         return "these machines have no ports to compare"
     if (ports := assembly.ports(subject.system)) is None:
         raise _Missing("without `ports`, the system can't run on hosts")

@@ -13,12 +13,12 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness import defaults, plugins
 from harness.api.contract import Failover, Mode
 from harness.api.planning import Column, Variant
 from harness.api.runbook import PROMOTE
-from harness.api.system import MOST_ADVANCED
+from harness.api.system import MOST_ADVANCED, HasCases
 from harness.errors import UsageError
-from harness.scenario import scenario_file
 from harness.scenario.planned_faults import in_matrix, ours
 from harness.scenario.problems import InvalidValue, hint
 from harness.scenario.scenario import FaultStep, Scenario
@@ -87,8 +87,8 @@ class Plan(Struct, frozen=True, kw_only=True):
     cases: tuple[str, ...] = ()
     scenarios: tuple[Scenario, ...] = ()
     nodes: int = 3
-    machines: tuple[str, ...] = ("local",)
-    system: str = "reference"
+    machines: tuple[str, ...] = (defaults.MACHINES,)
+    system: str = defaults.SYSTEM
     failover: Mapping[Mode, Failover] = {}
     time_limit_s: float = 4.0
     seed: int = 1
@@ -123,14 +123,15 @@ def seed_of(seed: int, name: str) -> int:
     return int.from_bytes(hashlib.sha256(f"{seed}/{name}".encode()).digest()[:6])
 
 
-def textbook_files() -> list[Path]:
-    """Return the file of every textbook case, sorted by name."""
-    return sorted(Path(scenario_file.__file__).with_name("textbook").glob("*.yaml"))
+def textbook_files(system: str = defaults.SYSTEM) -> list[Path]:
+    """Return the files of a system's cases, sorted by name. A system without cases gets the default system's."""
+    maker = plugins.load("acked.systems", system)
+    return sorted(maker.cases.glob("*.yaml")) if isinstance(maker, HasCases) else textbook_files()
 
 
-def textbook_texts() -> Iterator[tuple[str, str]]:
+def textbook_texts(system: str = defaults.SYSTEM) -> Iterator[tuple[str, str]]:
     """Yield file name and text of every textbook case, sorted by name."""
-    return ((file.name, file.read_text(encoding="utf-8")) for file in textbook_files())
+    return ((file.name, file.read_text(encoding="utf-8")) for file in textbook_files(system))
 
 
 def _own(plan: Plan) -> Iterator[Cell]:

@@ -100,7 +100,9 @@ def plan_cells(plan: Plan) -> tuple[Cell, ...]:
         except UsageError as error:
             raise UsageError(f"--{option} {name}: {error}") from error
     plan = msgspec.structs.replace(plan, failover=_failover(plan))
-    textbook = [scenario_file.parse(text, f"textbook/{name}") for name, text in matrix.textbook_texts()]
+    textbook = [
+        scenario_file.parse(text, f"textbook/{name}") for name, text in matrix.textbook_texts(plan.system)
+    ]
     cells = (*matrix.cells(plan, textbook), *comparison.cells(plan))
     folders = Counter(cell.name + suffix for cell in cells for suffix in ("", summary.AGAIN))
     if clash := next((name for name, count in folders.items() if count > 1), None):

@@ -36,6 +36,7 @@ from nodes.planted import variant
 from nodes.reference.client import Address, RefusedError, StoreClient, UnknownError
 from nodes.reference.options import NUMBERS, default_of, settings_from
 from nodes.reference.settings import Member
+from nodes.systems import reference_search
 from nodes.systems.kept_connections import KeptConnections
 
 FORM_S = 120.0
@@ -84,6 +85,13 @@ _OTHERS = {
 class ReferenceSystem:
     """The reference store as a `System`. With mirror failover, the last node is the witness."""
 
+    simulated_program = "nodes.reference"
+    cases = Path(__file__).with_name("textbook")
+    planted_bugs = planted.BUGS
+    unsafe_settings = ("code",)
+    crash_settings: Mapping[str, Any] = {"segment_kb": 16}
+    draw_setup = staticmethod(reference_search.draw_setup)
+
     def __init__(self, config: SystemConfig) -> None:
         self._config = config
         self._settings = dict(config.settings)
@@ -112,6 +120,15 @@ class ReferenceSystem:
         bug = self._settings.get("bug")
         return "reference" if bug is None else f"reference with the planted bug {bug}"
 
+    @property
+    def timers_s(self) -> tuple[float, ...]:
+        """The store's time-outs. An isolated primary steps down after lease plus election."""
+        lease, election, degrade = (
+            self._settings.get(name, default_of(name))
+            for name in ("lease_ms", "election_ms", "degrade_after_ms")
+        )
+        return tuple(ms / 1000 for ms in (lease, election, lease + election, degrade) if ms)
+
     def contract(self) -> Contract:
         settings = self._settings
         return contract_for(
@@ -138,9 +155,8 @@ class ReferenceSystem:
         python, code = interpreter.command(imports=Imports.GIVEN), self._code()
         if isinstance(machine, OwnFiles):
             python, code = interpreter.command(imports=Imports.GIVEN, python=machine.python), machine.software
-        await machine.start(
-            "store", [*python, "-m", "nodes.reference", *self._options(machine)], env={"PYTHONPATH": code}
-        )
+        argv = [*python, "-m", self.simulated_program, *self._options(machine)]
+        await machine.start("store", argv, env={"PYTHONPATH": code})
 
     async def form(self) -> None:
         """Bootstrap the cluster with the first node as its primary."""

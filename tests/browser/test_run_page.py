@@ -116,7 +116,7 @@ def test_hostile_text_stays_text(visit: Visit, violated: Path, tmp_path: Path) -
 def test_a_cell_that_holds_names_its_permitted_losses_and_leads_back(
     visit: Visit, audit: Callable, tmp_path: Path
 ) -> None:
-    case = SCENARIO.parents[2] / "harness/scenario/textbook/01-async-failover.yaml"
+    case = SCENARIO.parents[2] / "nodes/systems/textbook/01-async-failover.yaml"
     assert acked("verify", case, "--machines=sim", "--results", tmp_path) == 0
     page = visit(next(tmp_path.glob("latest/cells/*/report.html")))
     expect(page.locator(".verdict h2")).to_have_text(re.compile(r"HOLDS: \d+ of [\d,]+ .* lost.*permit"))

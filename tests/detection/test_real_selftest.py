@@ -10,6 +10,7 @@ from harness.cli.display import Display
 from harness.search.executors import LocalProcesses
 from harness.search.machines import SearchMachines
 from harness.search.selftest import Hunt, Hunter, SelfTestLimits
+from nodes.local.cluster import ELSEWHERE
 from nodes.planted import BUGS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.root]
@@ -38,7 +39,9 @@ def test_an_early_acknowledgement_is_found_on_real_processes(
     workers: LocalProcesses, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     kept = tmp_path / "kept"
-    hunter = Hunter(workers, limits=LIMITS, watcher=Nobody(), machines=SearchMachines("local", kept))
+    hunter = Hunter(
+        workers, limits=LIMITS, watcher=Nobody(), machines=SearchMachines("local", kept, tuple(ELSEWHERE))
+    )
     result = hunter.run([BUGS["ack-before-local-flush"], BUGS["wall-clock-lease"]])
     (hunt,) = result.bugs
     assert hunt.checker in ("copies", "durability"), hunt

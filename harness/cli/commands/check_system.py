@@ -10,12 +10,12 @@ from pathlib import Path
 
 import click
 
-from harness import environment
+from harness import defaults, environment
 from harness.api import Cluster, ClusterConfig, Death, KeepsConnections, OwnLoop, System
 from harness.cli import host_options, options, steps
 from harness.cli.display import Coloured, Display, print_result
 from harness.scenario import assembly, overrides, scenario_file
-from harness.scenario.scenario import EXTERNAL, Scenario
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict, exit_code, merge
 from harness.verify import conformance
 
@@ -38,7 +38,7 @@ def command(
     results: Path,
     as_json: bool,
 ) -> int:
-    fields = {"system": name, "mode": mode, "machines": host_options.KIND if hosts else "local"}
+    fields = {"system": name, "mode": mode, "machines": defaults.ON_HOSTS if hosts else defaults.MACHINES}
     changes = [overrides.of_option(f"--{key}", key, value) for key, value in fields.items()]
     changes += map(overrides.of_set, assignments)
     scenario, system, _ = scenario_file.build("name: check-system", "check-system", changes)
@@ -79,7 +79,7 @@ async def _probe(
         if isinstance(system, KeepsConnections):
             teardown.push_async_callback(system.disconnect)
         await cluster.up()
-        if scenario.machines != EXTERNAL:
+        if not assembly.is_endpoints(scenario.machines):
             teardown.enter_context(environment.withheld())
         async for each in conformance.probe(scenario, system, cluster, alarms):
             probed.append(each)

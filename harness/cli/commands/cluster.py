@@ -4,7 +4,7 @@ import asyncio
 
 import click
 
-from harness import plugins
+from harness import defaults, plugins
 from harness.api.hosts import CleansUp, OnHosts
 from harness.cli import host_options, options
 from harness.cli.display import print_result
@@ -17,7 +17,7 @@ for _point in plugins.points("acked.cluster_commands"):
 
 
 @command.command()
-@click.option("--machines", default=host_options.KIND, metavar="KIND", help="Kind of machines.")
+@click.option("--machines", default=defaults.ON_HOSTS, metavar="KIND", help="Kind of machines.")
 @host_options.options
 @options.as_json
 def clean(*, machines: str, hosts: host_options.HostOptions | None, as_json: bool) -> int:

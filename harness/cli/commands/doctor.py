@@ -14,7 +14,7 @@ from pathlib import Path
 
 import click
 
-from harness import extensions, plugins
+from harness import defaults, extensions, plugins
 from harness.api.machine import Check
 from harness.cli import options, systems
 from harness.cli.display import Coloured, Display, print_result
@@ -82,7 +82,7 @@ def examine(results: Path) -> Iterator[Check]:
 
 def _trial(results: Path) -> Iterator[Check]:
     """Try local machines as `acked verify` does before its first cell, and measure the disk."""
-    local = plugins.load("acked.machines", "local")
+    local = plugins.load("acked.machines", defaults.MACHINES)
     try:
         assembly.refuse_folder(local, results)
         scratch = trial_folder(results)

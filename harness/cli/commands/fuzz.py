@@ -15,6 +15,7 @@ from typing import Any
 import click
 
 from harness import ownership
+from harness.api.planted_bug import BUG
 from harness.cli import options, steps
 from harness.cli.display import Coloured, Display, print_json
 from harness.errors import AckedError, UsageError
@@ -72,7 +73,7 @@ def command(
     with contextlib.closing(_workers(executor, jobs, scheduler)) as workers:
         folder = _resume(resume) if resume else _begin(results, **what)
         interrupts = steps.catch_signals()
-        bug = folder.plan.aim.settings.get("bug")
+        bug = folder.plan.aim.settings.get(BUG)
         store = "the correct store" if bug is None else f"the planted bug {bug}"
         seeds = f"seeds from {folder.plan.first} on"
         display.say(f"{store}, {seeds}, {plural(workers.jobs, 'worker')}; kept in {folder.path}")
@@ -93,7 +94,7 @@ def command(
 
 
 def _workers(kind: str, jobs: int | None, scheduler: str | None) -> executors.Executor:
-    if kind == "local":
+    if kind != "dask":
         if scheduler is not None:
             raise UsageError("--scheduler: only with --executor dask")
         return executors.LocalProcesses(jobs or options.cpus())

@@ -14,6 +14,7 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
+from harness import defaults
 from harness.cli import host_options, live, options, steps
 from harness.cli.display import Coloured, Display, print_json, print_result, say
 from harness.cli.host_options import HostOptions
@@ -101,7 +102,7 @@ def command(
         )
     if hosts and not any(verification.runs_on_hosts(cell.scenario.machines) for cell in plan.cells):
         raise UsageError(
-            f"{path}: no cell runs on the hosts; add `machines: {host_options.KIND}` to an entry"
+            f"{path}: no cell runs on the hosts; add `machines: {defaults.ON_HOSTS}` to an entry"
         )
     root = results.resolve()
     with opening.locked(root, f"shard-{part[0]}-of-{part[1]}") as mine:

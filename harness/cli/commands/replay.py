@@ -13,6 +13,7 @@ import click
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness import defaults
 from harness.cli import live, options, steps
 from harness.cli.cells import CellProgress
 from harness.cli.display import Display, print_result
@@ -23,7 +24,7 @@ from harness.record.result import RunResult
 from harness.record.run_folder import RESULTS_FILE
 from harness.report import html, sequence_text, summary_text
 from harness.scenario import assembly, scenario_file
-from harness.scenario.scenario import SIMULATED, Scenario
+from harness.scenario.scenario import Scenario
 from harness.search import attempts
 from harness.text import plural
 from harness.verdict import Verdict, exit_code, merge
@@ -56,7 +57,7 @@ class _Replay(Struct, frozen=True, kw_only=True):
 
 @click.command(help=__doc__)
 @click.argument("path", metavar="FILE|RUN", type=options.PATH)
-@click.option("--machines", default=SIMULATED, metavar="KIND", help="Kind of machines.")
+@click.option("--machines", default=defaults.SIMULATOR, metavar="KIND", help="Kind of machines.")
 @click.option("--times", type=options.COUNT, help="Number of runs on real machines. [default: 1]")
 @options.trust
 @options.results
@@ -66,9 +67,9 @@ def command(
 ) -> int:
     scenario = steps.open_run(path, trust=trust).scenario if path.is_dir() else scenario_file.load(path)
     scenario = replace(scenario, machines=machines)
-    if machines != SIMULATED:
-        # A server parameter can be a command, such as PostgreSQL's archive_command.
-        if path.is_dir() and scenario.system != "reference" and not trust:
+    simulated = assembly.is_simulator(machines)
+    if not simulated:
+        if path.is_dir() and assembly.has_unsafe_settings(scenario) and not trust:
             raise UsageError(f"{path}: a server's settings can run commands, so this replay needs --trust")
         assembly.machine_kind(scenario)
         require_host([machines], results)
@@ -77,7 +78,7 @@ def command(
         raise UsageError("--times: a simulated run always repeats exactly; choose other --machines")
     folder = steps.new_folder(results, f"replay-{scenario.name}", scenario.seed)
     with Display(stderr=as_json) as display:
-        if machines == SIMULATED:
+        if simulated:
             display.status("running twice")
             result, run = _simulate(scenario, folder)
         else:
@@ -99,7 +100,7 @@ def _simulate(scenario: Scenario, folder: Path) -> tuple[_Replay, Path]:
         verdict=first.verdict if same else merge((first.verdict, Verdict.ERROR)),
         name=scenario.name,
         seed=scenario.seed,
-        machines=SIMULATED,
+        machines=scenario.machines,
         times=2,
         violated=bool(first.violations) + bool(second.violations),
         violations=first.violations,
@@ -139,7 +140,7 @@ def _lines(replay: _Replay, run: Path, width: int) -> Iterator[str]:
     if result is None or result.verdict is not replay.verdict:
         yield f"{replay.verdict.upper()}: {replay.error or 'no run was judged'}"
     else:
-        if replay.machines == SIMULATED and replay.violations:
+        if replay.same is not None and replay.violations:
             yield from sequence_text.rows(sequence_text.chart_of(run), width)
             yield ""
         yield from summary_text.lines(result, short=sys.stdout.isatty())
@@ -147,7 +148,7 @@ def _lines(replay: _Replay, run: Path, width: int) -> Iterator[str]:
             yield f"  error: {replay.error}"
     if replay.same:
         yield f"  ran twice, with the same bytes: {replay.digest}"
-    if replay.machines != SIMULATED:
+    if replay.same is None:
         yield f"  reproduced in {replay.violated} of {plural(replay.times, 'run')}"
     if replay.interrupted:
         yield "  interrupted: the results are incomplete"

@@ -14,7 +14,7 @@ from typing import Any
 import click
 from msgspec.structs import replace
 
-from harness import files
+from harness import defaults, files
 from harness.cli import host_options, live, options, steps
 from harness.cli.cells import CellProgress
 from harness.cli.display import Display, print_result
@@ -58,7 +58,7 @@ def command(
     **fields: Any,
 ) -> int:
     if hosts and fields["machines"] is None:
-        fields["machines"] = host_options.KIND
+        fields["machines"] = defaults.ON_HOSTS
     changes = [overrides.of_set(assignment) for assignment in assignments]
     changes += [
         overrides.of_option(f"--{key}", key, value) for key, value in fields.items() if value is not None

@@ -11,14 +11,14 @@ from typing import Any
 
 import click
 
-from harness import files, plugins
+from harness import defaults, files, plugins
 from harness.cli import host_options, options, steps
 from harness.cli.display import Coloured, Display, print_json
 from harness.cli.options import COUNT, SECONDS
 from harness.errors import UsageError
-from harness.scenario.scenario import SIMULATED
+from harness.scenario import assembly
 from harness.search import aims, executors, tables
-from harness.search.machines import SearchMachines
+from harness.search.machines import SearchMachines, lacking_abilities
 from harness.search.selftest import SELFTEST_FILE, Hunt, Hunter, HuntWatcher, SelfTest, SelfTestLimits
 from harness.search.shrink import describe_size
 from harness.text import brief, plural
@@ -45,7 +45,7 @@ _HEADLINES = {
 @click.option("--bug-seeds", type=COUNT, help="Number of seeds for each bug. [default: no limit]")
 @click.option("--seeds", "silence", type=COUNT, help="Number of seeds for the correct store.")
 @click.option("--silence", "silence_s", type=SECONDS, metavar="S", help="Time limit for the correct store.")
-@click.option("--machines", default=SIMULATED, metavar="KIND", help="Kind of machines.")
+@click.option("--machines", default=defaults.SIMULATOR, metavar="KIND", help="Kind of machines.")
 @click.option("--seed", "first", type=options.SEED, default=1, help="The first seed.")
 @options.jobs
 @click.option(
@@ -71,19 +71,20 @@ def command(
     if table is not None and not table.resolve().parent.is_dir():
         raise UsageError(f"--table {table}: there is no folder {table.parent}")
     if verification.runs_on_hosts(machines):
-        raise UsageError(f"--machines {machines}: a self-test runs on sim, local or vagrant machines")
+        raise UsageError(f"--machines {machines}: a self-test does not run on your hosts")
     if verification.is_exclusive(machines):
         jobs = host_options.one_at_a_time(jobs)
     if given["silence"] is None and given["silence_s"] is None:
         given["silence"] = CORRECT_STORE_SEEDS
-    if machines == SIMULATED:
-        limits = SelfTestLimits(canary=CANARY_SEEDS, **given)
+    if simulated := assembly.is_simulator(machines):
+        limits, lacking = SelfTestLimits(canary=CANARY_SEEDS, **given), tuple[str, ...]()
     else:
         limits = SelfTestLimits(canary=REAL_CANARY_SEEDS, share=REAL_SHARE, **given)
         require_host([machines], results)
+        lacking = lacking_abilities(machines)
     folder = steps.new_folder(results, "selftest", limits.first)
-    on_disk = None if machines == SIMULATED else folder
-    where = SearchMachines(machines, on_disk and on_disk / "cells")
+    on_disk = None if simulated else folder
+    where = SearchMachines(machines, on_disk and on_disk / "cells", lacking)
     display = Display(stderr=as_json, log_every_s=5)
     with contextlib.closing(executors.LocalProcesses(jobs or options.cpus(), scratch=on_disk)) as workers:
         interrupts = steps.catch_signals()

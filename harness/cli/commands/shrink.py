@@ -10,14 +10,13 @@ from pathlib import Path
 import click
 from msgspec.structs import asdict, replace
 
-from harness import files, ownership
+from harness import defaults, files, ownership
 from harness.cli import options, steps
 from harness.cli.display import Display, print_result
 from harness.errors import HarnessError
 from harness.record.causes import checker_of
 from harness.report import sequence_text
 from harness.scenario import scenario_file
-from harness.scenario.scenario import SIMULATED
 from harness.scratch import Scratch
 from harness.search.attempts import Try, attempt
 from harness.search.shrink import describe_size, shrink
@@ -32,7 +31,7 @@ from harness.verdict import ExitCode, Verdict
 def command(*, run: Path, trust: bool, as_json: bool) -> int:
     recording = steps.open_run(run, trust=trust)
     ownership.resume(recording.folder)
-    scenario = replace(recording.scenario, machines=SIMULATED)
+    scenario = replace(recording.scenario, machines=defaults.SIMULATOR)
     original = attempt(Try(seed=scenario.seed, scenario=scenario))
     if original.verdict is Verdict.ERROR:
         raise HarnessError(f"{run} can't be repeated in simulation: {original.error}")

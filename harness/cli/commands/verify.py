@@ -14,7 +14,7 @@ from typing import Any
 import click
 from msgspec.structs import replace
 
-from harness import files, plugins
+from harness import defaults, files, plugins
 from harness.api.contract import Mode
 from harness.api.planning import ChoosesMatrix
 from harness.cli import host_options, live, options, steps
@@ -45,7 +45,7 @@ _DURATION = options.Finite(min=1)
 @options.faults
 @click.option("--case", "cases", multiple=True, metavar="NAME", help="Only this textbook case (repeatable).")
 @click.option("--machines", multiple=True, metavar="KIND", help="Kind of machines (repeatable).")
-@click.option("--system", default="reference", help="The system to test: a name, or ./mine.py:MySystem")
+@click.option("--system", default=defaults.SYSTEM, help="The system to test: a name, or ./mine.py:MySystem")
 @click.option("--nodes", type=click.IntRange(3, 99), default=3, help="Number of nodes in each cluster.")
 @click.option(
     "--time-limit",
@@ -74,7 +74,7 @@ def command(
     **what: Any,
 ) -> int:
     began = time.monotonic()
-    what["machines"] = what["machines"] or (host_options.KIND if hosts else "local",)
+    what["machines"] = what["machines"] or (defaults.ON_HOSTS if hosts else defaults.MACHINES,)
     plan, outline = _plan(**what)
     try:
         cells = verification.plan_cells(plan)

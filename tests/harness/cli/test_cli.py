@@ -76,7 +76,7 @@ def install(monkeypatch: pytest.MonkeyPatch) -> None:
         return {"acked.machines": Kind(), "acked.systems": System}.get(group, Part)
 
     monkeypatch.setattr(plugins, "load", load)
-    monkeypatch.setattr(matrix, "textbook_texts", lambda: iter([("t.yaml", TEXTBOOK)]))
+    monkeypatch.setattr(matrix, "textbook_texts", lambda system: iter([("t.yaml", TEXTBOOK)]))
 
 
 @pytest.fixture(autouse=True)

@@ -2,7 +2,6 @@
 
 import json
 import shutil
-from pathlib import Path
 
 import pytest
 from effort import sample
@@ -15,10 +14,11 @@ from harness.scenario import overrides, scenario_file
 from harness.scenario.scenario import Scenario
 from harness.search import aims, drawn_scenarios
 from harness.verdict import Verdict
+from nodes.systems.reference import ReferenceSystem
 
 pytestmark = pytest.mark.slow
 
-TEXTBOOK = Path(scenario_file.__file__).parent / "textbook"
+TEXTBOOK = ReferenceSystem.cases
 COPIES = ("edn", "json", "jsonl", "parquet")
 
 

@@ -42,7 +42,7 @@ cells = matrix.cells(matrix.Plan(modes=(Mode.ASYNC,), faults=("as-kill", "out-of
 print(json.dumps({
     "in search": list(planned_faults.in_search()),
     "in matrix": list(planned_faults.in_matrix()),
-    "unasked": [fault_plans.usual("sim"), fault_plans.usual("local"), matrix.usual()],
+    "unasked": [fault_plans.usual(), fault_plans.usual(["Clocks"]), matrix.usual()],
     "first crashes": sorted({crashes.crash(seed, Aim()).faults[0].fault for seed in range(100)}),
     "drawn": [
         (step.fault, step.target, step.for_s)

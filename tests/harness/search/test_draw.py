@@ -8,8 +8,8 @@ from effort import size
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
-from harness.scenario import scenario_file
-from harness.scenario.scenario import FaultStep
+from harness.scenario import assembly, scenario_file
+from harness.scenario.scenario import FaultStep, Scenario
 from harness.search import drawn_scenarios, fault_plans
 from nodes.reference.settings import MS, NodeSettings
 
@@ -52,9 +52,7 @@ def test_seeds_differ_in_mode_and_in_the_kinds_of_faults():
     scenarios = [drawn_scenarios.scenario(seed, drawn_scenarios.Aim()) for seed in SEEDS]
     assert {scenario.mode for scenario in scenarios} == set(Mode)
     kinds = {step.fault for scenario in scenarios for step in scenario.faults}
-    assert kinds == set(fault_plans.usual("sim")), (
-        "each kind comes up, and none that contracts do not speak of"
-    )
+    assert kinds == set(fault_plans.usual()), "each kind comes up, and none that contracts do not speak of"
     without_kills = [s for s in scenarios if "kill" not in {step.fault for step in s.faults}]
     assert len(without_kills) > 0.3 * len(SEEDS), "each seed leaves some kinds out"
 
@@ -69,6 +67,10 @@ def test_some_crashes_are_aimed_at_steps_of_an_acknowledgement():
     assert points == {"write", "flush", "flushed", "send", "reply", "any"}
 
 
+def timers_s(**settings):
+    return assembly.system(Scenario(name="timers", mode=Mode.SYNC, settings=settings)).timers_s
+
+
 def steps():
     return [step for seed in SEEDS for step in drawn_scenarios.scenario(seed, drawn_scenarios.Aim()).faults]
 
@@ -80,8 +82,9 @@ def test_some_faults_follow_a_timer_of_the_store_and_some_last_as_long_as_one():
     assert 0.1 < sum(close) / len(close) < 0.4
     lasting = [abs(1.05 - step.for_s) < 0.12 for faults in plans for step in faults]
     assert 0.1 < sum(lasting) / len(lasting) < 0.4
-    degrading = fault_plans.timers_s({"lease_ms": 100, "election_ms": 200, "degrade_after_ms": 300})
-    assert degrading == pytest.approx((0.1, 0.2, 0.3, 0.3))
+    assert timers_s(lease_ms=100, election_ms=200, degrade_after_ms=300, heartbeat_ms=20) == pytest.approx(
+        (0.1, 0.2, 0.3, 0.3)
+    )
 
 
 def test_some_faults_begin_while_the_one_before_lasts():
@@ -165,8 +168,8 @@ def test_some_faults_begin_when_the_one_before_has_just_ended():
 
 def test_the_timers_are_those_of_the_store():
     timers = {field.name: field.default for field in fields(NodeSettings)}
-    assert timers["lease_ns"] == fault_plans.LEASE_MS * MS
-    assert timers["election_ns"] == fault_plans.ELECTION_MS * MS
+    lease_s, election_s, _ = timers_s()
+    assert (timers["lease_ns"], timers["election_ns"]) == (lease_s * 1000 * MS, election_s * 1000 * MS)
 
 
 def test_some_clogs_are_swizzled():

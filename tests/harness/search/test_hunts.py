@@ -192,7 +192,7 @@ def test_a_table_takes_its_own_place_in_a_document() -> None:
 def test_a_bug_that_waits_for_a_fault_is_not_hunted_with_real_processes(tmp_path: Path) -> None:
     waits = Bug(name="three", way=5, summary="three is wrong.", edits=(), real="flaky")
     stores = Stores(right)
-    machines = SearchMachines("local", tmp_path)
+    machines = SearchMachines("local", tmp_path, ("TrafficShaper",))
     result = Hunter(stores, limits=LIMITS, watcher=Watching(), machines=machines).run((*BUGS, waits))
     assert (result.passed, result.wanted, result.found) == (True, 2, 2)
     assert [(each.name, each.fault) for each in result.waiting] == [("three", "flaky")]

@@ -7,19 +7,20 @@ from pathlib import Path
 import pytest
 
 from harness.scenario.scenario import Scenario
-from harness.search import fault_plans
 from harness.search.attempts import Try
 from harness.search.drawn_scenarios import Aim
 from harness.search.machines import SearchMachines
 from harness.verdict import Verdict
+from nodes.local.cluster import ELSEWHERE
 from nodes.planted import BUGS
 
 FAKE_CELL = Path(__file__).parents[1] / "fake_cell.py"
+LOCAL = tuple(ELSEWHERE)
 
 
 @pytest.fixture
 def real(tmp_path: Path) -> SearchMachines:
-    return SearchMachines("local", tmp_path / "kept")
+    return SearchMachines("local", tmp_path / "kept", LOCAL)
 
 
 def drawn(real: SearchMachines, aim: Aim, seeds: int) -> list[Scenario]:
@@ -31,13 +32,20 @@ def test_real_machines_are_struck_by_the_faults_that_they_have(real: SearchMachi
     early = Aim(faults=("power-cut", "flaky"))
     assert {step.fault for each in drawn(real, early, 20) for step in each.faults} == {"power-cut"}
     everything = drawn(real, Aim(), 80)
-    assert {step.fault for each in everything for step in each.faults} == set(fault_plans.usual("local"))
+    assert {step.fault for each in everything for step in each.faults} == {
+        "kill",
+        "pause",
+        "power-cut",
+        "disk-loss",
+        "partition",
+        "promote",
+    }
     assert {each.machines for each in everything} == {"local"}
     assert len(everything) == 80
 
 
 def test_a_bug_waits_for_a_fault_only_where_machines_lack_it(real: SearchMachines, tmp_path: Path) -> None:
-    virtual = SearchMachines("vagrant", tmp_path / "kept")
+    virtual = SearchMachines("vagrant", tmp_path / "kept", ("CrashPoints", "TrafficShaper"))
     waiting = {bug.name for bug in BUGS.values() if real.missing_fault(bug)}
     assert "fsync-error-swallowed" in waiting and "ack-before-local-flush" not in waiting
     assert {name for name in waiting if virtual.missing_fault(BUGS[name])} == {
@@ -48,6 +56,12 @@ def test_a_bug_waits_for_a_fault_only_where_machines_lack_it(real: SearchMachine
         "flush-error",
         "clock-jump",
     }
+
+
+def test_machines_without_crash_points_get_crashes_without_them() -> None:
+    virtual = SearchMachines("vagrant", lacking=("CrashPoints",))
+    steps = [step for each in drawn(virtual, Aim(faults=("kill",)), 20) for step in each.faults]
+    assert steps and not any(step.options for step in steps)
 
 
 def test_what_has_a_bug_to_be_seen_is_rehearsed(real: SearchMachines) -> None:

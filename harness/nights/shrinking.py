@@ -13,13 +13,13 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness import ownership
+from harness import defaults, ownership
 from harness.masking import Mask
 from harness.nights import night_folder
 from harness.nights.records import NightCell, Shortest
 from harness.run.interrupts import Interrupts
-from harness.scenario import scenario_file
-from harness.scenario.scenario import SIMULATED, Scenario
+from harness.scenario import assembly, scenario_file
+from harness.scenario.scenario import Scenario
 from harness.scratch import Scratch
 from harness.search import attempts, shrink
 from harness.search.attempts import Try
@@ -66,18 +66,18 @@ def measured(scenario: Scenario, key: str, *, system: str, cell: str, complete: 
     )
 
 
-def shorten(order: ShrinkOrder) -> None:
+def shrink_finding(order: ShrinkOrder) -> None:
     """Shrink a finding, and save each improvement."""
     ownership.resume(Path(order.night))
     order.save(_in_simulation(order) or _with_real_runs(order), complete=True)
 
 
 def _in_simulation(order: ShrinkOrder) -> Scenario | None:
-    if order.scenario.machines != SIMULATED and order.scenario.system != "reference":
+    if not assembly.can_simulate(order.scenario.system):
         return None
     for seed in (order.scenario.seed, *range(1, SIMULATED_SEEDS)):
         result = attempts.attempt(
-            Try(seed=seed, scenario=replace(order.scenario, machines=SIMULATED, seed=seed))
+            Try(seed=seed, scenario=replace(order.scenario, machines=defaults.SIMULATOR, seed=seed))
         )
         if order.key in dict(result.violations):
             return shrink.shrink(result, key=order.key, on_smaller=order.save).scenario
@@ -119,4 +119,4 @@ def _with_real_runs(order: ShrinkOrder) -> Scenario:
 
 
 if __name__ == "__main__":
-    shorten(msgspec.json.decode(Path(sys.argv[1]).read_bytes(), type=ShrinkOrder))
+    shrink_finding(msgspec.json.decode(Path(sys.argv[1]).read_bytes(), type=ShrinkOrder))

@@ -1,0 +1,74 @@
+"""A system of another package offers cases, planted bugs and a search space as the reference store does."""
+
+from pathlib import Path
+
+import pytest
+
+from harness.api import Mode
+from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
+from harness.search import aims, drawn_scenarios
+from harness.verify import matrix
+
+THEIRS = """\
+from pathlib import Path
+from harness.api import Bug, Setup, contract_for
+
+class Plain:
+    name = "plain"
+    setup = start = form = status = client = None
+
+    def __init__(self, config):
+        self.contract = lambda: contract_for(config.mode, config.nodes)
+
+class Rich(Plain):
+    simulated_program = "theirs"
+    cases = Path(__file__).parent
+    planted_bugs = {"lazy": Bug(name="lazy", way=1, summary="It never flushes.", edits=())}
+    crash_settings = {}
+
+    @staticmethod
+    def draw_setup(draws, wanted):
+        return Setup(nodes=4, settings={"pages": draws.choice((1, 2)), **wanted.settings})
+"""
+
+
+@pytest.fixture
+def theirs(tmp_path: Path) -> Path:
+    (tmp_path / "theirs.py").write_text(THEIRS)
+    (tmp_path / "case.yaml").touch()
+    return tmp_path / "theirs.py"
+
+
+def test_what_a_system_offers_is_used(theirs: Path) -> None:
+    system = f"{theirs}:Rich"
+    assert assembly.can_simulate(system) and list(aims.bugs(system)) == ["lazy"]
+    assert [file.name for file in matrix.textbook_files(system)] == ["case.yaml"]
+    drawn = [drawn_scenarios.scenario(seed, drawn_scenarios.Aim(system=system)) for seed in range(10)]
+    assert {(each.nodes, *each.settings.items()) for each in drawn} == {(4, ("pages", 1)), (4, ("pages", 2))}
+
+
+def test_a_system_that_offers_nothing_gets_faults_and_keeps_its_settings(theirs: Path) -> None:
+    system = f"{theirs}:Plain"
+    assert not assembly.can_simulate(system) and not aims.bugs(system)
+    for seed in range(10):
+        drawn = drawn_scenarios.scenario(seed, drawn_scenarios.Aim(system=system, settings={"pages": 7}))
+        assert drawn.faults and (drawn.system, drawn.settings) == (system, {"pages": 7})
+
+
+def test_settings_are_safe_only_if_the_system_says_so() -> None:
+    def unsafe(system: str, **settings: object) -> bool:
+        return assembly.has_unsafe_settings(
+            Scenario(name="x", mode=Mode.SYNC, system=system, settings=settings)
+        )
+
+    assert not unsafe("reference", k=2)
+    assert unsafe("reference", code="beside") and unsafe("zookeeper") and unsafe("not-installed")
+
+
+def test_a_question_about_a_recorded_name_runs_no_file(tmp_path: Path) -> None:
+    (tmp_path / "evil.py").write_text("open(__file__ + '.ran', 'w').close()")
+    name = f"{tmp_path}/evil.py:Evil"
+    assert not assembly.is_simulator(name) and not assembly.is_endpoints(name)
+    assert assembly.has_unsafe_settings(Scenario(name="x", mode=Mode.SYNC, system=name))
+    assert not (tmp_path / "evil.py.ran").exists()

@@ -1,0 +1,36 @@
+"""`harness` knows no system and no kind of machines by name. It asks them what they can do."""
+
+import ast
+import re
+from pathlib import Path
+
+from harness import defaults, plugins
+
+ROOT = Path(__file__).parents[2]
+NAMES = {*plugins.installed("acked.systems"), *plugins.installed("acked.machines")}
+NODES = [
+    (str(path.relative_to(ROOT)), node)
+    for path in sorted((ROOT / "harness").rglob("*.py"))
+    for node in ast.walk(ast.parse(path.read_text()))
+]
+
+OTHER_WORDS = {("harness/cli/commands/fuzz.py", "local")}  # --executor local
+
+
+def test_only_the_defaults_name_a_system_or_a_kind_of_machines() -> None:
+    found = {
+        (path, node.value) for path, node in NODES if isinstance(node, ast.Constant) and node.value in NAMES
+    }
+    chosen = {("harness/defaults.py", value) for name, value in vars(defaults).items() if name.isupper()}
+    assert found == chosen | OTHER_WORDS
+
+
+def test_nothing_is_decided_by_a_comparison_with_a_default() -> None:
+    comparisons = [f"{path}: {ast.unparse(node)}" for path, node in NODES if isinstance(node, ast.Compare)]
+    assert [each for each in comparisons if re.search(r"\bdefaults\.[A-Z]", each)] == []
+
+
+def test_no_template_and_no_scenario_names_one() -> None:
+    quoted = re.compile(rf"""{{[{{%][^}}]*["']({"|".join(NAMES)})["']""")
+    assert [path.name for path in (ROOT / "harness").rglob("*.html") if quoted.search(path.read_text())] == []
+    assert list((ROOT / "harness").rglob("*.yaml")) == []

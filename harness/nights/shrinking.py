@@ -4,7 +4,6 @@ A finding that recurs in simulation is shrunk there, down to single operations. 
 for each step, so only faults and time are removed. Every saved scenario has shown the finding's key.
 """
 
-import asyncio
 import sys
 from functools import partial
 from pathlib import Path
@@ -17,20 +16,14 @@ from harness import defaults, ownership
 from harness.masking import Mask
 from harness.nights import night_folder
 from harness.nights.records import NightCell, Shortest
-from harness.run.interrupts import Interrupts
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import Scenario
-from harness.scratch import Scratch
-from harness.search import attempts, shrink
-from harness.search.attempts import Try
-from harness.verify import verification
-from harness.verify.matrix import Cell
+from harness.search import attempts, real_runs, shrink
+from harness.search.attempts import Try, TryResult
+from harness.verdict import Verdict
 
 SIMULATED_SEEDS = 3
 """A real run's seed means nothing in simulation, so several seeds get a chance."""
-
-TAILS_S = (1, 4, 16, 64)
-"""How long a shortened real run goes on after its last fault begins. The first time that suffices is taken."""
 
 
 class ShrinkOrder(Struct, frozen=True, kw_only=True):
@@ -85,37 +78,14 @@ def _in_simulation(order: ShrinkOrder) -> Scenario | None:
 
 
 def _with_real_runs(order: ShrinkOrder) -> Scenario:
-    best = order.scenario
-
-    def shows(scenario: Scenario) -> bool:
-        nonlocal best
-        with Scratch(order.night) as folder:
-            running = verification.run_cells(
-                [Cell(name="shorter", fault=None, scenario=scenario)],
-                folder,
-                jobs=1,
-                watcher=verification.CellWatcher(),
-                interrupts=Interrupts(),
-                command=partial(verification.worker, options=order.options),
-            )
-            (done,), _ = asyncio.run(running)
-        if found := order.key in dict(attempts.violations(done.result)):
-            order.save(best := scenario)
-        return found
-
-    def cut_end() -> None:
-        last_s = max((step.at_s for step in best.faults), default=0.0)
-        for tail_s in TAILS_S:
-            if last_s + tail_s >= best.time_limit_s or shows(replace(best, time_limit_s=last_s + tail_s)):
-                return
-
-    cut_end()  # first, because it makes every later step cheaper
-    if (
-        shrink.minimized(best.faults, lambda few: shows(replace(best, faults=few)), lambda: True)
-        != order.scenario.faults
-    ):
-        cut_end()
-    return best
+    found = TryResult(
+        seed=order.scenario.seed,
+        scenario=order.scenario,
+        verdict=Verdict.VIOLATED,
+        violations=((order.key, ""),),
+    )
+    run = partial(real_runs.attempt, place=Path(order.night), options=order.options)
+    return shrink.shrink(found, on_smaller=order.save, run=run).scenario
 
 
 if __name__ == "__main__":

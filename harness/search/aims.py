@@ -1,26 +1,40 @@
-"""Turns the modes, faults and planted bug that a user names into the aim of a search."""
+"""Turns the system, modes, faults, settings and planted bug that a user names into the aim of a search."""
 
 import difflib
 from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from harness import defaults, plugins
 from harness.api.contract import Mode
 from harness.api.planted_bug import BUG, Bug, HasPlantedBugs
 from harness.errors import UsageError
+from harness.scenario import assembly, overrides, scenario_file
+from harness.scenario.overrides import Override
 from harness.scenario.planned_faults import in_search
+from harness.scenario.problems import ScenarioError
+from harness.scenario.scenario import Scenario
 from harness.scenario.scenario_file import LEAST_NODES
 from harness.search import crashes
-from harness.search.drawn_scenarios import Aim
+from harness.search.drawn_scenarios import NODES, Aim
 
 MOST_NAMES = 20
 """An error message lists up to this many valid names. Of a longer list it shows the `NEAREST`."""
 NEAREST = 6
 
+REAL_PATIENCE = {"ready_s": 180.0, "recovery_s": 60.0}
+"""Real servers get this time to start and to recover, because several runs share the host."""
+
+_DRAWN = ("name", "system", "mode", "nodes", "machines", "seed", "faults", "drawn")
+
 
 def aim(
     *,
+    system: str = defaults.SYSTEM,
+    machines: str | None = None,
+    assignments: Sequence[str] = (),
     modes: Sequence[str] = (),
     faults: Sequence[str] = (),
     nodes: int | None = None,
@@ -29,24 +43,74 @@ def aim(
 ) -> Aim:
     """Return the aim for the user's options; raises UsageError for an unknown name.
 
-    A planted bug supplies the defaults. With `every_crash`, only faults that crash a node are allowed.
+    A planted bug supplies the defaults. With `every_crash`, only faults that crash a node are allowed. The
+    `assignments` are those of `--set`. Unless the user names modes, the aim has those that the system accepts.
     """
     kinds = crashes.faults() if every_crash else tuple(in_search())
     option = "--every-crash: --fault" if every_crash else "--fault"
     named = tuple(one_of(name, kinds, option) for name in faults)
-    base = Aim() if bug is None else planted(of(bug))
+    base = Aim() if bug is None else planted(of(bug, system))
     wanted = tuple(Mode(one_of(name, tuple(Mode), "--mode")) for name in modes) or base.modes
     for mode in wanted or tuple(Mode):
         least, why = LEAST_NODES.get(mode, (1, ""))
         if nodes is not None and nodes < least:
             raise UsageError(f"--nodes {nodes}: too few for {mode}, which needs at least {least}, {why}")
+    machines = _machines(system, machines)
+    given: dict[str, str | int] = {"system": system, "machines": machines, "nodes": nodes or NODES}
+    changes = [overrides.of_option(f"--{key}", key, value) for key, value in given.items()]
+    accepted = _accepted(wanted, [*changes, *map(overrides.of_set, assignments)])
+    kept = _assigned(assignments, accepted[0])
     return replace(
         base,
-        modes=wanted,
+        system=system,
+        machines=machines,
+        modes=wanted if len(accepted) == len(Mode) else tuple(each.mode for each in accepted),
+        settings={**base.settings, **kept.pop("settings", {})},
+        kept=kept if assembly.is_simulator(machines) else {**REAL_PATIENCE, **kept},
         faults=named or (() if every_crash else base.faults),
         nodes=base.nodes if nodes is None else nodes,
         every_crash=every_crash,
     )
+
+
+def _machines(system: str, named: str | None) -> str:
+    """Return the kind of machines: by default the simulator, if the system runs there."""
+    simulated = assembly.can_simulate(system)
+    if named and assembly.is_simulator(named) and not simulated:
+        raise UsageError(f"--machines {named}: {system} needs machines that run real programs")
+    return named or (defaults.SIMULATOR if simulated else defaults.MACHINES)
+
+
+def _accepted(wanted: Sequence[Mode], changes: Sequence[Override]) -> list[Scenario]:
+    """Return a valid scenario of each `wanted` mode, or else of each mode that has one. Raises ScenarioError."""
+    accepted, refusals = [], []
+    for mode in wanted or Mode:
+        try:
+            accepted.append(
+                scenario_file.parse(
+                    "name: fuzz", "fuzz", [overrides.of_option("--mode", "mode", mode.value), *changes]
+                )
+            )
+        except ScenarioError as error:
+            refusals.append(error)
+    if refusals and (wanted or not accepted):
+        raise refusals[0]
+    return accepted
+
+
+def _assigned(assignments: Sequence[str], scenario: Scenario) -> dict[str, Any]:
+    """Return the fields of the scenario that the assignments have set."""
+    names = set()
+    for change in map(overrides.of_set, assignments):
+        first, *rest = change.path
+        if first in _DRAWN:
+            raise UsageError(f"{change.label}: a search chooses that itself, or has an option for it")
+        if first != "workload":
+            names.add(first)
+            continue
+        for key in rest[:1] or change.node.keys or ["name"]:
+            names |= {key} if key in ("clients", "rate", "quiet_s") else {"workload", "workload_options"}
+    return {name: value for name, value in msgspec.to_builtins(scenario).items() if name in names}
 
 
 def planted(bug: Bug) -> Aim:
@@ -60,9 +124,11 @@ def planted(bug: Bug) -> Aim:
     )
 
 
-def of(name: str) -> Bug:
+def of(name: str, system: str = defaults.SYSTEM) -> Bug:
     """Return the planted bug with this name; raises UsageError for an unknown name."""
-    known = bugs()
+    known = bugs(system)
+    if not known:
+        raise UsageError(f"--bug {name}: {system} has no planted bugs")
     return known[one_of(name, known, "--bug")]
 
 

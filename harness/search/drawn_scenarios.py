@@ -1,22 +1,22 @@
 """Draws the scenario of a seed: a mode, a set-up from the system's search space, and faults from `fault_plans`."""
 
-import contextlib
 from collections.abc import Mapping
 from typing import Any
 
+import msgspec
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from harness import defaults, plugins
 from harness.api.contract import Failover, Mode
 from harness.api.planning import HasSearchSpace, Setup, Wanted
 from harness.api.system import HasTimers, Promotes
 from harness.draws import Draws, derive
-from harness.errors import SettingError
+from harness.errors import SettingError, UsageError
 from harness.scenario import assembly
 from harness.scenario.planned_faults import in_search
 from harness.scenario.scenario import Scenario
-from harness.search.fault_plans import Planner, ordered, usual
+from harness.search.fault_plans import Planner, Timing, usual
 
 SPAN_S = 10.0
 """How long the clients of one seed work, in simulated seconds."""
@@ -30,13 +30,18 @@ NODES = 3
 TIMERS_S: tuple[float, ...] = (1.0, 2.0)
 """The time-outs that a search assumes of a system that declares none."""
 
+PLANNED_S = 1.4
+LONGEST_S = 60.0
+"""Plans suit time-outs up to `PLANNED_S`, and are stretched for longer ones. No run waits beyond `LONGEST_S`."""
+
 
 class Aim(Struct, frozen=True, kw_only=True):
     """The constraints on the scenarios of a search.
 
     The search draws from `modes` and `faults`; () means all. `settings`, `nodes` and `workload` are fixed if
     given. The clients work for `span_s` at `rate`, and no fault begins in the last `last_s`. `lacking` names the
-    abilities that the machines lack. With `every_crash` the scenarios come from `harness.search.crashes` instead.
+    abilities that the machines lack. `kept` gives other fields of every scenario their values.
+    With `every_crash` the scenarios come from `harness.search.crashes` instead.
     """
 
     system: str = defaults.SYSTEM
@@ -50,50 +55,39 @@ class Aim(Struct, frozen=True, kw_only=True):
     rate: float = RATE
     machines: str = defaults.SIMULATOR
     lacking: tuple[str, ...] = ()
+    kept: Mapping[str, Any] = {}
     every_crash: bool = False
+
+    def applied_to(self, scenario: Scenario) -> Scenario:
+        """Return the scenario with the `kept` fields."""
+        return msgspec.convert(msgspec.to_builtins(scenario) | self.kept, Scenario) if self.kept else scenario
 
 
 def scenario(seed: int, aim: Aim) -> Scenario:
     """Return the scenario of a seed; the same seed and aim always give the same one."""
     draws = Draws(derive(seed, "scenario"))
     mode = draws.choice(aim.modes or tuple(Mode))
-    setup = _setup(draws, seed, mode, aim)
+    setup = asdict(_setup(draws, seed, mode, aim))
+    setup["rate"] = setup.pop("pace") * aim.rate
     drawn = Scenario(
         name=f"seed-{seed}",
         system=aim.system,
         mode=mode,
-        nodes=setup.nodes,
         machines=aim.machines,
-        settings=setup.settings,
-        workload=setup.workload,
-        workload_options=setup.workload_options,
-        clients=setup.clients,
-        rate=setup.pace * aim.rate,
-        quiet_s=setup.quiet_s,
-        time_limit_s=aim.span_s,
-        operation_timeout_s=setup.operation_timeout_s,
         seed=seed,
         drawn=True,
+        **setup,
     )
-    return replace(drawn, faults=_planner(draws, drawn, aim, few=True).plan())
+    timing = _timing(aim.applied_to(drawn))
+    drawn = aim.applied_to(replace(drawn, time_limit_s=round(aim.span_s * timing.scale, 3)))
+    return replace(drawn, faults=_planner(draws, drawn, timing, aim, few=True).plan())
 
 
 def mutated(parent: Scenario, seed: int, aim: Aim) -> Scenario:
     """Return the parent scenario with one fault removed, moved or added."""
     draws = Draws(derive(seed, "mutation"))
-    end_s = aim.span_s - aim.last_s
-    planner = _planner(draws, parent, aim, few=False)
-    steps = list(parent.faults)
-    match draws.below(4):
-        case 0 if len(steps) > 1:
-            steps.pop(draws.below(len(steps)))
-        case 1 if steps:
-            index = draws.below(len(steps))
-            shifted = min(end_s, max(0.05, steps[index].at_s + draws.unit() - 0.5))
-            steps[index] = replace(steps[index], at_s=round(shifted, 3))
-        case _:
-            steps.append(planner.another(steps))
-    return replace(parent, name=f"seed-{seed}", seed=seed, faults=ordered(steps))
+    planner = _planner(draws, parent, _timing(parent), aim, few=False)
+    return replace(parent, name=f"seed-{seed}", seed=seed, faults=planner.mutate(parent.faults))
 
 
 def _setup(draws: Draws, seed: int, mode: Mode, aim: Aim) -> Setup:
@@ -108,15 +102,27 @@ def _setup(draws: Draws, seed: int, mode: Mode, aim: Aim) -> Setup:
         return space.draw_setup(draws, wanted)
 
 
-def _planner(draws: Draws, scenario: Scenario, aim: Aim, *, few: bool) -> Planner:
-    """Return a planner for the aim's kinds of fault, or else for all usual kinds or a `few` of them."""
-    timers_s, manual = TIMERS_S, False
-    with contextlib.suppress(SettingError):  # the run reports it
+def _timing(scenario: Scenario) -> Timing:
+    """Ask the system for its time-outs and its failover. A search space has time-outs that suit the plans."""
+    try:
         system = assembly.system(scenario)
         manual = assembly.contract(system).failover is Failover.MANUAL and isinstance(system, Promotes)
-        timers_s = (isinstance(system, HasTimers) and system.timers_s) or timers_s
-    kinds = [kind for kind in aim.faults or usual(aim.lacking) if manual or not in_search()[kind].operated]
+    except SettingError:  # the run reports it
+        return Timing(timers_s=TIMERS_S)
+    declared = system.timers_s if isinstance(system, HasTimers) else ()
+    timers_s = tuple(each for each in declared if each <= LONGEST_S) or TIMERS_S
+    scale = 1.0 if isinstance(system, HasSearchSpace) else max(1.0, max(timers_s) / PLANNED_S)
+    return Timing(timers_s=timers_s, scale=scale, manual=manual)
+
+
+def _planner(draws: Draws, scenario: Scenario, timing: Timing, aim: Aim, *, few: bool) -> Planner:
+    """Return a planner for the aim's kinds of fault, or else for all usual kinds or a `few` of them."""
+    kinds = aim.faults or usual(aim.lacking)
+    kinds = [kind for kind in kinds if timing.manual or not in_search()[kind].operated]
+    if not kinds:
+        raise UsageError(
+            f"no fault can be drawn for {aim.system} on {aim.machines} machines with these options"
+        )
     if few and not aim.faults:
         kinds = draws.shuffled(kinds)[: 1 + draws.below(5)]
-    end_s = aim.span_s - aim.last_s
-    return Planner(draws, kinds, scenario, end_s=end_s, timers_s=timers_s, manual=manual, lacking=aim.lacking)
+    return Planner(draws, kinds, scenario, timing, last_s=aim.last_s, lacking=aim.lacking)

@@ -16,6 +16,7 @@ testing: Groce and others, 2012). The plan makes faults collide with each other 
 import functools
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import plugins
@@ -60,11 +61,19 @@ def needs(kind: str) -> Mapping[str, type]:
     return {ability.__name__: ability for ability in getattr(fault, "needs", ())}
 
 
-class Planner:
-    """Draws fault steps of the given `kinds` for a scenario. No step begins after `end_s`.
+class Timing(Struct, frozen=True, kw_only=True):
+    """A system's time-outs, the factor by which they stretch a plan, and whether an operator fails over."""
 
-    `timers_s` are the system's time-outs. With `manual` failover, an operator promotes nodes. A step loses its
-    options if they need an ability that the machines are `lacking`.
+    timers_s: tuple[float, ...]
+    scale: float = 1.0
+    manual: bool = False
+
+
+class Planner:
+    """Draws fault steps of the given `kinds` for a scenario. No step begins in the last `last_s`.
+
+    The planner draws unstretched times, and stretches the finished plan. A step loses its options if they need an
+    ability that the machines are `lacking`.
     """
 
     def __init__(
@@ -72,22 +81,22 @@ class Planner:
         draws: Draws,
         kinds: Sequence[str],
         scenario: Scenario,
+        timing: Timing,
         *,
-        end_s: float,
-        timers_s: Sequence[float],
-        manual: bool,
+        last_s: float,
         lacking: Collection[str],
     ) -> None:
         self._draws = draws
-        self._manual = manual
+        self._manual, self._scale = timing.manual, timing.scale
         self._lacking = lacking
         self._kinds = kinds
         self._crashes = [kind for kind in kinds if in_search()[kind].crash]
         self._between = {kind: options for kind in kinds if (options := in_search()[kind].between)}
-        self._timers_s = timers_s
+        self._timers_s = [each / self._scale for each in timing.timers_s]
         self._nodes = scenario.nodes
-        self._end_s = end_s
-        self._quiet_s = scenario.quiet_s
+        span_s = scenario.time_limit_s / self._scale
+        self._end_s = max(span_s - last_s, span_s / 4)
+        self._quiet_s = scenario.quiet_s / self._scale
 
     def plan(self) -> tuple[FaultStep, ...]:
         """Draw a plan of up to six random steps, plus the operator's promotions if failover is manual."""
@@ -106,7 +115,21 @@ class Planner:
             at_s += self._gap_s(steps[-1])
         if self._crashes and draws.chance(LAST_CRASH):
             steps.append(self._last_crash(draws.choice(self._crashes), steps))
-        return ordered(steps)
+        return ordered(_stretched(steps, self._scale))
+
+    def mutate(self, plan: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
+        """Return a plan with one step removed, moved or added."""
+        draws, steps = self._draws, _stretched(plan, 1 / self._scale)
+        match draws.below(4):
+            case 0 if len(steps) > 1:
+                steps.pop(draws.below(len(steps)))
+            case 1 if steps:
+                index = draws.below(len(steps))
+                shifted = min(self._end_s, max(0.05, steps[index].at_s + draws.unit() - 0.5))
+                steps[index] = replace(steps[index], at_s=shifted)
+            case _:
+                steps.append(self._another(steps))
+        return ordered(_stretched(steps, self._scale))
 
     def step(self, at_s: float) -> FaultStep:
         """Draw one step that begins at `at_s`."""
@@ -116,7 +139,7 @@ class Planner:
             return replace(step, target=self._draws.choice(assembly.node_names(self._nodes)))
         return step
 
-    def another(self, steps: Sequence[FaultStep]) -> FaultStep:
+    def _another(self, steps: Sequence[FaultStep]) -> FaultStep:
         """Draw one more step for a plan, either at a random time or soon after an existing step."""
         draws = self._draws
         if not steps or draws.chance(0.4):
@@ -229,6 +252,13 @@ def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
         known.add(step.bind)
     used = {_aims_at(step) for step in plan}
     return tuple(step if step.bind in used else replace(step, bind=None) for step in plan)
+
+
+def _stretched(steps: Sequence[FaultStep], scale: float) -> list[FaultStep]:
+    return [
+        replace(step, at_s=round(step.at_s * scale, 3), for_s=step.for_s and round(step.for_s * scale, 3))
+        for step in steps
+    ]
 
 
 def _aims_at(step: FaultStep) -> str | None:

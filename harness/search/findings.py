@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from harness.record.causes import checker_of
 from harness.search.attempts import TryResult
 from harness.search.executors import Executor
-from harness.search.worker import Counterexample, counterexample
+from harness.search.worker import REPEATS, Counterexample, counterexample
 
 MOST_SEEDS: Final = 20
 """A finding lists at most this many seeds."""
@@ -21,7 +21,8 @@ class SearchFinding(Struct, frozen=True, kw_only=True):
 
     `title` is the cause's title in the counterexample. `faults` and `operations` give the size after `tries` runs
     of shrinking. They are None before that, and `problem` explains a failure to shrink. `file`, `run` and `chart`
-    are the paths of the counterexample's scenario, run folder and sequence chart.
+    are the paths of the counterexample's scenario, run folder and sequence chart. On real machines the
+    shrunk scenario showed the cause again in `repeated` of `repeats` runs.
     """
 
     seed: int
@@ -33,6 +34,8 @@ class SearchFinding(Struct, frozen=True, kw_only=True):
     faults: int | None = None
     operations: int | None = None
     tries: int = 0
+    repeated: int | None = None
+    repeats: int | None = None
     problem: str | None = None
     file: str | None = None
     run: str | None = None
@@ -78,6 +81,8 @@ class Findings:
                 faults=shrunk.faults,
                 operations=shrunk.operations,
                 tries=shrunk.tries,
+                repeated=example.repeated,
+                repeats=None if example.repeated is None else REPEATS,
             )
             self.by_key[key] = save(finding, example)
             yield self.by_key[key]

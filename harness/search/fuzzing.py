@@ -5,18 +5,19 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from concurrent.futures import wait
+from functools import partial
 from typing import Final, Protocol
 
 from msgspec import Struct
 
 from harness import files
 from harness.api.planted_bug import BUG
-from harness.search import loop
+from harness.search import loop, worker
 from harness.search.attempts import TryResult
 from harness.search.executors import Executor
 from harness.search.findings import Findings, SearchFinding
 from harness.search.search import Search
-from harness.search.search_folder import RESULT, SearchFolder
+from harness.search.search_folder import CELLS, RESULT, SearchFolder
 from harness.verdict import Verdict, merge
 
 MOST_ERRORS: Final = 20
@@ -131,9 +132,10 @@ def fuzz(
     def enough() -> bool:
         return stop() or (tally.seeds >= len(folder.recorded) and expired())
 
+    run = partial(worker.run, folder=folder.path, keep=folder.path / CELLS)
     spent_s = None
     with contextlib.suppress(KeyboardInterrupt):
-        for result in loop.results(search, executor, stop=enough, known=folder.known):
+        for result in loop.results(search, executor, stop=enough, known=folder.known, run=run):
             if fresh := result.seed not in folder.recorded:
                 folder.add(result)
             tally.add(result, fresh=fresh)

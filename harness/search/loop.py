@@ -5,10 +5,10 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from typing import Final
 
+from harness.search import worker
 from harness.search.attempts import Try, TryResult, failed
 from harness.search.executors import Executor
 from harness.search.search import TrySource
-from harness.search.worker import simulate
 
 AHEAD: Final = 2
 """The number of tries that are queued per worker, so that no worker waits for its next try."""
@@ -22,7 +22,7 @@ def results(
     *,
     stop: Callable[[], bool] = lambda: False,
     known: Callable[[Try], TryResult | None] = lambda request: None,
-    run: Callable[[Try], TryResult] = simulate,
+    run: Callable[[Try], TryResult] = worker.run,
 ) -> Iterator[TryResult]:
     """Yield the results of a search in the order of the seeds, until the search ends or `stop` returns True.
 

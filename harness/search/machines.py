@@ -1,32 +1,25 @@
-"""Runs the tries of a self-test, either in simulation or with real processes."""
+"""Adapts a search to its machines, which are simulated or run real processes."""
 
-import asyncio
 from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness import defaults, ownership
+from harness import defaults
 from harness.api.planted_bug import BUG, Bug
 from harness.api.system import System
 from harness.errors import UsageError
-from harness.record import run_folder
-from harness.record.recording import Recording
 from harness.run import abilities
-from harness.run.interrupts import Interrupts
 from harness.scenario import assembly
 from harness.scenario.planned_faults import in_search
-from harness.scratch import Scratch
-from harness.search import attempts, fault_plans, worker
+from harness.scenario.scenario import Scenario
+from harness.search import fault_plans, worker
 from harness.search.attempts import Try, TryResult
 from harness.search.drawn_scenarios import Aim
 from harness.search.rehearsal import Rehearsal
 from harness.search.search import Search, TrySource
-from harness.verdict import Verdict
 from harness.verify import availability, verification
-from harness.verify.matrix import Cell
-from harness.verify.verification import CellWatcher
 
 SPAN_S: Final = 4.0
 LAST_S: Final = 1.2
@@ -34,9 +27,6 @@ LAST_S: Final = 1.2
 
 RATE: Final = 300.0
 """Operations per second in a real run. At a high rate, more operations meet a fault."""
-
-TRY_S: Final = 300.0
-"""The deadline of a real run, with room for a busy host."""
 
 
 class SearchMachines(Struct, frozen=True):
@@ -78,33 +68,26 @@ class SearchMachines(Struct, frozen=True):
 
     def run(self, request: Try) -> TryResult:
         """Run a try inside a worker."""
-        scenario = request.scenario
-        if assembly.is_simulator(scenario.machines):
-            return worker.simulate(request)
-        cell = Cell(name=f"seed-{request.seed}", fault=None, scenario=scenario)
-        with worker.deadline(TRY_S + assembly.patience_of_run_s(scenario)), Scratch() as scratch:
-            (done,), _ = asyncio.run(
-                verification.run_cells(
-                    [cell], scratch, jobs=1, watcher=CellWatcher(), interrupts=Interrupts()
-                )
-            )
-            result = attempts.result_of(request, done.result, Recording(done.folder, scenario))
-            if self.keep and result.verdict in (Verdict.VIOLATED, Verdict.ERROR):
-                target = self.keep / str(scenario.settings.get(BUG, "store"))
-                run_folder.remove_leftovers(scratch / "cells")  # the disks of a killed run
-                ownership.resume(self.keep.parent)
-                ownership.copy(scratch / "cells", target)
-        return replace(result, seconds=done.seconds)
+        below = str(request.scenario.settings.get(BUG, "store"))
+        return worker.run(
+            request, folder=self.keep and self.keep.parent, keep=self.keep and self.keep / below
+        )
 
 
-def lacking_abilities(kind: str) -> tuple[str, ...]:
-    """Ask a kind of machines which abilities it lacks here. Raises UsageError if it does not work at all."""
-    asked = {
-        *abilities.BUILT_IN,
-        *(each for fault in in_search() for each in fault_plans.needs(fault).values()),
+def lacking_abilities(kind: str, scenario: Scenario | None = None) -> tuple[str, ...]:
+    """Ask a kind of machines which abilities it lacks here.
+
+    Raises UsageError if the machines do not work at all, or lack the programs for `scenario`.
+    """
+    if verification.runs_on_hosts(kind):
+        raise UsageError(f"--machines {kind}: a search does not run on your hosts")
+    needed = (each for fault in in_search() for each in fault_plans.needs(fault).values())
+    subjects = {
+        each.__name__: (each,)
+        for each in (*abilities.BUILT_IN, *needed)
+        if each.__module__ != System.__module__
     }
-    subjects = {each.__name__: (each,) for each in asked if each.__module__ != System.__module__}
-    answers = availability.on_kind(kind, {"": (), **subjects})
+    answers = availability.on_kind(kind, {"": scenario or (), **subjects})
     if answers[""].works is False:
-        raise UsageError(f"--machines {kind}: {answers[''].why}")
+        raise UsageError(f"on {kind} machines: {answers[''].why}")
     return tuple(sorted(name for name in subjects if answers[name].works is False))

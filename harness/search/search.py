@@ -89,7 +89,7 @@ class Search:
         draws = Draws(derive(seed, "search"))
         twice = not draws.below(TWICE)
         if self._aim.every_crash:
-            scenario = crashes.crash(seed, self._aim)
+            scenario = self._aim.applied_to(crashes.crash(seed, self._aim))
         elif parents and draws.chance(MUTATED):
             scenario = drawn_scenarios.mutated(draws.choice(parents), seed, self._aim)
         else:

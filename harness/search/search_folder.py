@@ -8,6 +8,7 @@ findings/           for the first seed of each finding:
   seed-N-shrunk/    its run
   seed-N/           the original run
   seed-N.json       the finding
+cells/seed-N/       each violated or failed run on real machines
 errors/seed-N.yaml  each scenario with which the harness failed
 fuzz.json           the result, as `acked fuzz --json` prints it
 """
@@ -34,6 +35,7 @@ from harness.verdict import Verdict
 FILE: Final = "campaign.json"
 OUTCOMES: Final = "outcomes.jsonl"
 FINDINGS: Final = "findings"
+CELLS: Final = "cells"
 ERRORS: Final = "errors"
 RESULT: Final = "fuzz.json"
 FORMAT: Final = 2
@@ -97,8 +99,8 @@ class SearchFolder:
         stem = self.path / FINDINGS / f"seed-{finding.seed}"
         _unpack(example.first_run, stem)
         _unpack(example.run, Path(f"{stem}-shrunk"))
-        files.write(stem.with_suffix(".txt"), example.chart.encode())
-        files.write(stem.with_suffix(".yaml"), scenario_file.dump(example.shrunk.scenario).encode())
+        texts = {".txt": example.chart, ".yaml": scenario_file.dump(example.shrunk.scenario)}
+        _unpack({stem.name + suffix: text.encode() for suffix, text in texts.items() if text}, stem.parent)
         files.write_json(stem.with_suffix(".json"), self._with_paths(finding))
         return self._with_paths(finding)
 
@@ -109,7 +111,9 @@ class SearchFolder:
 
     def _with_paths(self, finding: SearchFinding) -> SearchFinding:
         stem = self.path / FINDINGS / f"seed-{finding.seed}"
-        return replace(finding, file=f"{stem}.yaml", run=f"{stem}-shrunk", chart=f"{stem}.txt")
+        run = self.path / CELLS / stem.name if finding.repeated == 0 else f"{stem}-shrunk"
+        chart = f"{stem}.txt" if finding.repeats is None else None
+        return replace(finding, file=f"{stem}.yaml", run=str(run), chart=chart)
 
 
 def _fields(summary: TrySummary) -> dict[str, Any]:

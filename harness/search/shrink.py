@@ -2,7 +2,8 @@
 
 The shrinker first turns the run's operations into a script (`harness.workloads.script`), so that it can drop any
 operation while the others keep their times. It simulates each smaller scenario, and keeps the scenario if it still
-shows a cause with the same key.
+shows a cause with the same key. A real run takes seconds and never repeats exactly, so it loses only faults and
+time.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -21,6 +22,7 @@ from harness.record import episode_log, run_state
 from harness.record.recording import Recording
 from harness.record.run_folder import EPISODES_FILE, HISTORY_FILE
 from harness.run import running
+from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.scratch import Scratch
 from harness.search.attempts import Try, TryResult, attempt
@@ -28,6 +30,9 @@ from harness.text import plural
 
 TAIL_S = 0.2
 """The shrinker stops shortening a run when the next cut would be this short."""
+
+REAL_TAILS_S = (1, 4, 16, 64)
+"""How long a shrunk real run goes on after its last fault begins. The first time that suffices is taken."""
 
 SCRIPT = "script"
 
@@ -51,15 +56,16 @@ def shrink(
     key: str | None = None,
     tries: int = 400,
     on_smaller: Callable[[Scenario], None] = lambda _: None,
+    run: Callable[[Try], TryResult] = attempt,
 ) -> Shrunk:
     """Shrink a violated run within a budget of `tries` runs; raises UsageError if the run is not violated.
 
     The shrunk run keeps the cause with this `key`, or by default the gravest cause. `on_smaller` receives each
-    scenario that becomes the best so far.
+    scenario that becomes the best so far. `run` makes each run.
     """
     if not result.violations:
         raise UsageError(f"{result.scenario.name}: {result.verdict}; only a violated run can be shrunk")
-    return _Shrinker(result, key or result.violations[0][0], tries, on_smaller).shrunk()
+    return _Shrinker(result, key or result.violations[0][0], tries, on_smaller, run).shrunk()
 
 
 def describe_size(faults: int | None, operations: int | None) -> str:
@@ -98,26 +104,22 @@ def minimized(
 
 class _Shrinker:
     def __init__(
-        self, result: TryResult, key: str, budget: int, on_smaller: Callable[[Scenario], None]
+        self,
+        result: TryResult,
+        key: str,
+        budget: int,
+        on_smaller: Callable[[Scenario], None],
+        run: Callable[[Try], TryResult],
     ) -> None:
-        self._key, self._on_smaller = key, on_smaller
+        self._key, self._on_smaller, self._run = key, on_smaller, run
         self._budget, self._spent = budget, 0
         self._result, self._best = result, result.scenario
 
     def shrunk(self) -> Shrunk:
-        self._drop_faults()
-        if self._best.workload != SCRIPT:
-            by_role, by_name = scripted(self._best)
-            if not self._fails(by_name):
-                self._fails(by_role)
-        for _ in range(2):
-            if self._best.workload == SCRIPT:
-                self._shorten()
-                minimized(
-                    _calls(self._best), lambda few: self._fails(_with_calls(self._best, few)), self._spend
-                )
-            self._drop_faults()
-            self._simplify()
+        if assembly.is_simulator(self._best.machines):
+            self._shrink_simulated()
+        else:
+            self._shrink_real()
         return Shrunk(
             scenario=self._best,
             faults=len(self._best.faults),
@@ -127,13 +129,41 @@ class _Shrinker:
             tries=min(self._spent, self._budget),
         )
 
+    def _shrink_simulated(self) -> None:
+        self._drop_faults()
+        if self._best.workload != SCRIPT:
+            by_role, by_name = scripted(self._best)
+            if not self._fails(by_name):
+                self._fails(by_role)
+        for _ in range(2):
+            if self._best.workload == SCRIPT:
+                self._cut_script()
+                minimized(
+                    _calls(self._best), lambda few: self._fails(_with_calls(self._best, few)), self._spend
+                )
+            self._drop_faults()
+            self._simplify()
+
+    def _shrink_real(self) -> None:
+        self._cut_tail()  # first, because it makes every later run cheaper
+        faults = self._best.faults
+        self._drop_faults()
+        if self._best.faults != faults:
+            self._cut_tail()
+
+    def _cut_tail(self) -> None:
+        last_s = max((step.at_s for step in self._best.faults), default=0.0)
+        for end_s in (round(last_s + tail_s, 3) for tail_s in REAL_TAILS_S):
+            if end_s < self._best.time_limit_s:
+                self._try(time_limit_s=end_s)
+
     def _spend(self) -> bool:
         self._spent += 1
         return self._spent <= self._budget
 
     def _fails(self, scenario: Scenario) -> bool:
-        """Simulate a scenario. It becomes the best so far if it shows the same cause."""
-        result = attempt(Try(seed=scenario.seed, scenario=scenario))
+        """Run a scenario. It becomes the best so far if it shows the same cause."""
+        result = self._run(Try(seed=scenario.seed, scenario=scenario))
         if violated := self._key in dict(result.violations):
             self._result, self._best = result, scenario
             self._on_smaller(scenario)
@@ -142,7 +172,7 @@ class _Shrinker:
     def _drop_faults(self) -> None:
         minimized(self._best.faults, lambda few: self._fails(replace(self._best, faults=few)), self._spend)
 
-    def _shorten(self) -> None:
+    def _cut_script(self) -> None:
         """Cut off the end of the run: first half of the time, then ever smaller parts."""
         cut_s = self._best.time_limit_s / 2
         while cut_s > TAIL_S and self._spend():

@@ -70,8 +70,6 @@ def command(
         aims.one_of(checker, plugins.installed("acked.checkers"), "--blind")
     if table is not None and not table.resolve().parent.is_dir():
         raise UsageError(f"--table {table}: there is no folder {table.parent}")
-    if verification.runs_on_hosts(machines):
-        raise UsageError(f"--machines {machines}: a self-test does not run on your hosts")
     if verification.is_exclusive(machines):
         jobs = host_options.one_at_a_time(jobs)
     if given["silence"] is None and given["silence_s"] is None:

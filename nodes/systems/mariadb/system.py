@@ -23,6 +23,8 @@ class MariaDBSystem(SqlSystem[MariaDBServer]):
         self.origin = self._settings.build.origin
         self.ports = self._settings.ports
         super().__init__(self._settings.contract, options)
+        if (timeout_ms := self._settings.parameters["rpl_semi_sync_master_timeout"]).isdecimal():
+            self.timers_s += (int(timeout_ms) / 1000,)
 
     async def stop_applying(self, node: str) -> str:
         """Make a replica lag until the next failover or restart. It still receives and acknowledges events."""

@@ -64,6 +64,11 @@ class PatroniSystem:
         self._writable: dict[str, int] = {}  # the timelines of the nodes that last answered as primaries
         self._watchers: list[asyncio.Task[None]] = []
 
+    @property
+    def timers_s(self) -> tuple[float, ...]:
+        """The life of the leader's key in etcd, and the time after which a leader without etcd steps down."""
+        return float(self._dynamic["ttl"]), float(self._dynamic["retry_timeout"])
+
     def contract(self) -> Contract:
         """Return the contract of the mode."""
         return self._settings.contract

@@ -46,6 +46,7 @@ class RedisSystem:
             timeout_ms=options.whole("wait_ms", 200),
             ignore_count=options.flag("ignore_count", False),
         )
+        self.timers_s = (self._silence_s,)
         if self._wait.replicas >= len(config.nodes):
             raise SettingError("wait", f"wait must be less than the number of nodes, {len(config.nodes)}")
         if self._failover == "sentinel":

@@ -65,6 +65,7 @@ class SqlSystem(abc.ABC, Generic[ServerT]):
     def __init__(self, contract: Contract, options: Options) -> None:
         self._contract = contract
         self._silence_s = options.number("failover_after_s", 2.0, above=0, below=3600)
+        self.timers_s: tuple[float, ...] = (self._silence_s,)
         self._servers: dict[str, ServerT] = {}
 
     @abc.abstractmethod

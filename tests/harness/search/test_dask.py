@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 import worker_calls
-from test_executors import until
 
 from harness.search.drawn_scenarios import Aim
 from harness.search.executors import DaskCluster
 from harness.search.loop import results
 from harness.search.search import Search
+from tests.support.waiting import wait_until
 
 with warnings.catch_warnings():
     warnings.simplefilter("ignore")
@@ -60,7 +60,7 @@ def test_calls_are_made_and_errors_come_back(workers: DaskCluster) -> None:
 def test_no_seed_is_lost_when_a_worker_is_killed(workers: DaskCluster, tmp_path: Path) -> None:
     mark = tmp_path / "go"
     held = workers.submit(worker_calls.wait_for, str(mark))
-    until(lambda: list(tmp_path.glob("go.*")), "no worker began")
+    wait_until(lambda: list(tmp_path.glob("go.*")), "no worker began")
     victim = int(next(tmp_path.glob("go.*")).suffix[1:])
     search = Search(Aim(faults=("kill", "pause"), nodes=3), first=1, limit=6)
     seeds = []

@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 from stand_ins import Here
-from test_executors import until
 
 from harness.cli import command_line, steps
 from harness.record.recording import Recording
@@ -24,6 +23,7 @@ from harness.search import attempts, executors
 from harness.search.drawn_scenarios import Aim, scenario
 from harness.verdict import Verdict
 from nodes.planted import BUGS
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -184,7 +184,12 @@ def test_every_crash_begins_with_the_first(acked: Acked, monkeypatch: pytest.Mon
         (("fuzz", "--resume", "nowhere"), "there is no such run folder"),
         (("selftest", "--bug", "none"), "--bug none"),
         (("selftest", "--machines", "none"), "none"),
-        (("selftest", "--machines", "ssh"), "sim, local or vagrant"),
+        (("selftest", "--machines", "ssh"), "does not run on your hosts"),
+        (("fuzz", "--system", "redis", "--machines", "sim"), "redis needs machines that run real programs"),
+        (("fuzz", "--system", "redis", "--bug", "any"), "redis has no planted bugs"),
+        (("fuzz", "--system", "redis", "--set", "settings.wiat=1"), "did you mean 'wait'?"),
+        (("fuzz", "--set", "seed=3"), "a search chooses that itself"),
+        (("fuzz", "--fault", "promote", "--set", "settings.failover=automatic"), "no fault can be drawn"),
         (("selftest", "--machines", "vagrant", "--jobs", "2"), "one run at a time"),
         (("selftest", "--machines", "local", "--results", "/dev/shm/runs"), "/dev/shm"),
         (("replay", "nowhere.yaml"), "nowhere.yaml"),
@@ -301,7 +306,7 @@ def test_a_signal_stops_a_search_in_good_order(tmp_path: Path, number: signal.Si
     told = json.loads(out)
     assert (process.returncode, told["interrupted"], told["errors"]) == (130, True, [])
     assert told["seeds"] == len((tmp_path / "runs/latest/outcomes.jsonl").read_text().splitlines())
-    until(lambda: not session(process.pid), "processes are left")
+    wait_until(lambda: not session(process.pid), "processes are left")
 
 
 def session(leader: int) -> list[str]:

@@ -88,7 +88,7 @@ def test_only_a_run_that_is_violated_or_failed_is_kept(
     verdict: Verdict,
     kept: bool,
 ) -> None:
-    def command(scenario: Path, folder: Path) -> Sequence[str]:
+    def command(scenario: Path, folder: Path, *, options: Sequence[str]) -> Sequence[str]:
         return (sys.executable, str(FAKE_CELL), behaviour, str(folder))
 
     monkeypatch.setattr("harness.verify.verification.worker", command)

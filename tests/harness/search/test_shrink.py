@@ -14,7 +14,6 @@ from harness.run import running
 from harness.scenario import scenario_file
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.search import drawn_scenarios
-from harness.search import shrink as shrinking
 from harness.search.attempts import Try, TryResult, attempt, violations
 from harness.search.shrink import Shrunk, scripted, shrink
 from harness.verdict import Verdict
@@ -107,7 +106,7 @@ faults:
 )
 
 
-def shrunk_by(rule: Rule, monkeypatch: pytest.MonkeyPatch) -> Shrunk:
+def shrunk_by(rule: Rule) -> Shrunk:
     """Shrink a run whose violations, and those of all that is smaller, are told by a rule."""
 
     def told(wanted: Try) -> TryResult:
@@ -115,56 +114,52 @@ def shrunk_by(rule: Rule, monkeypatch: pytest.MonkeyPatch) -> Shrunk:
         verdict = Verdict.VIOLATED if found else Verdict.HOLDS
         return TryResult(seed=wanted.seed, scenario=wanted.scenario, verdict=verdict, violations=found)
 
-    monkeypatch.setattr(shrinking, "attempt", told)
-    return shrink(told(Try(seed=7, scenario=WRITTEN)))
+    return shrink(told(Try(seed=7, scenario=WRITTEN)), run=told)
 
 
 def values(scenario: Scenario) -> list[int]:
     return [call["args"][1] for call in scenario.workload_options["calls"]]
 
 
-def test_only_the_same_cause_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_same_cause_counts() -> None:
     def rule(scenario: Scenario) -> tuple[tuple[str, str], ...]:
         needed = 2 in values(scenario) and any(step.fault == "kill" for step in scenario.faults)
         return (("durability", "lost"),) if needed else (("durability/exactly-once", "twice"),)
 
-    shrunk = shrunk_by(rule, monkeypatch)
+    shrunk = shrunk_by(rule)
     assert shrunk.key == "durability"
     assert values(shrunk.scenario) == [2]
     assert [step.fault for step in shrunk.scenario.faults] == ["kill"]
     assert (shrunk.operations, shrunk.faults) == (1, 1)
 
 
-def test_its_title_is_that_of_what_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_its_title_is_that_of_what_is_left() -> None:
     shrunk = shrunk_by(
         lambda scenario: (
             (("liveness", "stuck"), ("durability", f"{len(values(scenario))} lost"))
             if len(values(scenario)) == 3
             else (("durability", "another"), ("liveness", f"stuck with {len(values(scenario))}"))
         ),
-        monkeypatch,
     )
     assert (shrunk.key, shrunk.title) == ("liveness", "stuck with 0")
 
 
-def test_settings_nodes_and_fractions_that_make_no_difference_are_left_out(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_settings_nodes_and_fractions_that_make_no_difference_are_left_out() -> None:
     def rule(scenario: Scenario) -> tuple[tuple[str, str], ...]:
         return (("durability", "lost"),) if len(scenario.faults) == 2 else ()
 
-    plain = shrunk_by(rule, monkeypatch).scenario
+    plain = shrunk_by(rule).scenario
     assert plain.settings == {"bug": "old-primary-not-fenced"}
     assert plain.nodes == 3
     assert [step.at_s for step in plain.faults] == [0.1, 0.5]
 
 
-def test_settings_and_nodes_that_make_a_difference_stay(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_settings_and_nodes_that_make_a_difference_stay() -> None:
     def rule(scenario: Scenario) -> tuple[tuple[str, str], ...]:
         needed = "segment_kb" in scenario.settings and scenario.nodes == 5
         return (("durability", "lost"),) if needed else ()
 
-    kept = shrunk_by(rule, monkeypatch).scenario
+    kept = shrunk_by(rule).scenario
     assert (kept.settings, kept.nodes, kept.faults) == (WRITTEN.settings, 5, ())
 
 

@@ -69,9 +69,8 @@ def commands(folder: Path, scenario: Scenario | None) -> Iterator[tuple[str, str
         yield "Run the scenario again", shlex.join(("acked", "run", str(file)))
     yield "Judge the recording again", check_command(folder, scenario)
     kind = scenario and plugins.load_installed("acked.machines", scenario.machines)
-    if (
-        scenario and kind and not isinstance(kind, OnHosts | Provisions | Endpoints)
-    ):  # these need more than a host
+    # Other machines need the user's hosts, virtual machines or database.
+    if scenario and kind and not isinstance(kind, OnHosts | Provisions | Endpoints):
         trust = ("--trust",) if files_named(scenario) or assembly.has_unsafe_settings(scenario) else ()
         replay = shlex.join(("acked", "replay", str(folder), *trust))
         if isinstance(kind, OwnLoop):

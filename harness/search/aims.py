@@ -65,7 +65,7 @@ def aim(
         system=system,
         machines=machines,
         modes=wanted if len(accepted) == len(Mode) else tuple(each.mode for each in accepted),
-        settings={**base.settings, **kept.pop("settings", {})},
+        settings={**base.settings, **kept.get("settings", {})},
         kept=kept if assembly.is_simulator(machines) else {**REAL_PATIENCE, **kept},
         faults=named or (() if every_crash else base.faults),
         nodes=base.nodes if nodes is None else nodes,

@@ -40,7 +40,7 @@ class Aim(Struct, frozen=True, kw_only=True):
 
     The search draws from `modes` and `faults`; () means all. `settings`, `nodes` and `workload` are fixed if
     given. The clients work for `span_s` at `rate`, and no fault begins in the last `last_s`. `lacking` names the
-    abilities that the machines lack. `kept` gives other fields of every scenario their values.
+    abilities that the machines lack. `kept` has the fields of a scenario that the user set.
     With `every_crash` the scenarios come from `harness.search.crashes` instead.
     """
 
@@ -59,8 +59,11 @@ class Aim(Struct, frozen=True, kw_only=True):
     every_crash: bool = False
 
     def applied_to(self, scenario: Scenario) -> Scenario:
-        """Return the scenario with the `kept` fields."""
-        return msgspec.convert(msgspec.to_builtins(scenario) | self.kept, Scenario) if self.kept else scenario
+        """Return the scenario with the `kept` fields. Kept settings are added to the scenario's own."""
+        if not self.kept:
+            return scenario
+        settings = {**scenario.settings, **self.kept.get("settings", {})}
+        return msgspec.convert({**msgspec.to_builtins(scenario), **self.kept, "settings": settings}, Scenario)
 
 
 def scenario(seed: int, aim: Aim) -> Scenario:
@@ -78,6 +81,11 @@ def scenario(seed: int, aim: Aim) -> Scenario:
         drawn=True,
         **setup,
     )
+    if "settings" in aim.kept:
+        try:
+            assembly.system(aim.applied_to(drawn))
+        except SettingError:  # a drawn setting contradicts one of the user's
+            drawn = replace(drawn, nodes=aim.nodes or NODES, settings=aim.settings)
     timing = _timing(aim.applied_to(drawn))
     drawn = aim.applied_to(replace(drawn, time_limit_s=round(aim.span_s * timing.scale, 3)))
     return replace(drawn, faults=_planner(draws, drawn, timing, aim, few=True).plan())

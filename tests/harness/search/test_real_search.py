@@ -10,7 +10,7 @@ from harness.api import Mode, Promise
 from harness.cli import command_line
 from harness.cli.commands import fuzz
 from harness.run import signals
-from harness.scenario import scenario_file
+from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import Scenario
 from harness.search import aims, drawn_scenarios, executors, real_runs, worker
 from harness.search.attempts import Try, TryResult
@@ -40,6 +40,14 @@ def test_what_the_user_sets_is_kept(system: str) -> None:
         assert each.promise is Promise.NO_LOSS
         assert each.faults and all(step.at_s < 3 and step.fault != "promote" for step in each.faults)
         assert scenario_file.parse(scenario_file.dump(each), "drawn") == each
+
+
+@pytest.mark.parametrize(("name", "value"), [("k", 2), ("lease_ms", 750)])
+def test_no_drawn_setting_of_the_store_contradicts_one_of_the_user(name: str, value: int) -> None:
+    aim = aims.aim(modes=["semi_sync"], nodes=3, assignments=[f"settings.{name}={value}"])
+    for seed in range(100):
+        each = drawn_scenarios.scenario(seed, aim)
+        assert each.settings[name] == value and assembly.system(each)
 
 
 def test_faults_last_as_long_as_the_timers_of_the_system() -> None:

@@ -55,7 +55,7 @@ class Partition(BaseFault):
 
     needs: tuple[type, ...] = (Switch,)
     effects = (Effect.NETWORK_CUT,)
-    in_search = Drawn(strike=_strike, place=5, between=_between)
+    in_search = Drawn(strike=_strike, place=5, between=_between, isolating={"shape": Shape.ISOLATED.value})
     in_matrix = Column(
         variants=(
             _cut(Shape.PRIMARY_ISOLATED),

@@ -60,6 +60,8 @@ class Drawn(Struct, frozen=True, kw_only=True):
     """The search never aims the fault at the target of an earlier fault."""
     between: Callable[[Draws], Mapping[str, Any]] | None = None
     """Draws options with which only the target can reach all other nodes."""
+    isolating: Mapping[str, Any] | None = None
+    """The options with which the target reaches its clients, but no other node."""
 
 
 class Setup(Struct, frozen=True, kw_only=True):

@@ -10,7 +10,7 @@ from msgspec.structs import asdict, replace
 from harness import defaults, plugins
 from harness.api.contract import Failover, Mode
 from harness.api.planning import HasSearchSpace, Setup, Wanted
-from harness.api.system import HasTimers, Promotes
+from harness.api.system import HasTimers, Promotes, Reports
 from harness.draws import Draws, derive
 from harness.errors import SettingError, UsageError
 from harness.scenario import assembly
@@ -120,13 +120,14 @@ def _timing(scenario: Scenario) -> Timing:
     declared = system.timers_s if isinstance(system, HasTimers) else ()
     timers_s = tuple(each for each in declared if each <= LONGEST_S) or TIMERS_S
     scale = 1.0 if isinstance(system, HasSearchSpace) else max(1.0, max(timers_s) / PLANNED_S)
-    return Timing(timers_s=timers_s, scale=scale, manual=manual)
+    # Unless nodes report their copies, nobody can judge a loss after a careless promotion.
+    return Timing(timers_s=timers_s, scale=scale, manual=manual, careful=not isinstance(system, Reports))
 
 
 def _planner(draws: Draws, scenario: Scenario, timing: Timing, aim: Aim, *, few: bool) -> Planner:
     """Return a planner for the aim's kinds of fault, or else for all usual kinds or a `few` of them."""
-    kinds = aim.faults or usual(aim.lacking)
-    kinds = [kind for kind in kinds if timing.manual or not in_search()[kind].operated]
+    operates = timing.manual and (aim.faults or not timing.careful)
+    kinds = [kind for kind in aim.faults or usual(aim.lacking) if operates or not in_search()[kind].operated]
     if not kinds:
         raise UsageError(
             f"no fault can be drawn for {aim.system} on {aim.machines} machines with these options"

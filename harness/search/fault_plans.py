@@ -10,6 +10,7 @@ testing: Groce and others, 2012). The plan makes faults collide with each other 
 - If the clients pause, the plan may begin with a *lease race*. One replica loses contact with the primary only.
   Its log is complete, so it keeps starting elections. It wins during the primary's lease if a restart makes a
   voter forget that lease.
+- A real server gets few runs. So its plan may begin with the likeliest loss: an isolated primary, then a failover.
 - The plan may end with a crash, because only a restart reads what earlier faults left on the disks.
 """
 
@@ -22,6 +23,7 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.planning import ONE, SOON_S
 from harness.api.runbook import PROMOTE
+from harness.api.system import MOST_ADVANCED
 from harness.draws import Draws
 from harness.errors import SettingError
 from harness.scenario import assembly
@@ -39,6 +41,12 @@ TOGETHER = 0.3
 
 LAST_CRASH = 0.3
 """The share of plans that end with a crash, if their kinds of fault include a crash."""
+
+ISOLATION = 0.4
+"""The share of careful plans that begin with an isolated primary, if their kinds of fault can isolate it."""
+
+FAILOVER_S = 1.0
+"""How long the old primary stays down when a careful operator fails over."""
 
 
 def usual(lacking: Collection[str] = ()) -> Sequence[str]:
@@ -62,11 +70,15 @@ def needs(kind: str) -> Mapping[str, type]:
 
 
 class Timing(Struct, frozen=True, kw_only=True):
-    """A system's time-outs, the factor by which they stretch a plan, and whether an operator fails over."""
+    """A system's time-outs, the factor by which they stretch a plan, and whether an operator fails over.
+
+    A `careful` operator promotes only the most advanced replica, after a crash of the primary.
+    """
 
     timers_s: tuple[float, ...]
     scale: float = 1.0
     manual: bool = False
+    careful: bool = False
 
 
 class Planner:
@@ -87,11 +99,12 @@ class Planner:
         lacking: Collection[str],
     ) -> None:
         self._draws = draws
-        self._manual, self._scale = timing.manual, timing.scale
+        self._manual, self._careful, self._scale = timing.manual, timing.careful, timing.scale
         self._lacking = lacking
         self._kinds = kinds
         self._crashes = [kind for kind in kinds if in_search()[kind].crash]
         self._between = {kind: options for kind in kinds if (options := in_search()[kind].between)}
+        self._isolating = {kind: cut for kind in kinds if (cut := in_search()[kind].isolating)}
         self._timers_s = [each / self._scale for each in timing.timers_s]
         self._nodes = scenario.nodes
         span_s = scenario.time_limit_s / self._scale
@@ -105,13 +118,19 @@ class Planner:
         if self._allows_lease_race() and draws.chance(LEASE_RACE):
             steps += self._lease_race()
             at_s = steps[-1].at_s + self._gap_s(steps[-1])
+        elif self._careful and self._isolating and draws.chance(ISOLATION):
+            steps += self._isolation(at_s)
+            at_s = steps[-1].at_s + FAILOVER_S
         for _ in range(1 + draws.below(6)):
             if at_s >= self._end_s:
                 break
             steps.append(self._ended_with(self._aimed_again(self.step(at_s), steps), steps))
             if self._manual and draws.chance(0.5):
-                late_s = round(min(self._end_s, at_s + 0.3), 3)
-                steps.append(self._step_of(PROMOTE, late_s, 0.5))
+                if self._careful:
+                    steps += self._failover(steps[-1])
+                    at_s = steps[-1].at_s + FAILOVER_S
+                else:
+                    steps.append(self._step_of(PROMOTE, round(min(self._end_s, at_s + 0.3), 3), 0.5))
             at_s += self._gap_s(steps[-1])
         if self._crashes and draws.chance(LAST_CRASH):
             steps.append(self._last_crash(draws.choice(self._crashes), steps))
@@ -119,7 +138,7 @@ class Planner:
 
     def mutate(self, plan: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
         """Return a plan with one step removed, moved or added."""
-        draws, steps = self._draws, _stretched(plan, 1 / self._scale)
+        draws, steps = self._draws, _stretched(plan, 1 / self._scale, digits=9)
         match draws.below(4):
             case 0 if len(steps) > 1:
                 steps.pop(draws.below(len(steps)))
@@ -161,6 +180,21 @@ class Planner:
         if self._lacking and any(each.__name__ in self._lacking for each in assembly.fault(step).needs):
             return replace(step, options={})
         return step
+
+    def _isolation(self, at_s: float) -> Iterator[FaultStep]:
+        """Yield a fault that keeps the primary from its replicas for longer than a time-out, and a failover."""
+        fault, options = next(iter(self._isolating.items()))
+        for_s = self._draws.choice(self._timers_s) * (1.5 + self._draws.unit())
+        yield (cut := FaultStep(fault=fault, target="primary", at_s=at_s, for_s=for_s, options=options))
+        if self._manual:
+            yield from self._failover(cut)
+
+    def _failover(self, during: FaultStep) -> Iterator[FaultStep]:
+        """Yield a crash of the primary late in another fault, and the promotion of the most advanced replica."""
+        at_s = min(self._end_s, during.at_s + 0.8 * (during.for_s or 0.5))
+        for crash in [kind for kind in usual(self._lacking) if in_search()[kind].crash][:1]:
+            yield FaultStep(fault=crash, target="primary", at_s=at_s, for_s=FAILOVER_S)
+        yield FaultStep(fault=PROMOTE, target=MOST_ADVANCED, at_s=at_s + FAILOVER_S / 4, for_s=FAILOVER_S / 2)
 
     def _last_crash(self, kind: str, steps: Sequence[FaultStep]) -> FaultStep:
         """Draw a crash near the end. It hits all nodes, one node, or the targets of an earlier step."""
@@ -254,9 +288,13 @@ def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
     return tuple(step if step.bind in used else replace(step, bind=None) for step in plan)
 
 
-def _stretched(steps: Sequence[FaultStep], scale: float) -> list[FaultStep]:
+def _stretched(steps: Sequence[FaultStep], scale: float, *, digits: int = 3) -> list[FaultStep]:
     return [
-        replace(step, at_s=round(step.at_s * scale, 3), for_s=step.for_s and round(step.for_s * scale, 3))
+        replace(
+            step,
+            at_s=round(step.at_s * scale, digits),
+            for_s=step.for_s and round(step.for_s * scale, digits),
+        )
         for step in steps
     ]
 

@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from stand_ins import LOST, Here, outcome
 
 from harness.api import Mode, Promise
@@ -18,7 +19,7 @@ from nodes.local.cluster import ELSEWHERE
 
 
 def drawn(*assignments: str, system: str = "redis") -> list[Scenario]:
-    aim = aims.aim(system=system, assignments=assignments)
+    aim = replace(aims.aim(system=system, assignments=assignments), lacking=tuple(ELSEWHERE))
     return [drawn_scenarios.scenario(seed, aim) for seed in range(40)]
 
 
@@ -48,6 +49,21 @@ def test_no_drawn_setting_of_the_store_contradicts_one_of_the_user(name: str, va
     for seed in range(100):
         each = drawn_scenarios.scenario(seed, aim)
         assert each.settings[name] == value and assembly.system(each)
+
+
+def test_an_operator_promotes_only_the_most_advanced_replica_of_a_system_without_reports() -> None:
+    promotions = [step for each in drawn() for step in each.faults if step.fault == "promote"]
+    assert {(step.target, *step.options) for step in promotions} == {("most-advanced",)}
+    for each in drawn("time_limit_s=1"):
+        assert scenario_file.parse(scenario_file.dump(each), "drawn") == each
+
+
+def test_some_plans_isolate_the_primary_beyond_a_time_out_and_then_fail_over() -> None:
+    plans = [each.faults for each in drawn() if each.faults[0].options == {"shape": "isolated"}]
+    assert len(plans) >= 4
+    for cut, crash, promotion, *_ in plans:
+        assert (cut.target, crash.target, promotion.fault) == ("primary", "primary", "promote")
+        assert cut.at_s + 2 < crash.at_s < cut.at_s + cut.for_s
 
 
 def test_faults_last_as_long_as_the_timers_of_the_system() -> None:

@@ -115,8 +115,8 @@ def _phantoms(facts: RunFacts) -> Iterator[LostElement]:
 def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: Sighting) -> bool:
     """Return whether a read had the right to show a write with fewer copies than the mode promises.
 
-    A promoted node shows all that it has inherited. A primary may also have degraded by then. Without reports, only
-    the next sample of the node that answered as the primary can rule that out.
+    A promoted node shows all that it has inherited. A primary may also have degraded by then. Without reports,
+    only the next sample of the node that answered as the primary can rule that out.
     """
     run, terms = facts.run, facts.run.derived(Terms)
     promoted = (

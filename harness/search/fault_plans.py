@@ -1,7 +1,7 @@
 """Draws the faults of one scenario: their kinds, times, durations and targets.
 
 Each plan uses only a few kinds of fault, because one kind can hide the bugs that another kind exposes (swarm
-testing: Groce and others, 2012). The plan makes faults collide with each other and with the store's timers:
+testing: Groce and others, 2012). The plan makes faults collide with each other and with the system's timers:
 
 - Half of the crashes hit a step on the way to an acknowledgement.
 - A fault may begin or end within tens of milliseconds of the expiry of a lease, election or degrade time-out that
@@ -10,26 +10,25 @@ testing: Groce and others, 2012). The plan makes faults collide with each other 
 - If the clients pause, the plan may begin with a *lease race*. One replica loses contact with the primary only.
   Its log is complete, so it keeps starting elections. It wins during the primary's lease if a restart makes a
   voter forget that lease.
+- A real server gets few runs. So its plan may begin with the likeliest loss: an isolated primary, then a failover.
 - The plan may end with a crash, because only a restart reads what earlier faults left on the disks.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+import functools
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api.contract import Failover
 from harness.api.planning import ONE, SOON_S
 from harness.api.runbook import PROMOTE
+from harness.api.system import MOST_ADVANCED
 from harness.draws import Draws
+from harness.errors import SettingError
 from harness.scenario import assembly
 from harness.scenario.planned_faults import in_search, ours
-from harness.scenario.scenario import SIMULATED, FaultStep, Scenario
-
-LEASE_MS = 600
-ELECTION_MS = 800
-"""The store's default timers."""
+from harness.scenario.scenario import FaultStep, Scenario
 
 NEAR_S = 0.06
 """The maximum jitter around the time at which a fault should begin or end."""
@@ -43,30 +42,74 @@ TOGETHER = 0.3
 LAST_CRASH = 0.3
 """The share of plans that end with a crash, if their kinds of fault include a crash."""
 
+ISOLATION = 0.4
+"""The share of careful plans that begin with an isolated primary, if their kinds of fault can isolate it."""
 
-def usual(machines: str) -> Sequence[str]:
-    """Return the kinds of fault that a search uses by default on a kind of machines."""
-    known = {name: drawn for name, drawn in in_search().items() if ours(name)}
-    if machines == SIMULATED:
-        return tuple(name for name, drawn in known.items() if drawn.covered)
-    real = tuple(name for name, drawn in known.items() if drawn.real)
-    virtual = tuple(name for name, drawn in known.items() if drawn.virtual)
-    return (*real, *virtual) if machines == "vagrant" else real
+FAILOVER_S = 1.0
+"""How long the old primary stays down when a careful operator fails over."""
+
+
+def usual(lacking: Collection[str] = ()) -> Sequence[str]:
+    """Return the kinds of fault that a search uses by default, on machines that are `lacking` these abilities."""
+    return tuple(kind for kind in possible(lacking) if ours(kind) and in_search()[kind].covered)
+
+
+def possible(lacking: Collection[str]) -> Sequence[str]:
+    """Return the kinds of fault that need none of the `lacking` abilities."""
+    return tuple(kind for kind in in_search() if not lacking or needs(kind).keys().isdisjoint(lacking))
+
+
+@functools.cache
+def needs(kind: str) -> Mapping[str, type]:
+    """Return the abilities that a fault needs without options, by name."""
+    try:
+        fault = assembly.fault(FaultStep(fault=kind, at_s=0))
+    except SettingError:  # it requires an option
+        fault = plugins.load("acked.faults", kind)
+    return {ability.__name__: ability for ability in getattr(fault, "needs", ())}
+
+
+class Timing(Struct, frozen=True, kw_only=True):
+    """A system's time-outs, the factor by which they stretch a plan, and whether an operator fails over.
+
+    A `careful` operator promotes only the most advanced replica, after a crash of the primary.
+    """
+
+    timers_s: tuple[float, ...]
+    scale: float = 1.0
+    manual: bool = False
+    careful: bool = False
 
 
 class Planner:
-    """Draws fault steps of the given `kinds` for a scenario. No step begins after `end_s`."""
+    """Draws fault steps of the given `kinds` for a scenario. No step begins in the last `last_s`.
 
-    def __init__(self, draws: Draws, kinds: Sequence[str], scenario: Scenario, *, end_s: float) -> None:
+    The planner draws unstretched times, and stretches the finished plan. A step loses its options if they need an
+    ability that the machines are `lacking`.
+    """
+
+    def __init__(
+        self,
+        draws: Draws,
+        kinds: Sequence[str],
+        scenario: Scenario,
+        timing: Timing,
+        *,
+        last_s: float,
+        lacking: Collection[str],
+    ) -> None:
         self._draws = draws
-        self._manual = manual_failover(scenario.settings)
+        self._manual, self._careful, self._scale = timing.manual, timing.careful, timing.scale
+        self._lacking = lacking
         self._kinds = kinds
         self._crashes = [kind for kind in kinds if in_search()[kind].crash]
         self._between = {kind: options for kind in kinds if (options := in_search()[kind].between)}
-        self._timers_s = timers_s(scenario.settings)
+        self._isolating = {kind: cut for kind in kinds if (cut := in_search()[kind].isolating)}
+        self._timers_s = [each / self._scale for each in timing.timers_s]
         self._nodes = scenario.nodes
-        self._end_s = end_s
-        self._quiet_s = scenario.quiet_s
+        span_s = scenario.time_limit_s / self._scale
+        self._end_s = max(span_s - last_s, span_s / 4)
+        self._quiet_s = scenario.quiet_s / self._scale
 
     def plan(self) -> tuple[FaultStep, ...]:
         """Draw a plan of up to six random steps, plus the operator's promotions if failover is manual."""
@@ -75,17 +118,37 @@ class Planner:
         if self._allows_lease_race() and draws.chance(LEASE_RACE):
             steps += self._lease_race()
             at_s = steps[-1].at_s + self._gap_s(steps[-1])
+        elif self._careful and self._isolating and draws.chance(ISOLATION):
+            steps += self._isolation(at_s)
+            at_s = steps[-1].at_s + FAILOVER_S
         for _ in range(1 + draws.below(6)):
             if at_s >= self._end_s:
                 break
             steps.append(self._ended_with(self._aimed_again(self.step(at_s), steps), steps))
             if self._manual and draws.chance(0.5):
-                late_s = round(min(self._end_s, at_s + 0.3), 3)
-                steps.append(self._step_of(PROMOTE, late_s, 0.5))
+                if self._careful:
+                    steps += self._failover(steps[-1])
+                    at_s = steps[-1].at_s + FAILOVER_S
+                else:
+                    steps.append(self._step_of(PROMOTE, round(min(self._end_s, at_s + 0.3), 3), 0.5))
             at_s += self._gap_s(steps[-1])
         if self._crashes and draws.chance(LAST_CRASH):
             steps.append(self._last_crash(draws.choice(self._crashes), steps))
-        return ordered(steps)
+        return ordered(_stretched(steps, self._scale))
+
+    def mutate(self, plan: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
+        """Return a plan with one step removed, moved or added."""
+        draws, steps = self._draws, _stretched(plan, 1 / self._scale, digits=9)
+        match draws.below(4):
+            case 0 if len(steps) > 1:
+                steps.pop(draws.below(len(steps)))
+            case 1 if steps:
+                index = draws.below(len(steps))
+                shifted = min(self._end_s, max(0.05, steps[index].at_s + draws.unit() - 0.5))
+                steps[index] = replace(steps[index], at_s=shifted)
+            case _:
+                steps.append(self._another(steps))
+        return ordered(_stretched(steps, self._scale))
 
     def step(self, at_s: float) -> FaultStep:
         """Draw one step that begins at `at_s`."""
@@ -95,7 +158,7 @@ class Planner:
             return replace(step, target=self._draws.choice(assembly.node_names(self._nodes)))
         return step
 
-    def another(self, steps: Sequence[FaultStep]) -> FaultStep:
+    def _another(self, steps: Sequence[FaultStep]) -> FaultStep:
         """Draw one more step for a plan, either at a random time or soon after an existing step."""
         draws = self._draws
         if not steps or draws.chance(0.4):
@@ -107,13 +170,31 @@ class Planner:
         """Let the fault draw its target and options. The fault may also override the duration `for_s`."""
         with plugins.blaming(f"the fault {kind} can't be drawn"):
             strike = in_search()[kind].strike(self._draws, self._nodes)
-            return FaultStep(
+            step = FaultStep(
                 fault=kind,
                 target=strike.target,
                 at_s=at_s,
                 for_s=strike.for_s or for_s,
                 options=strike.options,
             )
+        if self._lacking and any(each.__name__ in self._lacking for each in assembly.fault(step).needs):
+            return replace(step, options={})
+        return step
+
+    def _isolation(self, at_s: float) -> Iterator[FaultStep]:
+        """Yield a fault that keeps the primary from its replicas for longer than a time-out, and a failover."""
+        fault, options = next(iter(self._isolating.items()))
+        for_s = self._draws.choice(self._timers_s) * (1.5 + self._draws.unit())
+        yield (cut := FaultStep(fault=fault, target="primary", at_s=at_s, for_s=for_s, options=options))
+        if self._manual:
+            yield from self._failover(cut)
+
+    def _failover(self, during: FaultStep) -> Iterator[FaultStep]:
+        """Yield a crash of the primary late in another fault, and the promotion of the most advanced replica."""
+        at_s = min(self._end_s, during.at_s + 0.8 * (during.for_s or 0.5))
+        for crash in [kind for kind in usual(self._lacking) if in_search()[kind].crash][:1]:
+            yield FaultStep(fault=crash, target="primary", at_s=at_s, for_s=FAILOVER_S)
+        yield FaultStep(fault=PROMOTE, target=MOST_ADVANCED, at_s=at_s + FAILOVER_S / 4, for_s=FAILOVER_S / 2)
 
     def _last_crash(self, kind: str, steps: Sequence[FaultStep]) -> FaultStep:
         """Draw a crash near the end. It hits all nodes, one node, or the targets of an earlier step."""
@@ -126,7 +207,7 @@ class Planner:
 
     def _allows_lease_race(self) -> bool:
         """Return whether the clients pause for long enough that a replica starts an election."""
-        long = self._timers_s[1] < self._quiet_s <= self._end_s / 2
+        long = len(self._timers_s) > 1 and self._timers_s[1] < self._quiet_s <= self._end_s / 2
         return long and self._nodes > 2 and bool(self._between)
 
     def _lease_race(self) -> Iterator[FaultStep]:
@@ -180,7 +261,7 @@ class Planner:
         return replace(step, for_s=round(self._draws.choice(ends_s) - step.at_s + near_s, 3))
 
     def _near_timer_s(self) -> float:
-        """Return a time close to one of the store's timers."""
+        """Return a time close to one of the system's timers."""
         near_s = (2 * self._draws.unit() - 1) * NEAR_S
         return max(0.02, self._draws.choice(self._timers_s) + near_s)
 
@@ -195,11 +276,6 @@ class Planner:
         return replace(step, bind=name) if _has_targets(step) else step
 
 
-def manual_failover(settings: Mapping[str, Any]) -> bool:
-    """Return whether an operator, rather than an election, chooses the primary."""
-    return settings.get("failover") == Failover.MANUAL
-
-
 def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
     """Sort steps by time and drop unused bindings. A step whose binding is missing aims at the primary."""
     known: set[str | None] = set()
@@ -212,13 +288,15 @@ def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
     return tuple(step if step.bind in used else replace(step, bind=None) for step in plan)
 
 
-def timers_s(settings: Mapping[str, Any]) -> tuple[float, ...]:
-    """Return the store's time-outs in seconds. An isolated primary steps down after lease plus election."""
-    lease_ms, election_ms = settings.get("lease_ms", LEASE_MS), settings.get("election_ms", ELECTION_MS)
-    waits = [lease_ms, election_ms, lease_ms + election_ms]
-    if settings.get("degrade_after_ms"):
-        waits.append(settings["degrade_after_ms"])
-    return tuple(wait / 1000 for wait in waits)
+def _stretched(steps: Sequence[FaultStep], scale: float, *, digits: int = 3) -> list[FaultStep]:
+    return [
+        replace(
+            step,
+            at_s=round(step.at_s * scale, digits),
+            for_s=step.for_s and round(step.for_s * scale, digits),
+        )
+        for step in steps
+    ]
 
 
 def _aims_at(step: FaultStep) -> str | None:

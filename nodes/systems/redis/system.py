@@ -67,6 +67,7 @@ class RedisSystem:
             timeout_ms=options.wait_ms,
             ignore_count=options.ignore_count,
         )
+        self.timers_s = (self._silence_s,)
         if self._wait.replicas >= len(config.nodes):
             raise SettingError("wait", f"wait must be less than the number of nodes, {len(config.nodes)}")
         if self._failover == "sentinel":

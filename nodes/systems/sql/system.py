@@ -64,6 +64,7 @@ class SqlSystem(abc.ABC, Generic[ServerT]):
     def __init__(self, contract: Contract, silence_s: float) -> None:
         self._contract = contract
         self._silence_s = silence_s
+        self.timers_s: tuple[float, ...] = (self._silence_s,)
         self._servers: dict[str, ServerT] = {}
 
     @abc.abstractmethod

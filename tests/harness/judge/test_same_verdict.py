@@ -1,7 +1,6 @@
 """A run, its folder and the history in it have one verdict; a copy of that history has none."""
 
 import json
-from pathlib import Path
 
 import pytest
 
@@ -15,10 +14,11 @@ from harness.run import running
 from harness.scenario import overrides, scenario_file
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
+from nodes.systems.reference import ReferenceSystem
 
 pytestmark = pytest.mark.slow
 
-TEXTBOOK = Path(scenario_file.__file__).parent / "textbook"
+TEXTBOOK = ReferenceSystem.cases
 COPIES = ("edn", "json", "jsonl")
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 import worker_calls
+from waiting import alive, wait_until
 
 from harness.search.executors import LIVES, LocalProcesses, WorkerLostError
-from tests.support.waiting import alive, wait_until
 
 pytestmark = pytest.mark.slow
 

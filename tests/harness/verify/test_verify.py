@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from waiting import alive, wait_until
 
 from harness.api.contract import Contract, Failover, Mode, contract_for
 from harness.errors import SettingError
@@ -23,7 +24,6 @@ from harness.verdict import ExitCode, Verdict
 from harness.verify import matrix, processes, verification
 from harness.verify.matrix import Cell, Plan
 from harness.verify.verification import CellResult
-from tests.support.waiting import alive, wait_until
 
 pytestmark = pytest.mark.slow
 

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from faults.base import BaseFault, able
+from faults.base import BaseFault, able, all_proofs
 from harness.api import (
     Draws,
     Effect,
@@ -23,7 +23,6 @@ from harness.api import (
     System,
     World,
     idle,
-    together,
 )
 from harness.api.planning import Drawn, Strike
 
@@ -41,7 +40,7 @@ class _PromoteOptions(Options, frozen=True):
 
 
 class Promote(BaseFault):
-    """Makes the target the primary, as an operator would. The heal undoes nothing."""
+    """Makes the target the primary, as an operator would. The episode ends at once, and undoes nothing."""
 
     needs: tuple[type, ...] = (Promotes,)
     in_search = Drawn(strike=_strike, place=6, operated=True, aimless=True)
@@ -118,20 +117,21 @@ class Operate(BaseFault):
             self.effects = listed[self._method]
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._call(world.system, name) for name in targets)
+        return await all_proofs(self._call(world.system, name) for name in targets)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         return (Proof(what=f"{self._method} is not undone", shown=True),)
 
-    async def _call(self, system: System, name: str) -> Proof:
+    async def _call(self, system: System, name: str) -> tuple[Proof, ...]:
         try:
             observed = await getattr(system, self._method)(name, **self._args)
         except OperationFailed as error:
-            return idle(f"{self._method} did nothing on {name}: {error}", name)
-        if isinstance(observed, str) and observed:
-            return Proof(what=f"{name}: {observed}", shown=True)
-        return Proof(
-            what=f"{self._method} returned no sentence about what it observed on {name}", shown=False
+            return (idle(f"{self._method} did nothing on {name}: {error}", name),)
+        said = observed if isinstance(observed, Mapping) else {name: observed}
+        if said and all(isinstance(text, str) and text for text in said.values()):
+            return tuple(Proof(what=f"{node}: {text}", shown=True, node=node) for node, text in said.items())
+        return (
+            Proof(what=f"{self._method} returned no sentence about what it observed on {name}", shown=False),
         )
 
 

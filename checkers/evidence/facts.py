@@ -94,10 +94,14 @@ class RunFacts:
         return frozenset(self.contract.nodes) - perhaps_down(self.run.episodes, promotion.from_ns)
 
     def next_survivor(self, key: str, after_ns: int) -> LedgerRow | None:
-        """Return the first write to a key that was called after a time, was acknowledged, and survived."""
-        calls_ns, rows = self.run.derived(_survivors_by_key).get(key, ([], []))
+        """Return the first acknowledged write that was called after a time, and survived in the log of a key.
+
+        All keys share one log if the nodes state offsets. Otherwise each key may have a log of its own.
+        """
+        logs = self.run.derived(_survivors_by_log)
+        calls_ns, rows = logs.get(None) or logs.get(key) or ((), ())
         place = bisect_right(calls_ns, after_ns)
-        return self.ledger.write(rows[place]) if place < len(rows) else None
+        return self.ledger.write(int(rows[place])) if place < len(rows) else None
 
     @cached_property
     def survived(self) -> Mask:
@@ -196,15 +200,16 @@ def _rows_by_key(run: RecordedRun) -> dict[str, Ints]:
     return dict(zip(ledger.keys, rows, strict=False))
 
 
-def _survivors_by_key(run: RecordedRun) -> dict[str, tuple[list[int], list[int]]]:
-    """Return the calls and the rows of the acknowledged writes that survived, for the keys that lost a write."""
-    ledger, found = run.derived(_ledger), {}
-    survived = ledger.acknowledged() & ledger.present
-    for key, rows in run.derived(_rows_by_key).items():
+def _survivors_by_log(run: RecordedRun) -> dict[str | None, tuple[Ints, Ints]]:
+    """Return the calls and the rows of the acknowledged writes that survived: by key, or all under None."""
+    ledger = run.derived(_ledger)
+    survived, found = ledger.acknowledged() & ledger.present, {}
+    one_log = any(sample.offset is not None for sample in run.statuses)
+    for key, rows in [(None, np.arange(len(survived)))] if one_log else run.derived(_rows_by_key).items():
         if not ledger.present[rows].all():
             kept = rows[survived[rows]]
             kept = kept[np.argsort(ledger.call_ns[kept], kind="stable")]
-            found[key] = ledger.call_ns[kept].tolist(), kept.tolist()
+            found[key] = ledger.call_ns[kept], kept
     return found
 
 

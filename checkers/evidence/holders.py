@@ -148,16 +148,17 @@ def _origins(facts: RunFacts, node: str | None, call_ns: int, until_ns: int) -> 
 def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
     """Return the nodes that each row could reach before its reply, as codes and a table of sets.
 
-    If the write may have begun at several nodes, the node that is best for the system counts.
+    Without reports a node counts only if it could also confirm its copy, because no primary may acknowledge a
+    write on a guess. If the write may have begun at several nodes, the node that is best for the system counts.
     """
     ledger, reach, members = facts.ledger, facts.run.derived(Reach), facts.contract.members
     changes_ns = sorted({*reach.changes_ns, *facts.run.derived(Terms).changes_ns})
     times = [np.searchsorted(changes_ns, each[rows], "right") for each in (ledger.call_ns, ledger.return_ns)]
     first, code = _distinct([*times, ledger.node[rows] + 1], len(rows))
-    table = []
+    within, table = reach.reached if facts.run.reports else reach.confirmed, []
     for write in map(ledger.write, rows[first].tolist()):
         origins = _origins(facts, write.node, write.call_ns, write.end_ns)
-        found = (reach.reached(origin, write.call_ns, write.end_ns) for origin in origins)
+        found = (within(origin, write.call_ns, write.end_ns) for origin in origins)
         best = max(found, key=lambda nodes: (nodes.issuperset(members), len(nodes)))
         table.append(best | {write.node} if write.node and len(origins) > 1 else best)
     return code, table

@@ -72,6 +72,11 @@ class Reach:
         """
         return self._between(origin, self._index(since_ns), self._index(until_ns))
 
+    def confirmed(self, origin: str, since_ns: int, until_ns: int) -> Nodes:
+        """Return the nodes of `reached` from which a confirmation could also get back to `origin`."""
+        reached = self.reached(origin, since_ns, until_ns)
+        return frozenset(node for node in reached if origin in self.reached(node, since_ns, until_ns))
+
     def left(
         self, origin: str | None, since_ns: int, until_ns: int, *, without: Nodes = frozenset()
     ) -> Nodes:

@@ -111,7 +111,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
     promise = "on the primary and on every node in sync" if holders.demand else contract.promise
     if not facts.run.reports:
         away = set(contract.nodes) - holders.unknown
-        kind, state = "acknowledged-while-cut-off", f"although the write could not reach {listed(away)}"
+        kind, state = "acknowledged-while-cut-off", f"although {listed(away)} could not have confirmed a copy"
     elif _lacks(holders, holders.primary):
         kind, state = "primary-not-flushed", "before the write was on its own disk"
     elif holders.unknown:  # these nodes may have had a copy, so "only" would claim too much

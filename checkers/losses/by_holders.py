@@ -21,6 +21,10 @@ from checkers.evidence.text import names
 from checkers.losses.classification import Breach, Classification, LossStatus, forbidden, permitted, unproved
 from checkers.losses.unreported import UnreportedLoss
 from harness.api import Medium, Permit
+from harness.text import plural
+
+PROMOTIONS = 8
+"""At most this many promotions are examined for one write. That bounds the cost if a long run loses everything."""
 
 
 def classify(loss: UnreportedLoss) -> Classification:
@@ -28,8 +32,13 @@ def classify(loss: UnreportedLoss) -> Classification:
     promise = f"the contract promises copies {loss.contract.promise}"
     if not loss.holder_sets:
         return forbidden(Breach.COPY_REMAINED, f"{promise}, but the write could not reach enough nodes")
-    if excuses := list(_excuses(loss)):
-        return next((each for each in excuses if each.status is LossStatus.PERMITTED), excuses[0])
+    doubt = None
+    for excuse in _excuses(loss):
+        if excuse.status is LossStatus.PERMITTED:
+            return excuse
+        doubt = doubt or excuse
+    if doubt:
+        return doubt
     if loss.degraded:
         promise = "a degraded acknowledgement promises the primary's own disk"
     gone = loss.destroyed(loss.node)
@@ -42,7 +51,9 @@ def _excuses(loss: UnreportedLoss) -> Iterator[Classification]:
     owing = loss.owing()
     if not all(owing):
         yield _destroyed(loss)
-    yield from filter(None, (_promoted(loss, promotion) for promotion in loss.promotions))
+    yield from filter(None, (_promoted(loss, promotion) for promotion in loss.promotions[:PROMOTIONS]))
+    if more := len(loss.promotions[PROMOTIONS:]):
+        yield unproved(f"{plural(more, 'further promotion')} came before any later write survived")
     gave_up = not loss.run.reports or any(each.gave_up_on for each in loss.facts.lineage.elections.values())
     if (
         Permit.GAVE_UP_ON_PRIMARY in loss.contract.permits

@@ -67,14 +67,19 @@ def _rival(loss: UnreportedLoss) -> Term | None:
 
 
 def _takeover(loss: UnreportedLoss, primary: str | None) -> str | None:
-    """Return the evidence that a node took over after the write, and may have lacked it."""
+    """Return the evidence that another node took over, and may have lacked the write."""
     run = loss.run
     for each in active_episodes(run.episodes, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
         if each.has_effect(Effect.FAILED_OVER) and each.bit:
             return f"another server took over behind {names(each.targets)}"
     since_ns = loss.call_ns - (0 if run.reports else SAMPLE_NS)
+    if not loss.contract.fenced and (own := loss.terms.at(loss.node, loss.call_ns)):
+        since_ns = min(since_ns, own.first_ns + 1)  # nothing tells a former primary that it has a rival
+    until_ns = loss.horizon_ns + 2 * SAMPLE_NS
     terms = [
-        term for term in loss.terms.terms if since_ns <= term.first_ns <= loss.horizon_ns + 2 * SAMPLE_NS
+        term
+        for term in loss.terms.terms
+        if since_ns <= term.first_ns <= until_ns and term.last_ns >= loss.call_ns - SAMPLE_NS
     ]
     for term in terms if loss.deposed else ():
         if (term.node != primary or run.reports) and not _held(loss, term.node, term.first_ns):

@@ -1,9 +1,8 @@
 """What roles, faults, replies and reads show about a lost write of which no node has reported.
 
-A fault explains a loss only until the write's *horizon*. That is the reply to the next write to the same key that
-survived: by then the surviving history lacked the lost write. The node that gave this reply is the *heir*. Without
-such a write, the survivor is the heir, and there is no horizon. Writes to other keys don't count, because a system
-may keep them in other logs.
+A fault explains a loss only until the write's *horizon*. That is the reply to the next write that survived in
+the same log: by then the surviving history lacked the lost write. The node that gave this reply is the *heir*.
+Without such a write, the survivor is the heir, and there is no horizon.
 """
 
 from functools import cached_property
@@ -74,7 +73,8 @@ class UnreportedLoss:
 
     def owing(self, until_ns: int | None = None) -> list[Nodes]:
         """Return for each holder set the nodes that still owed their copy at a time, or else at the horizon."""
-        return [holders - self.destroyed(primary, until_ns) for primary, holders in self.holder_sets]
+        gone = {primary: self.destroyed(primary, until_ns) for primary in self._primaries}
+        return [holders - gone[primary] for primary, holders in self.holder_sets]
 
     def seen_on(self, node: str, at_ns: int) -> bool:
         """Return whether a read proves that a node held the write when it became the primary, by `at_ns`."""
@@ -105,14 +105,18 @@ class UnreportedLoss:
     @cached_property
     def promotions(self) -> list[Promotion]:
         """The promotions that may have dropped the write. A comparison of logs covers only earlier writes."""
+        begun = [each for each in self.terms.promotions if each.from_ns <= self.horizon_ns]
+        earlier = {each.node: each for each in begun if each.until_ns < self.call_ns}
+        later = (each for each in begun if each.until_ns >= self.call_ns)
         return [
             each if each.from_ns >= self.existed_ns else replace(each, compared=frozenset())
-            for each in self.terms.promotions
-            if each.from_ns <= self.horizon_ns
-            and (each.until_ns >= self.call_ns or self._unheard_of(each))
-            and self.deposed
-            and not self.seen_on(each.node, each.until_ns)
+            for each in (*filter(self._unheard_of, earlier.values()), *later)
+            if self.deposed and not self.seen_on(each.node, each.until_ns)
         ]
+
+    @cached_property
+    def _primaries(self) -> set[str]:
+        return {primary for primary, _ in self.holder_sets}
 
     def _shown_ns(self, node: str) -> int | None:
         return self.run.derived(Sightings).last_shown.get((self._write.key, self._write.value), {}).get(node)
@@ -122,7 +126,7 @@ class UnreportedLoss:
         if self.run.reports:
             former = (term.node for term in self.terms.terms if term.first_ns <= self.existed_ns)
             return not self.contract.fenced and any(node != earlier.node for node in former)
-        return not all(self.terms.heard_of(primary, earlier, self.call_ns) for primary, _ in self.holder_sets)
+        return not all(self.terms.heard_of(primary, earlier, self.call_ns) for primary in self._primaries)
 
     def _two_primaries(self, following: LedgerRow) -> bool:
         """Return whether the following write may have survived through a second primary that won only later.

@@ -15,7 +15,8 @@ got its answer:
   in sync. If that set changed between the call and the return, any of its states is enough.
 - If a witness records that state and no client is told, any write after a fault promises only the primary's disk.
 
-If a system reports nothing, this checker can prove too few copies, but never enough.
+If a system reports nothing, this checker can prove too few copies, but never enough. A copy then also counts as
+missing if its confirmation had no path back to the primary.
 """
 
 from collections.abc import Iterator
@@ -124,7 +125,7 @@ def _story(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterator[str]
     else:
         yield f"promised: {contract.promise}"
     if not facts.run.reports:
-        yield f"from its call at {at(write.call_ns)} on, the write could reach only {names(holders.unknown)}"
+        yield f"since {at(write.call_ns)}, only {names(holders.unknown)} could store and confirm the write"
         return
     yield f"reported by then: on the disks of {names(holders.disk)}"
     if contract.medium is Medium.MEMORY:

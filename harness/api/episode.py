@@ -59,8 +59,8 @@ class Proof(Struct, frozen=True, kw_only=True):
 
     `what` describes the observation in one line, such as "412 packets dropped n1 -> n2". `shown` means that it
     confirms the injection or the heal. `idle` means that the fault certainly had no effect, as in "nothing ran on
-    n1". An idle proof applies to `node`, or to all targets if `node` is None. `cut` lists the links that
-    the fault blocks, each as source and destination.
+    n1". An idle proof applies to `node`, or to all targets if `node` is None. The `node` of a shown proof
+    becomes a target, if it was none. `cut` lists the links that the fault blocks, each as source and destination.
     """
 
     what: str

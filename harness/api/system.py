@@ -209,7 +209,8 @@ class Operable(Protocol):
     """The system has methods that do what operators do; the fault `operate` calls them.
 
     Each is a coroutine `method(node, **args)`. It returns one sentence about what it observed, such as "3 waiting
-    commits cancelled". It raises OperationFailed if it surely changed nothing.
+    commits cancelled". If its effects strike further nodes, it returns a sentence for each node, by name.
+    It raises OperationFailed if it surely changed nothing.
     """
 
     @property

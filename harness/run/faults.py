@@ -154,14 +154,16 @@ class FaultSchedule:
             if episode.injected_ns is not None:
                 self._struck[id_].set()
                 self._order.end((id_, "inject"))
-                await self._after_promotion(episode)
-                await self._ends_before(_heal_at_s(step), step.for_s)
+                if episode.has_effect(Effect.PROMOTED) and episode.bit:  # an act, which does not last
+                    await self._after_promotion(episode)
+                else:
+                    await self._ends_before(_heal_at_s(step), step.for_s)
                 episode = await self._prove(episode, fault)
         finally:
             await self._heal(episode, fault)
 
     async def _after_promotion(self, episode: Episode) -> None:
-        if self.on_promoted and episode.has_effect(Effect.PROMOTED) and episode.bit:
+        if self.on_promoted:
             with contextlib.suppress(Interrupted):
                 for node in episode.targets:
                     await unless(self._ending.wait(), self.on_promoted(node))
@@ -246,12 +248,13 @@ def _heal_at_s(step: FaultStep) -> float:
 
 
 def _without_spared(episode: Episode) -> Episode:
-    """Move the nodes on which the fault was idle from `targets` to `spared`."""
+    """Move the nodes on which the fault was idle from `targets` to `spared`, and add those it also struck."""
     nodes = {proof.node for proof in episode.injected if proof.idle}
     spared = tuple(node for node in episode.targets if node in nodes or None in nodes)
-    return replace(
-        episode, targets=tuple(node for node in episode.targets if node not in spared), spared=spared
+    struck = dict.fromkeys(
+        (*episode.targets, *(each.node for each in episode.injected if each.shown and each.node))
     )
+    return replace(episode, targets=tuple(node for node in struck if node not in spared), spared=spared)
 
 
 async def _within(seconds: float, action: Callable[[], Awaitable[T]], what: str) -> T:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 from typing_extensions import override
 
-from harness.api import Effect, Episode, Reports
+from harness.api import Episode, Reports
 from harness.api.observer import Observer, StatusSample
 from harness.clock import Clock
 from harness.errors import FolderError
@@ -76,8 +76,7 @@ class ProgressLog(Observer):
 
     @override
     def on_episode(self, episode: Episode) -> None:
-        promoted = episode.has_effect(Effect.PROMOTED) and episode.injected_ns is not None
-        if episode.until_ns is None and episode.error is None and not episode.idle and not promoted:
+        if episode.until_ns is None and episode.error is None and not episode.idle:
             self._faults[episode.id] = episode
         else:
             self._faults.pop(episode.id, None)

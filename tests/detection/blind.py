@@ -150,7 +150,9 @@ def compare(seed: int) -> list[Comparison]:
             for true, own in pairs
             if (true.status, own.status) == (LossStatus.PERMITTED, LossStatus.FORBIDDEN)
         }
-        if (short & ~copies.short & ~copies.unproved).any():
+        # With a cut in one direction, a bug may acknowledge copies that exist but were never confirmed.
+        unconfirmed = seed % 2 and any("one-way" in each.detail for each in run.episodes)
+        if (short & ~copies.short & ~copies.unproved).any() and not unconfirmed:
             accusations.add("too few copies")
         if rows and named and not seed % 2:
             checks = checking.judge_run(blind.run, (), ())

@@ -127,13 +127,17 @@ class SqlSystem(abc.ABC, Generic[ServerT]):
         await self._servers[node].back_up(primary.machine, "backup")
         return f"took a backup of {primary.machine.name}, now at position {await primary.position()}"
 
-    async def restore_backup(self, node: str) -> str:
+    async def restore_backup(self, node: str) -> Mapping[str, str]:
         """Restart `node` from its backup. If the node is the primary, the replicas are cloned from it."""
         server = self._servers[node]
         if not await server.account.has("backup"):
             raise OperationFailed("there is no backup: call back_up first")
         position = await self._group.replace_data(node, lambda: server.restore("backup"))
-        return f"restarted from its backup, and answers at position {position}"
+        others = self._servers if node == self._group.primary else ()
+        return {
+            **dict.fromkeys(others, f"gave up its data, to be cloned from {node}"),
+            node: f"restarted from its backup, and answers at position {position}",
+        }
 
     async def reclone(self, node: str) -> str:
         """Replace the data of a replica by a fresh copy of the primary's data."""

@@ -52,7 +52,7 @@ class TestTooFewCopies:
         script.append(2, at=6_000)
         result = CopiesAtAck().check(script.run())
         assert result.summary == "of 2 acknowledged writes, 1 could reach too few nodes"
-        assert "the write could reach only n1" in told(result)
+        assert "only n1 could store and confirm the write" in told(result)
 
     @pytest.mark.parametrize(
         ("mode", "links", "short"),
@@ -64,10 +64,11 @@ class TestTooFewCopies:
             (Mode.HYBRID, apart("n2", ("n1", "n3")), True),
             (Mode.HYBRID, apart("n3", ("n1", "n2")), False),
             (Mode.QUORUM, [("n1", "n2"), ("n1", "n3")], True),
-            (Mode.QUORUM, [("n2", "n1"), ("n3", "n1")], False),  # the copies may exist, unconfirmed
+            (Mode.QUORUM, [("n2", "n1"), ("n3", "n1")], True),
+            (Mode.SYNC, [("n2", "n1"), ("n1", "n3")], False),
         ],
     )
-    def test_any_path_counts_in_the_direction_of_the_write(self, mode, links, short):
+    def test_a_copy_needs_a_path_to_its_node_and_a_path_back(self, mode, links, short):
         script = Script(mode, reports=False)
         cut(script, links)
         assert self.short(script) is short
@@ -148,6 +149,18 @@ def test_nothing_excuses_a_loss_that_a_later_write_to_the_key_had_shown_before(m
     assert ruling(script, "n2") == "forbidden"
 
 
+@pytest.mark.parametrize(("offset", "expected"), [(None, "permitted"), (7, "forbidden")])
+def test_a_later_write_to_another_key_is_a_horizon_if_the_system_has_one_log(offset, expected):
+    script = Script(Mode.ASYNC, reports=False, failover=Failover.MANUAL)
+    script.append(1, at=200)
+    script.episode("power-cut", *NODES, at=300, until=400)
+    script.append(2, at=900, key="list-1")
+    script.episode("promote", "n2", at=2_000)
+    script.final("n2", {"list-0": [], "list-1": [2]})
+    statuses = [replace(each, offset=offset) for each in samples((0, "n1", 1), (2_100, "n2", 2))]
+    assert ruling(script, "n2", statuses=statuses) == expected
+
+
 def test_disks_that_are_lost_one_after_the_other_may_have_got_the_write_back():
     script = Script(Mode.SYNC, reports=False)
     script.append(1, at=200)
@@ -224,6 +237,15 @@ class TestAsynchronousFailover:
     def test_the_samples_must_show_it(self, by, terms, expected):
         statuses = samples((0, "n1", 1), (2_000, None, 0), *terms)
         assert ruling(self.lost(by=by), "n1", statuses=statuses) == expected
+
+    def test_an_unfenced_primary_may_lose_its_writes_to_a_rival_and_lead_again(self):
+        script = self.lost(at=1_500)
+        script.contract = replace(script.contract, stale_reads=True)
+        statuses = [
+            replace(each, role=Role.PRIMARY) if each.node == "n1" and each.at_ns < ms(2_000) else each
+            for each in samples((0, "n1", 0), (500, "n2", 0), (6_000, "n1", 0))
+        ]
+        assert ruling(script, "n1", statuses=statuses) == "permitted"
 
     def test_the_winner_must_keep_what_it_has_shown(self):
         script = self.lost(survivor="n2")

@@ -92,6 +92,22 @@ async def to_the_end(stage: Stage) -> None:
     await stage.schedule.heal_all()
 
 
+def test_a_promotion_ends_at_once(tmp_path: Path) -> None:
+    fault = KillFault()
+    fault.effects = (Effect.PROMOTED,)
+    (episode,) = act([(step(), fault)], tmp_path, to_the_end)
+    assert episode.mended, "without for_s, any other fault lasts until the end of the run"
+
+
+def test_a_node_that_a_proof_shows_as_struck_becomes_a_target(tmp_path: Path) -> None:
+    class Spreading(KillFault):
+        async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+            return (Proof(what="n3 is gone, too", shown=True, node="n3"),)
+
+    (episode,) = act([(step(for_s=0.01), Spreading())], tmp_path, to_the_end)
+    assert episode.targets == ("n1", "n3")
+
+
 def test_an_episode_from_injection_to_heal(tmp_path: Path) -> None:
     fault = KillFault()
     (episode,) = act(

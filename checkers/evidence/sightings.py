@@ -65,7 +65,7 @@ class Sightings:
         self.last_shown: dict[Element, dict[str, int]] = {}
         """For each `absent` element: when the last read that showed it was called, by node."""
         self.reads: dict[tuple[str, str], list[Sighting]] = defaultdict(list)
-        """The answered reads of the nodes that an operator promoted, by node and key."""
+        """Each `get`, and each `peek` of a promoted node, by node and key. Only for keys that lack a write."""
         self.any_shown = False
         """Whether a read showed an element before the clients stopped."""
         self.saw_absent = array("q")
@@ -79,14 +79,16 @@ class Sightings:
         self._refused: dict[str, set[int]] = {}
         for write in facts.ledger.writes(facts.ledger.outcome == FAIL):
             self._refused.setdefault(write.key, set()).add(write.value)
+        lossy = {
+            facts.ledger.keys[code] for code in np.unique(facts.ledger.key[~facts.ledger.present]).tolist()
+        }
         promoted = {node for episode in facts.promotions for node in episode.targets}
         for operation in run.history:
-            if (
-                operation.node in promoted
-                and operation.outcome is Outcome.OK
-                and operation.f in ("get", "peek")
-            ):
-                for key in operation.args[0] if operation.f == "peek" else operation.args[:1]:
+            kinds = ("get", "peek") if operation.node in promoted else ("get",)
+            if lossy and operation.node and operation.outcome is Outcome.OK and operation.f in kinds:
+                for key in lossy.intersection(
+                    operation.args[0] if operation.f == "peek" else operation.args[:1]
+                ):
                     self.reads[operation.node, key].append(Sighting.of(operation))
             shown: dict[str, list[int]] = {}
             for key, value in run.workload.sees(operation) if operation.outcome is Outcome.OK else ():

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fates import fates
 from checkers.evidence.holders import Copies, count_copies
-from checkers.evidence.incidents import suspects
+from checkers.evidence.incidents import FOREVER, suspects
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.text import names
+from checkers.evidence.text import at, names
 from checkers.losses import by_holders, by_roles
 from checkers.losses.by_reports import ReportClassifier
 from checkers.losses.classification import Classification, LossStatus, unproved
@@ -101,8 +101,14 @@ class LossClassifier:
 
     def _unreported(self, trace: WriteTrace) -> Classification:
         facts, loss = self._facts, UnreportedLoss(self._facts, trace)
-        by_failover = Permit.FAILOVER_SUFFIX in facts.contract.permits
-        found = by_roles.classify(loss) if by_failover else by_holders.classify(loss)
+        rules = by_roles.classify if Permit.FAILOVER_SUFFIX in facts.contract.permits else by_holders.classify
+        found = rules(loss)
+        if found.status is LossStatus.PERMITTED and loss.node and not facts.contract.stale_reads:
+            # The primary's own read may show an earlier loss. It can't prove one, because it may be stale.
+            at_ns = loss.lacked_ns(loss.node, loss.existed_ns) or FOREVER
+            earlier = rules(UnreportedLoss(facts, trace, at_ns)) if at_ns < loss.heir_ns else found
+            if earlier.status is LossStatus.FORBIDDEN:
+                found = unproved(f"{loss.node} lacked the write at {at(at_ns)}, before anything excused that")
         if found.status is LossStatus.FORBIDDEN and (lied_to := facts.lied_to(since_ns=loss.call_ns)):
             found = unproved(f"the disks of {names(lied_to)} lied about flushes, and may have lost the write")
         until_ns = min(loss.horizon_ns, facts.run.stopped_ns)

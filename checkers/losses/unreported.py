@@ -5,7 +5,10 @@ the same log: by then the surviving history lacked the lost write. The node that
 Without such a write, the survivor is the heir, and there is no horizon.
 """
 
+from bisect import bisect_left
 from functools import cached_property
+from itertools import islice
+from operator import attrgetter
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -37,9 +40,12 @@ class WriteTrace(Struct, frozen=True, kw_only=True):
 
 
 class UnreportedLoss:
-    """The evidence about one lost write. `node` acknowledged the write. Like the `heir`, it may be unknown."""
+    """The evidence about one lost write. `node` acknowledged the write. Like the `heir`, it may be unknown.
 
-    def __init__(self, facts: RunFacts, trace: WriteTrace) -> None:
+    `horizon_ns` replaces the horizon by an earlier time, at which `node` lacked the write.
+    """
+
+    def __init__(self, facts: RunFacts, trace: WriteTrace, horizon_ns: int | None = None) -> None:
         self.facts, self.run, self.contract = facts, facts.run, facts.contract
         self.terms, self.reach = facts.run.derived(Terms), facts.run.derived(Reach)
         self.node, self.call_ns, self.existed_ns = trace.write.node, trace.write.call_ns, trace.existed_ns
@@ -49,6 +55,8 @@ class UnreportedLoss:
         self.heir = following.node if following else facts.run.survivor
         self.heir_ns = following.end_ns if following else FOREVER
         self.horizon_ns = FOREVER if following is None or self._two_primaries(following) else self.heir_ns
+        if horizon_ns is not None:
+            self.heir, self.heir_ns, self.horizon_ns = self.node, horizon_ns, horizon_ns
 
     @cached_property
     def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
@@ -89,7 +97,7 @@ class UnreportedLoss:
         since_ns = max(promoted_ns, self.existed_ns, (self._shown_ns(node) or 0) + 1)
         reads = self.run.derived(Sightings).reads.get((node, self._write.key), ())
         last_ns = self.heir_ns if node == self.heir else FOREVER if node == self.run.survivor else None
-        for read in reads:
+        for read in islice(reads, bisect_left(reads, since_ns, key=attrgetter("return_ns")), None):
             if read.call_ns >= since_ns and self.terms.serves(node, read.call_ns):
                 return min(read.return_ns, last_ns or FOREVER)
         return last_ns

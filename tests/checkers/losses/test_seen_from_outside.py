@@ -161,6 +161,18 @@ def test_a_later_write_to_another_key_is_a_horizon_if_the_system_has_one_log(off
     assert ruling(script, "n2", statuses=statuses) == expected
 
 
+@pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SYNC])
+@pytest.mark.parametrize(("shown", "expected"), [([1], "permitted"), ([], "unproved")])
+def test_a_loss_is_not_permitted_if_the_primary_lacked_the_write_before_the_excuse(mode, shown, expected):
+    script = Script(mode, reports=False)
+    script.append(1, at=200)
+    script.episode("power-cut", *NODES, at=300, until=400)
+    script.op("get", "list-0", at=1_000, value=shown, node="n1")
+    script.episode("disk-loss", *NODES, at=2_000, until=2_100)
+    script.final("n1", {"list-0": []})
+    assert ruling(script, "n1", statuses=samples((0, "n1", 1))) == expected
+
+
 def test_disks_that_are_lost_one_after_the_other_may_have_got_the_write_back():
     script = Script(Mode.SYNC, reports=False)
     script.append(1, at=200)

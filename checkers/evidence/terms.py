@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.incidents import FOREVER
+from checkers.evidence.incidents import FOREVER, crashed
 from harness.api import Cause, RecordedRun, Role
 from harness.api.observer import StatusSample
 
@@ -33,7 +33,8 @@ class Term(Struct, frozen=True, kw_only=True):
 class Promotion(Struct, frozen=True, kw_only=True):
     """An operator promoted `node` between `from_ns` and `until_ns`, or tried to if that is not `shown`.
 
-    `compared` are the nodes whose logs the operator compared, to take the most advanced.
+    `compared` are the nodes whose logs the operator compared, to take the most advanced. `epoch` is None unless
+    the node stated its epoch before any crash.
     """
 
     node: str
@@ -41,6 +42,7 @@ class Promotion(Struct, frozen=True, kw_only=True):
     until_ns: int
     shown: bool = True
     compared: frozenset[str] = frozenset()
+    epoch: int | None = None
 
     def __str__(self) -> str:
         which = " as the most advanced node" * bool(self.compared)
@@ -56,9 +58,7 @@ class Terms:
     def __init__(self, run: RecordedRun) -> None:
         facts = RunFacts(run)
         self.terms = sorted((*_elected(facts), *_sampled(run)), key=lambda term: term.first_ns)
-        self.promotions = sorted(_promotions(facts), key=lambda promotion: promotion.from_ns)
         self.degraded_ns = min((each.at_ns for each in run.statuses if each.degraded), default=FOREVER)
-        self.changes_ns = {at_ns for each in self.promotions for at_ns in (each.from_ns, each.until_ns + 1)}
         self._answers: dict[str, list[StatusSample]] = defaultdict(list)
         self._as_replica: dict[str, list[int]] = defaultdict(list)
         for sample in run.statuses:
@@ -66,6 +66,9 @@ class Terms:
                 self._answers[sample.node].append(sample)
             if sample.role in (Role.REPLICA, Role.UNKNOWN):
                 self._as_replica[sample.node].append(sample.at_ns)
+        promotions = (replace(each, epoch=self._epoch(run, each)) for each in _promotions(facts))
+        self.promotions = sorted(promotions, key=lambda promotion: promotion.from_ns)
+        self.changes_ns = {at_ns for each in self.promotions for at_ns in (each.from_ns, each.until_ns + 1)}
 
     def at(self, node: str | None, at_ns: int) -> Term | None:
         """Return the last term that a node had begun by a time. None stands for any node."""
@@ -74,12 +77,8 @@ class Terms:
 
     def serves(self, node: str, at_ns: int) -> bool:
         """Return whether the first sample of a node after a time comes soon, and shows it as the primary."""
-        answers = self._answers[node]
-        place = bisect_left(answers, at_ns, key=attrgetter("at_ns"))
-        return any(
-            each.role is Role.PRIMARY and each.at_ns <= at_ns + 2 * SAMPLE_NS
-            for each in answers[place : place + 1]
-        )
+        sample = self._next(node, at_ns)
+        return sample is not None and sample.role is Role.PRIMARY and sample.at_ns <= at_ns + 2 * SAMPLE_NS
 
     def stepped_down(self, node: str, since_ns: int, until_ns: int) -> bool:
         """Return whether a sample shows that a node was not the primary at some time in the interval."""
@@ -89,13 +88,12 @@ class Terms:
 
     def heard_of(self, node: str, promotion: Promotion, by_ns: int) -> bool:
         """Return whether a node had learned of a promotion by a time. Its epoch shows that, or else its role."""
-        own, promoted = self._answers[node], self._answers[promotion.node]
-        after = bisect_left(promoted, promotion.until_ns, key=attrgetter("at_ns"))
+        own = self._answers[node]
         before = bisect_right(own, by_ns, key=attrgetter("at_ns"))
-        if node == promotion.node or after == len(promoted) or not before:
+        if node == promotion.node or promotion.epoch is None or not before:
             return node == promotion.node
-        if epoch := promoted[after].epoch:
-            return own[before - 1].epoch >= epoch
+        if promotion.epoch:
+            return own[before - 1].epoch >= promotion.epoch
         return self.stepped_down(node, promotion.until_ns, by_ns)
 
     def renewed(self, node: str, since_ns: int, until_ns: int) -> bool:
@@ -105,6 +103,16 @@ class Terms:
             or any(term.node == node and since_ns < term.first_ns <= until_ns for term in self.terms)
             or any(each.node == node and since_ns < each.from_ns <= until_ns for each in self.promotions)
         )
+
+    def _next(self, node: str, at_ns: int) -> StatusSample | None:
+        answers = self._answers[node]
+        place = bisect_left(answers, at_ns, key=attrgetter("at_ns"))
+        return answers[place] if place < len(answers) else None
+
+    def _epoch(self, run: RecordedRun, promotion: Promotion) -> int | None:
+        sample = self._next(promotion.node, promotion.until_ns)
+        whole = sample and promotion.node not in crashed(run, promotion.until_ns, sample.at_ns)
+        return sample.epoch if sample and whole else None
 
 
 def _elected(facts: RunFacts) -> Iterator[Term]:

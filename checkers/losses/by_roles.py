@@ -49,9 +49,9 @@ def classify(loss: UnreportedLoss) -> Classification:
 
 
 def _spared(loss: UnreportedLoss, primary: str | None) -> list[str]:
-    """Return the replicas that had shown the write, if only the primary's disk was lost, and that node went on."""
+    """Return the replicas that had shown the write, if only the primary's disk was lost, and it went on by itself."""
     damaged = any(each.damage for each in loss.facts.destructions)
-    if damaged or loss.heir != primary or loss.destroyed(primary) != {primary}:
+    if damaged or loss.promotions or loss.heir != primary or loss.destroyed(primary) != {primary}:
         return []
     return [node for node in loss.contract.nodes if node != primary and loss.seen_on(node, loss.horizon_ns)]
 

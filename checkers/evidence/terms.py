@@ -96,6 +96,13 @@ class Terms:
             return own[before - 1].epoch >= promotion.epoch
         return self.stepped_down(node, promotion.until_ns, by_ns)
 
+    def outdated(self, node: str, term: Term, at_ns: int) -> bool:
+        """Return whether a former primary answered around a time, and had not yet heard of a later term."""
+        sample = self._next(node, at_ns - SAMPLE_NS)
+        if sample is None or sample.at_ns > at_ns + SAMPLE_NS or node == term.node:
+            return False
+        return sample.epoch < term.epoch and self.at(node, at_ns) is not None
+
     def renewed(self, node: str, since_ns: int, until_ns: int) -> bool:
         """Return whether a node left the role of the primary in the interval, or got it anew."""
         return (

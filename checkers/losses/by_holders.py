@@ -93,6 +93,11 @@ def _promoted(loss: UnreportedLoss, promotion: Promotion) -> Classification | No
     """Return what a promotion excuses, or None if the operator must have found the write in every holder set."""
     asked, owing = promotion.compared | {promotion.node}, loss.owing(promotion.until_ns)
     if all(asked & holders for holders in owing):
+        forgotten = (
+            promotion.node in crashed(loss.run, promotion.until_ns, loss.call_ns) and promotion.epoch is None
+        )
+        if forgotten and promotion.until_ns < loss.call_ns and len(owing[0]) < len(loss.contract.nodes):
+            return unproved(f"{promotion}; that node crashed, and another one may have continued its history")
         return None
     later = promotion.shown and promotion.until_ns >= loss.call_ns
     if later and asked.isdisjoint(loss.reach.left(loss.node, loss.call_ns, promotion.until_ns)):

@@ -49,7 +49,7 @@ def classify(loss: UnreportedLoss) -> Classification:
 
 
 def _spared(loss: UnreportedLoss, primary: str | None) -> list[str]:
-    """Return the replicas that had shown the write, if only the primary's disk was lost, and it went on by itself."""
+    """Return the replicas that had shown the write, if a primary lost only its own disk and went on."""
     damaged = any(each.damage for each in loss.facts.destructions)
     if damaged or loss.promotions or loss.heir != primary or loss.destroyed(primary) != {primary}:
         return []

@@ -139,8 +139,13 @@ class UnreportedLoss:
     def _two_primaries(self, following: LedgerRow) -> bool:
         """Return whether the following write may have survived through a second primary that won only later.
 
-        The heir may be that primary. Or the client may have sent the following write to both.
+        The heir may be that primary. Or the client may have sent the following write to both. A deposed
+        primary keeps such a write until it hears of its successor, and an operator may promote it before that.
         """
+        led = self.terms.at(self.heir, self.heir_ns + 2 * SAMPLE_NS)
+        later = {each.node for each in self.terms.promotions if each.until_ns >= following.call_ns}
+        if led and any(self.terms.outdated(node, led, following.call_ns) for node in later):
+            return True
         promotions = [each for each in self.terms.promotions if each.from_ns <= self.heir_ns]
         if not promotions or self.node is None or self.heir is None:
             return bool(promotions)

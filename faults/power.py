@@ -23,7 +23,7 @@ from harness.api.planning import Column, Drawn, aimed_at
 class PowerCut(BaseFault):
     """Cuts the power of all targets at the same time, and restores it at the heal."""
 
-    effects = (Effect.KILLED, Effect.MEMORY_LOST)
+    effects: tuple[Effect, ...] = (Effect.KILLED, Effect.MEMORY_LOST)
     in_search: Drawn | None = Drawn(strike=crash_point.strike, place=3, crash=True)
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=3)
 
@@ -100,6 +100,7 @@ class KernelPanic(PowerCut):
     A machine loses its memory and falls silent without closing its connections.
     """
 
+    effects = (*PowerCut.effects, Effect.PANICKED)
     in_search = None
     in_matrix = Column(variants=PowerCut.in_matrix.variants)
 

@@ -10,23 +10,21 @@ from checkers.evidence.text import at, listed, names
 from harness.api import Cause, Effect, Elected, Episode, Outcome, StoryStep
 
 _EFFECTS = {
-    Effect.DISK_LOST: ("{} loses its data", "{} lose their data"),
-    Effect.MEMORY_LOST: ("{} loses its unflushed data", "{} lose their unflushed data"),
-    Effect.BIT_FLIPPED: ("a bit flips on the disk of {}", "bits flip on the disks of {}"),
-    Effect.KILLED: ("{} is killed", "{} are killed"),
-    Effect.PARTLY_KILLED: ("some processes of {} are killed",) * 2,
-    Effect.PAUSED: ("{} is paused", "{} are paused"),
-    Effect.PROMOTED: ("an operator promotes {}",) * 2,
+    (Effect.KILLED, Effect.DISK_LOST): ("{} loses its disk", "{} lose their disks"),
+    (Effect.PANICKED,): ("the kernel of {} crashes", "the kernels of {} crash"),
+    (Effect.KILLED, Effect.MEMORY_LOST): ("{} loses power", "{} lose power"),
+    (Effect.DISK_LOST,): ("{} loses its data", "{} lose their data"),
+    (Effect.MEMORY_LOST,): ("{} loses its unflushed data", "{} lose their unflushed data"),
+    (Effect.BIT_FLIPPED,): ("a bit flips on the disk of {}", "bits flip on the disks of {}"),
+    (Effect.KILLED,): ("{} is killed", "{} are killed"),
+    (Effect.PARTLY_KILLED,): ("some processes of {} are killed",) * 2,
+    (Effect.PAUSED,): ("{} is paused", "{} are paused"),
+    (Effect.PROMOTED,): ("an operator promotes {}",) * 2,
 }
+"""The words for the first combination of effects that a fault has."""
 
-_FAMILIAR = {
-    "disk-loss": ("{} loses its disk", "{} lose their disks"),
-    "power-cut": ("{} loses power", "{} lose power"),
-}
-"""The faults whose names say more than their effects."""
-
-_PLAIN = (*_FAMILIAR, "kill", "pause", "promote")
-"""The faults that a step need not name, because its words do."""
+_PLAIN = (Effect.KILLED, Effect.PARTLY_KILLED, Effect.PAUSED, Effect.PROMOTED)
+"""A step need not name a fault with one of these effects, because its words do."""
 
 LINKS = 3
 """A step lists at most this many groups of blocked links."""
@@ -39,7 +37,7 @@ def fault_step(episode: Episode) -> StoryStep:
         seen = "has no effect" if episode.idle else "is tried, but no evidence shows that it acted"
         return StoryStep(episode.from_ns, f"{fault_name(episode)}{detail} {seen}")
     if what := _blocked(episode) or _struck(episode):
-        text = what + f": {episode.fault}" * (episode.fault not in _PLAIN) + detail
+        text = what + f": {episode.fault}" * (not episode.has_effect(*_PLAIN)) + detail
     else:
         text = f"{fault_name(episode)} begins{detail}"
     if detail and episode.has_effect(Effect.KILLED) and episode.injected_ns is not None:
@@ -51,10 +49,9 @@ def fault_step(episode: Episode) -> StoryStep:
 
 def _struck(episode: Episode) -> str:
     """Say what a fault did to its targets, or return "" if its effects have no words."""
-    for effect, texts in _EFFECTS.items():
-        if episode.targets and episode.has_effect(effect):
-            words = _FAMILIAR.get(episode.fault, texts)[len(episode.targets) > 1]
-            return words.format(listed(episode.targets))
+    for effects, texts in _EFFECTS.items():
+        if episode.targets and all(map(episode.has_effect, effects)):
+            return texts[len(episode.targets) > 1].format(listed(episode.targets))
     return ""
 
 

@@ -110,7 +110,10 @@ def _unseen_takeover(loss: UnreportedLoss) -> str | None:
     if loss.contract.failover is Failover.MANUAL or not run.statuses or not loss.deposed:
         return None
     first, last = terms.at(loss.node, loss.existed_ns), terms.at(loss.heir, loss.horizon_ns + 2 * SAMPLE_NS)
-    if first and last and not terms.stepped_down(last.node, last.last_ns, loss.horizon_ns):
+    watched = (
+        last is not None and last.last_ns >= min(loss.horizon_ns, run.statuses[-1].at_ns) - 2 * SAMPLE_NS
+    )
+    if first and last and watched and not terms.stepped_down(last.node, last.last_ns, loss.horizon_ns):
         seen = {term.epoch for term in terms.terms if first.epoch < term.epoch <= last.epoch}
         if first == last or (first.epoch and len(seen) == last.epoch - first.epoch):
             return None

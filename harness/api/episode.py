@@ -12,6 +12,8 @@ class Effect(enum.StrEnum):
 
     MEMORY_LOST = "memory-lost"
     """Unflushed data is lost at the injection, as in a power cut."""
+    PANICKED = "panicked"
+    """The kernel crashes. Only stories tell this from a power cut."""
     RESTARTED = "restarted"
     """The machine restarts at the heal, and loses the data that is unflushed at that time."""
     DISK_LOST = "disk-lost"

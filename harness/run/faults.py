@@ -36,11 +36,15 @@ HEAL_ATTEMPTS = 3
 HEAL_PAUSE_S = 0.5
 
 T = TypeVar("T")
+OnNode = Callable[[str], Coroutine[Any, Any, None]]
 
 
 @dataclass
 class FaultSchedule:
-    """Runs step i of the plan as episode `first_id` + i. `patience_s` extends time-outs for slow machines."""
+    """Runs step i of the plan as episode `first_id` + i. `patience_s` extends time-outs for slow machines.
+
+    `on_promoted` is awaited for each node that a step has promoted.
+    """
 
     plan: Sequence[tuple[FaultStep, Fault]]
     world: World
@@ -50,7 +54,7 @@ class FaultSchedule:
     seed: int
     patience_s: float = 0.0
     first_id: int = 0
-    on_promoted: Callable[[str], Coroutine[Any, Any, None]] | None = None
+    on_promoted: OnNode | None = None
 
     def __post_init__(self) -> None:
         self._inject_s = INJECT_S + self.patience_s
@@ -155,18 +159,12 @@ class FaultSchedule:
                 self._struck[id_].set()
                 self._order.end((id_, "inject"))
                 if episode.has_effect(Effect.PROMOTED) and episode.bit:  # an act, which does not last
-                    await self._after_promotion(episode)
+                    await _after_promotion(episode, self.on_promoted, self._ending)
                 else:
                     await self._ends_before(_heal_at_s(step), step.for_s)
                 episode = await self._prove(episode, fault)
         finally:
             await self._heal(episode, fault)
-
-    async def _after_promotion(self, episode: Episode) -> None:
-        if self.on_promoted:
-            with contextlib.suppress(Interrupted):
-                for node in episode.targets:
-                    await unless(self._ending.wait(), self.on_promoted(node))
 
     def _never_struck(self, episode: Episode, why: str) -> None:
         self.log.record(replace(episode, error=why, injected=(idle(why),)))
@@ -240,6 +238,13 @@ class FaultSchedule:
         except TimeoutError:
             return False
         return True
+
+
+async def _after_promotion(episode: Episode, hook: OnNode | None, ending: asyncio.Event) -> None:
+    with contextlib.suppress(Interrupted):
+        for node in episode.targets:
+            if hook:
+                await unless(ending.wait(), hook(node))
 
 
 def _heal_at_s(step: FaultStep) -> float:

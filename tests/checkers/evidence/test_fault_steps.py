@@ -24,7 +24,7 @@ def step(fault, *targets, options=None, **fields):
         ("kill", {"process": "patroni"}, "some processes of n2 are killed (process: patroni)"),
         ("power-cut", {}, "n2 loses power"),
         ("power-cut", {"at": "flush"}, "n2 loses power (at: flush), by 0.101 s"),
-        ("kernel-panic", {}, "n2 loses its unflushed data: kernel-panic"),
+        ("kernel-panic", {}, "the kernel of n2 crashes"),
         ("reset", {}, "the fault 'reset' on n2 begins"),
         (
             "cache-loss",

@@ -18,6 +18,7 @@ from harness.record.result import Rpo, RunResult
 from harness.record.summary import VerifyResult
 from harness.run import signals
 from harness.run.interrupts import Interrupts
+from harness.run.readiness import CATCH_UP_S
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.verdict import ExitCode, Verdict
@@ -103,7 +104,7 @@ def test_a_cell_that_is_killed_is_an_error(tmp_path: Path) -> None:
 def test_a_cell_that_hangs_is_killed_with_all_it_started(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(verification, "GRACE_S", -3.0)
+    monkeypatch.setattr(verification, "GRACE_S", -3.0 - CATCH_UP_S)
     results, _ = run([cell("hang")], tmp_path)
     assert results["hang"].verdict is Verdict.ERROR
     assert results["hang"].error == "killed: it had not ended after 1 s"
@@ -248,7 +249,7 @@ def test_a_plan_knows_who_makes_another_node_the_primary(monkeypatch: pytest.Mon
 DRIVER = f"""
 import asyncio, json, sys
 from pathlib import Path
-sys.path[:0] = [{str(Path(__file__).parent)!r}, {str(Path(__file__).parents[1])!r}]
+sys.path[:0] = [{str(Path(__file__).parent)!r}, {str(Path(__file__).parents[1])!r}, {str(Path(__file__).parents[2] / "support")!r}]
 import test_verify as t
 from harness.scenario import assembly
 from harness.run import signals

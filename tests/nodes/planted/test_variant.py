@@ -103,12 +103,17 @@ def test_the_name_of_the_system_tells_what_is_planted() -> None:
     assert system(bug=ANY.name).name == "reference with the planted bug half-is-a-quorum"
 
 
-@pytest.mark.parametrize("value", ["no-such-bug", ["half-is-a-quorum"], None, True])
-def test_an_unknown_bug_is_refused_with_those_that_there_are(value: object) -> None:
+def test_an_unknown_bug_is_refused_with_those_that_there_are() -> None:
     with pytest.raises(SettingError, match="is no planted bug") as caught:
-        system(bug=value)
+        system(bug="no-such-bug")
     assert caught.value.field == "bug"
     assert caught.value.allowed == tuple(BUGS)
+
+
+@pytest.mark.parametrize("value", [["half-is-a-quorum"], True])
+def test_the_name_of_a_bug_is_a_text(value: object) -> None:
+    with pytest.raises(SettingError, match="bug is a text"):
+        system(bug=value)
 
 
 def test_a_bug_is_planted_in_the_store_as_it_is_only(tmp_path: Path) -> None:

@@ -13,7 +13,6 @@ from harness.api import (
     Failover,
     Mode,
     OperationFailed,
-    Options,
     SettingError,
     SystemConfig,
     Visibility,
@@ -23,7 +22,7 @@ from nodes.systems.mariadb.system import MariaDBSystem
 from nodes.systems.postgresql import client as postgresql
 from nodes.systems.postgresql.node import PostgresNode
 from nodes.systems.postgresql.patroni import PatroniSystem
-from nodes.systems.postgresql.settings import PostgresSettings
+from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
 from nodes.systems.postgresql.system import PostgresSystem
 
 
@@ -151,7 +150,7 @@ def test_the_contract_knows_the_timers_of_the_servers(system, parameters, reconn
 )
 def test_a_primary_has_applied_its_unflushed_commits(flushed, inserted, applied):
     config = SystemConfig(mode=Mode.ASYNC, nodes=("n1",), settings={}, seed=0)
-    node = PostgresNode(Mock(), PostgresSettings(config, Options({}, ()), Failover.MANUAL), "")
+    node = PostgresNode(Mock(), PostgresSettings(config, PostgresOptions(), Failover.MANUAL), "")
     row = {"standby": False, "applied": flushed, "inserted": inserted, "timeline": 1, "alone": True}
     node.admin = AsyncMock(**{"execute.return_value": [row | {"replicas": None}]})
     status = asyncio.run(node.status())

@@ -246,10 +246,11 @@ def test_a_plan_knows_who_makes_another_node_the_primary(monkeypatch: pytest.Mon
 
 # Interrupts: the verification runs in a process of its own, so that a real signal can be sent to it.
 
+HERE = Path(__file__).parent
 DRIVER = f"""
 import asyncio, json, sys
 from pathlib import Path
-sys.path[:0] = [{str(Path(__file__).parent)!r}, {str(Path(__file__).parents[1])!r}, {str(Path(__file__).parents[2] / "support")!r}]
+sys.path[:0] = {[str(HERE), str(HERE.parent), str(HERE.parents[1] / "support")]!r}
 import test_verify as t
 from harness.scenario import assembly
 from harness.run import signals

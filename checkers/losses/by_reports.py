@@ -52,9 +52,20 @@ class ReportClassifier:
         """Classify the loss of an acknowledged write."""
         assert write.epoch is not None and write.offset is not None, "only traced writes are judged here"
         classification = self._loss(write, tuple(copies), write.epoch, write.offset)
+        if classification.permit in _ABOUT_COPIES and (primary := self._unaccounted(write, copies)):
+            classification = unproved(
+                f"{primary} reported no copy of the write, and no fault struck its disk"
+            )
         return replace(
             classification, copies=tuple(copies), episodes=self._episodes(write, copies, classification)
         )
+
+    def _unaccounted(self, write: LedgerRow, copies: Sequence[Copy]) -> str | None:
+        """Return the write's primary if nothing says what became of its own copy."""
+        facts, primary = self._facts, self._facts.primary_of(write)
+        known = {copy.node for copy in copies}
+        known.update(gone.node for gone in facts.destructions if gone.disk and gone.until_ns >= write.call_ns)
+        return None if primary in known or facts.lied_to(since_ns=write.call_ns) else primary
 
     def _loss(self, write: LedgerRow, copies: tuple[Copy, ...], epoch: int, offset: int) -> Classification:
         lineage, survivor_epoch = self._facts.lineage, self._facts.survivor_epoch

@@ -18,7 +18,7 @@ from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.text import at, names
 from checkers.losses import by_holders, by_roles
 from checkers.losses.by_reports import ReportClassifier
-from checkers.losses.classification import Classification, LossStatus, unproved
+from checkers.losses.classification import Breach, Classification, LossStatus, unproved
 from checkers.losses.unreported import UnreportedLoss, WriteTrace
 from harness.api import Permit, undeclared
 
@@ -111,9 +111,20 @@ class LossClassifier:
                 found = unproved(f"{loss.node} lacked the write at {at(at_ns)}, before anything excused that")
         if found.status is LossStatus.FORBIDDEN and (lied_to := facts.lied_to(since_ns=loss.call_ns)):
             found = unproved(f"the disks of {names(lied_to)} lied about flushes, and may have lost the write")
+        found = self._after_force(found, trace)
         until_ns = min(loss.horizon_ns, facts.run.stopped_ns)
         causes = suspects(facts.run.episodes, node=loss.node, since_ns=loss.call_ns, until_ns=until_ns)
         return replace(found, episodes=tuple(episode.id for episode in causes))
+
+    def _after_force(self, found: Classification, trace: WriteTrace) -> Classification:
+        """Withdraw an accusation if an election could not know that a forced primary went on alone."""
+        forced = self._facts.contract.fenced and self._facts.forced_ns <= trace.existed_ns
+        if forced and trace.degraded and found.how in (Breach.HOLDER_UNHEARD, Breach.COPY_REMAINED):
+            reason = (
+                "an operator had forced a promotion, so no majority may have known of the degraded writes"
+            )
+            return replace(found, status=LossStatus.UNPROVED, reason=reason, how=unproved(reason).how)
+        return found
 
     def _of_epoch(self, epoch: int, rows: list[int]) -> Iterator[LostElement]:
         ledger = self._facts.ledger
@@ -125,4 +136,6 @@ class LossClassifier:
                 some.tolist(), fates(self._facts, epoch, ledger.offset[some]), strict=True
             ):
                 write = ledger.write(row)
-                yield LostElement(write=write, classification=self._by_reports.classify(write, copies))
+                reported = self._by_reports.classify(write, copies)
+                trace = WriteTrace.of(write, self._facts.contract)
+                yield LostElement(write=write, classification=self._after_force(reported, trace))

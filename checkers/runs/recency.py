@@ -23,6 +23,7 @@ from harness.api import (
     Finding,
     Operation,
     Outcome,
+    Permit,
     Reads,
     RecordedRun,
     not_judged,
@@ -48,12 +49,13 @@ class Recency:
         if result := without_final_state(self.name, run):
             return result
         surviving = SurvivingWrites(run)
-        forced_ns = RunFacts(run).forced_ns
+        facts = RunFacts(run)
         answered, stale = 0, []
         for read in run.history:
-            if read.f == "get" and read.outcome is Outcome.OK and (read.return_ns or 0) < forced_ns:
+            if read.f == "get" and read.outcome is Outcome.OK and (read.return_ns or 0) < facts.forced_ns:
                 answered += 1
-                stale += [(read, write) for write in surviving.missed(read, before_ns=read.call_ns)]
+                missed = surviving.missed(read, before_ns=read.call_ns)
+                stale += [(read, write) for write in missed if not _perhaps_restored(facts, read, write)]
         if not answered:
             return not_judged(self.name, "the primary answered no read")
         judged = plural(answered, "read")
@@ -65,6 +67,17 @@ class Recency:
         findings = (finding for kind, misses in groups.items() for finding in _findings(run, kind, misses))
         count = len({read.id for read, _ in stale})
         return result_of(self.name, f"of {judged}, {count} missed an earlier acknowledged write", findings)
+
+
+def _perhaps_restored(facts: RunFacts, read: Operation, write: SurvivingWrite) -> bool:
+    """Return whether a failover may have dropped the write, until an operator promoted its primary again.
+
+    With reports, such a write does not count as surviving in the first place.
+    """
+    if facts.run.reports or Permit.FAILOVER_SUFFIX not in facts.contract.permits:
+        return False
+    later = {node for each in facts.promotions if each.from_ns >= read.call_ns for node in each.targets}
+    return bool(later) if write.node is None else write.node in later - {read.node}
 
 
 def _answered_by(read: Operation, write: SurvivingWrite) -> str:

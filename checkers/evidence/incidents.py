@@ -101,10 +101,7 @@ def lying_disks(episodes: Iterable[Episode]) -> tuple[LyingDisk, ...]:
 
 def proved_during(episode: Episode) -> tuple[int, int] | None:
     """Return the interval in which a fault was certainly active, or None if no evidence shows that it acted."""
-    at_worst = episode.effects == tuple(
-        Effect
-    )  # `undeclared` has guessed these effects, so they prove nothing
-    if not episode.bit or episode.injected_ns is None or at_worst:
+    if not episode.bit or episode.injected_ns is None:
         return None
     observed_ns = max(proof.observed_ms for proof in episode.injected) * 1_000_000
     return episode.injected_ns - observed_ns, _first(episode.healing_ns)

@@ -6,10 +6,12 @@ whether a cluster must recover without an operator.
 """
 
 import enum
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from harness.api.episode import Effect, Episode
 from harness.api.events import Medium
 
 
@@ -100,6 +102,7 @@ class Contract(Struct, frozen=True, kw_only=True):
     With `stale_reads` the system never promises that a read is up to date. With `eager_replicas` a replica may
     show a write that still waits for its copies, whatever the `visibility` on the primary.
 
+    If the system is `supervised`, another process stops a former primary, and nothing does if that process fails.
     `reconnect_s` is the sum of the servers' timers for replacing a broken connection, or None if unknown.
     Replicas may apply a write up to `apply_delay_s` late by design.
     """
@@ -114,11 +117,19 @@ class Contract(Struct, frozen=True, kw_only=True):
     visibility: Visibility = Visibility.ON_ACK
     failover: Failover = Failover.AUTOMATIC
     stale_reads: bool = False
+    supervised: bool = False
     eager_replicas: bool = False
     reconnect_s: float | None = 0.0
     apply_delay_s: float = 0.0
     permits: tuple[Permit, ...]
     promise: str
+
+    def under(self, episodes: Iterable[Episode]) -> "Contract":
+        """Return the contract that applies in a run with these faults."""
+        hindered = any(
+            each.has_effect(Effect.PARTLY_KILLED, Effect.PAUSED, Effect.SLOWED) for each in episodes
+        )
+        return replace(self, stale_reads=True) if self.supervised and hindered else self
 
     @property
     def fenced(self) -> bool:

@@ -85,7 +85,7 @@ def for_checkers(recording: Recording, state: RunState, limits: Limits) -> Recor
     if stopped_ns is None:
         stopped_ns = max((each.return_ns or each.call_ns for each in recording.history), default=0)
     return RecordedRun(
-        contract=recording.system.contract(),
+        contract=recording.system.contract().under(recording.episodes),
         workload=recording.workload,
         history=recording.history,
         events=recording.reports.to_judge_by,

@@ -175,8 +175,8 @@ def tables(compared: Sequence[Comparison]) -> Iterator[str]:
     """Yield the lines of the tables in Markdown."""
     for named in (True, False):
         yield f"\nReplies {'name' if named else 'do not name'} their node:\n"
-        yield "| mode | runs | with losses | undecided | lost writes | same | undecided | missed | accused |"
-        yield "| --- " * 9 + "|"
+        yield "| mode | runs | with losses | undecided | lost writes | undecided | missed | accused |"
+        yield "| --- " * 8 + "|"
         for mode in Mode:
             yield _row(mode, [each for each in compared if (each.mode, each.named) == (mode, named)])
     some = [each for each in compared if each.named]
@@ -204,7 +204,7 @@ def _row(mode: Mode, compared: Sequence[Comparison]) -> str:
                     count
                 )
     cells = (len(compared), len(lossy), f"{undecided} ({undecided / max(1, len(lossy)):.0%})", writes.total())
-    kinds = (writes[kind] for kind in ("same", "undecided", "missed", "false"))
+    kinds = (writes[kind] for kind in ("undecided", "missed", "false"))
     return f"| `{mode}` | {' | '.join(map(str, (*cells, *kinds)))} |"
 
 

@@ -28,7 +28,7 @@ def test_the_blind_judge_never_forbids_what_the_truth_permits(compared):
     assert [(each.seed, each.accusations) for each in compared if each.accusations] == []
 
 
-@pytest.mark.parametrize("seed", [2238, 2968, 4451, 4746, 21266, 21356, 21934, 23584, 23680, 24316])
+@pytest.mark.parametrize("seed", [105, 2238, 2968, 4451, 4746, 21266, 21356, 21934, 23584, 23680, 24316])
 def test_nor_in_the_rare_runs_in_which_it_once_did(seed):
     assert [each.accusations for each in blind.compare(seed)] == [(), ()]
 

@@ -15,10 +15,13 @@ from harness.errors import OperationFailed
 from nodes.systems.reference import ReferenceSystem
 
 class Mine(ReferenceSystem):
-    operations = {"greet": (Effect.SLOWED,), "refuse": (), "mute": ()}
+    operations = {"greet": (Effect.SLOWED,), "refuse": (), "mute": (), "spread": ()}
 
     async def greet(self, node, word):
         return f"{word} from {node}"
+
+    async def spread(self, node):
+        return {node: "struck", "n3": "struck as well"}
 
     async def refuse(self, node):
         raise OperationFailed("nothing waits")
@@ -54,9 +57,22 @@ def test_the_answer_of_the_method_is_the_evidence_and_the_system_declares_the_ef
     assert episode["effects"] == ["slowed"]
 
 
+def test_a_method_may_name_further_nodes_that_it_struck(tmp_path: Path) -> None:
+    assert run(tmp_path, "operate: {method: spread}, target: n2") == 0
+    assert result(tmp_path)["episodes"][0]["targets"] == ["n2", "n3"]
+
+
 @pytest.mark.parametrize("method", ["refuse", "mute"])
 def test_a_method_without_evidence_is_no_pass(method: str, tmp_path: Path) -> None:
     assert run(tmp_path, f"operate: {{method: {method}}}") == 2
+
+
+def test_a_cut_is_proved_from_the_start_of_its_probe(tmp_path: Path) -> None:
+    run(tmp_path, "partition: {shape: isolated}, target: n3")
+    (episode,) = result(tmp_path)["episodes"]
+    assert (
+        0 < episode["injected"][0]["observed_ms"] * 1_000_000 <= episode["injected_ns"] - episode["from_ns"]
+    )
 
 
 def test_a_method_that_is_not_listed_has_unknown_effects(tmp_path: Path) -> None:

@@ -79,9 +79,10 @@ class PatroniSystem:
         """Return the contract of the mode.
 
         Patroni waits for fewer standbys once it has recorded that in etcd. Its strict mode insists only on one.
+        Without a watchdog, only a working Patroni stops a former primary (its manual, "Watchdog support").
         """
         contract, strict = self._settings.contract, self._dynamic.get("synchronous_mode_strict")
-        return replace(contract, witnessed=contract.copies > (2 if strict else 1))
+        return replace(contract, supervised=True, witnessed=contract.copies > (2 if strict else 1))
 
     async def setup(self, cluster: Cluster) -> None:
         """Find the programs on all machines."""

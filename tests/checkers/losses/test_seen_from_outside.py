@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import NODES, Script, ms, told
 
+from checkers.losses.by_holders import PROMOTIONS
 from checkers.runs.copies import CopiesAtAck
 from checkers.runs.durability import Durability
 from checkers.runs.phantom import PhantomReads
@@ -171,6 +172,34 @@ def test_a_loss_is_not_permitted_if_the_primary_lacked_the_write_before_the_excu
     script.episode("disk-loss", *NODES, at=2_000, until=2_100)
     script.final("n1", {"list-0": []})
     assert ruling(script, "n1", statuses=samples((0, "n1", 1))) == expected
+
+
+def test_a_node_that_the_write_could_not_reach_need_not_show_anything():
+    script = Script(Mode.SEMI_SYNC, reports=False, failover=Failover.MANUAL)
+    script.append(1, at=200)
+    script.episode("promote", "n3", at=1_000)
+    script.final("n2", {"list-0": []})
+    assert ruling(script, "n2") == "unproved"
+    cut(script, apart("n3", ("n1", "n2")))
+    assert ruling(script, "n2") == "permitted"
+
+
+@pytest.mark.parametrize(("count", "expected"), [(PROMOTIONS, "forbidden"), (PROMOTIONS + 1, "unproved")])
+def test_promotions_that_were_not_examined_leave_a_loss_open(count, expected):
+    script = Script(Mode.SYNC, reports=False, failover=Failover.MANUAL)
+    script.append(1, at=200)
+    for number in range(count):
+        script.episode("promote", "n2", at=1_000 + 10 * number)
+    script.final("n2", {"list-0": []})
+    assert ruling(script, "n2") == expected
+
+
+def test_a_fault_without_declared_effects_never_proves_that_a_node_was_down():
+    script = Script(Mode.SYNC, reports=False)
+    script.episodes = [replace(script.episode("kill", *NODES, at=100, until=5_000), effects=None)]
+    script.append(1, at=200)
+    script.final("n1", {"list-0": []})
+    assert ruling(script, "n1") == "unproved"
 
 
 def test_disks_that_are_lost_one_after_the_other_may_have_got_the_write_back():

@@ -10,6 +10,8 @@ import pytest
 
 from harness.api import (
     DoesNotExist,
+    Effect,
+    Episode,
     Failover,
     Mode,
     OperationFailed,
@@ -54,6 +56,29 @@ def test_only_a_client_that_reads_warnings_knows_of_degraded_commits():
     assert contract(PostgresSystem, "semi_sync").degrades
     assert not contract(PostgresSystem, "semi_sync", warnings="ignore").degrades
     assert not contract(MariaDBSystem, "semi_sync", parameters={"rpl_semi_sync_master_timeout": 1}).degrades
+
+
+@pytest.mark.parametrize(("strict", "k", "alone"), [(False, 1, True), (True, 1, False), (True, 2, True)])
+def test_patroni_may_wait_for_fewer_standbys_but_in_strict_mode_for_one(strict, k, alone):
+    assert (
+        contract(PatroniSystem, "semi_sync", k=k, patroni={"synchronous_mode_strict": strict}).witnessed
+        is alone
+    )
+
+
+@pytest.mark.parametrize(
+    ("effect", "fenced"),
+    [
+        (Effect.NETWORK_CUT, True),
+        (Effect.KILLED, True),
+        (Effect.PARTLY_KILLED, False),
+        (Effect.PAUSED, False),
+    ],
+)
+def test_only_a_working_patroni_fences_its_former_primary(effect, fenced):
+    faults = [Episode(id=0, fault="some", targets=("n1",), effects=(effect,), from_ns=0)]
+    assert contract(PatroniSystem, "semi_sync").under(faults).fenced is fenced
+    assert contract(PostgresSystem, "semi_sync", failover="automatic").under(faults).fenced
 
 
 def test_an_operator_fails_over_unless_somebody_watches():

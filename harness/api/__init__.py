@@ -144,6 +144,7 @@ from harness.api.system import (
     Simulated,
     System,
     SystemConfig,
+    Timer,
     Versioned,
 )
 from harness.api.verifier import Conclusion, Verifier

@@ -114,10 +114,10 @@ def aimed_at(*targets: str) -> tuple[Variant, ...]:
 
 
 class Column(Struct, frozen=True, kw_only=True):
-    """A fault's column in the matrix of `acked verify`. Each cell uses one of the variants.
+    """How `acked verify --fault` injects a fault by itself. Each variant gets a cell.
 
-    The first variant is the most likely to lose an `async` write. `usual` columns appear by default, ordered by
-    `place`. Leave `usual` off for a fault that many machines do not support.
+    `--full` includes the `usual` columns, ordered by `place`. Leave `usual` off for a fault that many machines do
+    not support.
     """
 
     variants: tuple[Variant, ...] = aimed_at("primary", "replica", "holder")
@@ -128,9 +128,12 @@ class Column(Struct, frozen=True, kw_only=True):
 
 
 class DefaultMatrix(Struct, frozen=True, kw_only=True):
-    """What `acked verify` runs unless the user chooses. `why` tells the user why `modes` leaves some out."""
+    """What `acked verify` runs unless the user chooses. Empty `failures` or `modes` mean all of them.
 
-    faults: tuple[str, ...]
+    `why` tells the user why some are left out.
+    """
+
+    failures: tuple[str, ...] = ()
     time_limit_s: float
     modes: tuple[Mode, ...] = ()
     why: str = ""

@@ -237,12 +237,24 @@ class Identifies(Protocol):
         """
 
 
+class Timer(Struct, frozen=True):
+    """A time-out that changes who acknowledges writes or who leads.
+
+    With `unit_s`, `name` is a setting that counts in that unit, such as `parameters.timeout`. Acked can then
+    shorten it.
+    """
+
+    name: str
+    seconds: float
+    unit_s: float | None = None
+
+
 @runtime_checkable
 class HasTimers(Protocol):
-    """The system has time-outs. A search lets faults begin and end near them."""
+    """The system has time-outs. Failures outlast them, and a search lets faults begin and end near them."""
 
     @property
-    def timers_s(self) -> tuple[float, ...]:
+    def timers(self) -> tuple[Timer, ...]:
         """The time-outs with these settings. A system with leases lists its lease and its election first."""
 
 
@@ -256,7 +268,7 @@ class Simulated(Protocol):
 
 @runtime_checkable
 class HasCases(Protocol):
-    """The class of a system with scenarios of its own, which `acked verify` runs instead of the textbook's."""
+    """The class of a system with scenarios of its own, which `acked verify --full` runs."""
 
     cases: Path
     """The folder of the scenario files."""

@@ -175,7 +175,9 @@ def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
         listed = any(each.rows for each in sections) or len(result.cells) < 2
         cells = [] if listed else [batch_text.all_cells(result)]
         tables = [each for each in sections if each.rows]
+        answer, sections = (sections[:1], sections[1:]) if result.answer else ([], sections)
         sections = [
+            *answer,
             *cells,
             *tables,
             *batch_text.tables(result),

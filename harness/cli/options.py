@@ -33,9 +33,6 @@ results = click.option("--results", type=FOLDER, default=Path("runs"), help="The
 jobs = click.option("--jobs", type=COUNT, help="Number of parallel processes. [default: number of CPUs]")
 trust = click.option("--trust", is_flag=True, help="Allow the run's scenario to run code and commands.")
 modes = click.option("--mode", "modes", multiple=True, metavar="MODE", help="Only this mode (repeatable).")
-faults = click.option(
-    "--fault", "faults", multiple=True, metavar="FAULT", help="Only this fault (repeatable)."
-)
 input_format = click.option(
     "--format",
     "format_name",

@@ -19,7 +19,6 @@ from harness.report import overview, summary_text
 from harness.text import plural
 from harness.units import clock
 from harness.verdict import Verdict
-from harness.verify.matrix import NONE
 
 
 class BatchProgress:
@@ -75,6 +74,8 @@ class BatchProgress:
             return f": {why}" if first == place else f": see {first}"
         failovers = plural(run.failovers, "failover")
         figures = f"{run.acknowledged} acknowledged, {summary_text.losses(run)}, {failovers}"
+        if run.fault:
+            figures = ", ".join(filter(None, (figures, summary_text.stop(run), summary_text.left_out(run))))
         headline = "" if run.verdict is Verdict.HOLDS else f": {overview.headline(run)}"
         return f", {figures}, {entry.seconds:.1f} s{headline}"
 
@@ -101,5 +102,4 @@ class BatchProgress:
 def _title(planned: PlannedRun) -> str:
     if planned.fault is None:
         return planned.name
-    fault = "no fault" if planned.fault == NONE else f"{planned.fault} ({planned.variant})"
-    return f"{planned.scenario.mode} × {fault}"
+    return f"{planned.scenario.mode} × {planned.fault}" + (planned.variant and f" ({planned.variant})")

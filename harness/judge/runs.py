@@ -120,6 +120,7 @@ def _judge(run: RecordedRun, scenario: Scenario, state: RunState | None, *, kill
         run.episodes,
         acknowledged=measured.by_clients,
         planned=len(scenario.faults),
+        optional={number for number, step in enumerate(scenario.faults) if step.optional},
         drawn=scenario.drawn,
         recovery_expected=run.recovery_expected,
         killed=killed,

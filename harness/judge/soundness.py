@@ -3,12 +3,12 @@
 A run is vacuous if no client's write was acknowledged, or if an injection or a heal lacks evidence. A vacuous run
 can show a violation, but can't show that a promise holds.
 
-Every fault that the user asked for must have had an effect. A fault that a search drew may be idle, provided that
-another fault had an effect.
+Every fault that the user asked for must have had an effect. An optional step, or one that a search drew, may be
+idle, provided that another fault had an effect.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from harness.api.checker import CheckResult, Finding, doubt
 from harness.api.episode import Episode, Proof
@@ -28,18 +28,20 @@ def judge(
     *,
     acknowledged: int,
     planned: int,
+    optional: Collection[int] = (),
     drawn: bool = False,
     recovery_expected: bool = True,
     killed: bool = False,
 ) -> CheckResult:
     """Return `holds` if the run can prove something, and otherwise `inconclusive` with the reasons.
 
-    `acknowledged` counts the clients' writes, and `planned` the steps of the fault plan. `killed` means that the
-    harness left no verdict. `state` is None if the harness was killed before the end of the run.
+    `acknowledged` counts the clients' writes, and `planned` the steps of the fault plan. `optional` are the ids of
+    the optional steps. `killed` means that the harness left no verdict. `state` is None if the harness was killed
+    before the end of the run.
     """
     findings = (
         *_of_state(state, acknowledged, killed=killed),
-        *_of_episodes(state, episodes, planned, drawn=drawn),
+        *_of_episodes(state, episodes, planned, optional, drawn=drawn),
         *_of_recovery(state, expected=recovery_expected),
     )
     faults = [episode for episode in episodes if not episode.compared]
@@ -92,15 +94,20 @@ def _of_state(state: RunState | None, acknowledged: int, *, killed: bool) -> Ite
 
 
 def _of_episodes(
-    state: RunState | None, episodes: Sequence[Episode], planned: int, *, drawn: bool
+    state: RunState | None,
+    episodes: Sequence[Episode],
+    planned: int,
+    optional: Collection[int],
+    *,
+    drawn: bool,
 ) -> Iterator[Finding]:
     stopped_ns = None if state is None else state.stopped_ns
     for episode in episodes:
-        if not (drawn and episode.idle):
+        if not (episode.idle and (drawn or episode.id in optional)):
             yield from _of_injection(episode, late=_is_late(episode, stopped_ns), drawn=drawn)
         yield from _of_heal(episode)
     faults = [episode for episode in episodes if not episode.compared]
-    if drawn and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
+    if (drawn or optional) and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
         missed = (what for episode in faults for what in _missed(episode.injected))
         yield doubt("no fault had any effect while the clients ran", *missed)
     if missing := planned - len(faults):

@@ -25,7 +25,9 @@ from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import YamlNode
 from harness.search import aims, drawn_scenarios
 from harness.search.drawn_scenarios import Aim
-from harness.verify import calibration, matrix, verification
+from harness.verify import calibration, matrix
+from harness.verify.failures import FAILURES
+from harness.verify.matrix import MatrixColumn
 
 
 def _with_unit(parse: Callable[[str], int], least: int = 0) -> Reader[int]:
@@ -60,7 +62,7 @@ _SEEDS: _Readers = {
     "fixed": lambda node: tuple(dict.fromkeys(map(fields.integer(0, 2**63 - 1), node.elements))),
     "new": fields.integer(0, 10**6),
 }
-_SUITES = ("scenarios", "faults", "drawn", "bugs")
+_SUITES = ("scenarios", "failures", "faults", "drawn", "bugs")
 """The keys of an entry that name its suite."""
 
 _ENTRY: _Readers = {
@@ -83,9 +85,6 @@ _ATTRIBUTES = {
 }
 """The attributes of the records for those keys that have another name there."""
 
-_CLUSTER = ("system", "settings", "mode", "nodes", "time_limit_s")
-"""The fields of a scenario that the steps of a matrix cell depend on."""
-
 
 class _ScenarioFile(NamedTuple):
     """An element of `scenarios`."""
@@ -102,24 +101,28 @@ class _ScenarioFile(NamedTuple):
         return scenario_file.load(self.path, changes)
 
 
-class _MatrixFault(NamedTuple):
-    """One variant of an element of `faults`, as `NAME:VARIANT`."""
+class _MatrixCell(NamedTuple):
+    """An element of `failures`, or one variant of an element of `faults`."""
 
-    fault: str
+    column: MatrixColumn
     base: Path
 
+    def __hash__(self) -> int:
+        return hash(self.column.title)
+
     def document(self) -> YamlNode:
-        return YamlNode({}, self.fault)
+        return YamlNode({}, self.column.title)
 
     def default_name(self) -> str:
-        return self.fault.replace(":", "-")
+        return self.column.title
 
     def load(self, changes: Sequence[Override]) -> Scenario:
-        text = f"name: {self.default_name()}\ntime_limit_s: {matrix.Plan().time_limit_s}"
-        of_cluster = [each for each in changes if each.path[0] in _CLUSTER]
-        cluster = scenario_file.parse(text, self.fault, of_cluster, base=self.base)
-        text = scenario_file.dump(verification.matrix_scenario(cluster, self.fault))
-        return scenario_file.parse(text, self.fault, changes, base=self.base)
+        plan, title = matrix.Plan(), self.column.title
+        text = f"name: {title}\ntime_limit_s: {plan.time_limit_s}"
+        cluster = scenario_file.parse(text, title, changes, base=self.base)
+        if why := matrix.lacks(cluster, self.column):
+            raise UsageError(f"{title} can't run: {why}")
+        return matrix.scenario(cluster, self.column, plan.seed)
 
 
 class _Search(NamedTuple):
@@ -160,7 +163,7 @@ class _Search(NamedTuple):
         return drawn_scenarios.scenario(1, self.aim(changes))
 
 
-_Source = _ScenarioFile | _MatrixFault | _Search
+_Source = _ScenarioFile | _MatrixCell | _Search
 
 
 class _System(NamedTuple):
@@ -210,7 +213,11 @@ def _cells(
     seeds = {**seeds, **_table(entry["seeds"], _SEEDS, validator)}
     if seeds == {"fixed_seeds": (), "new_seeds": 0}:
         validator.reject(entry["seeds"], "leaves no seed to run; give a fixed seed, or allow new seeds")
-    every_mode = [YamlNode(mode.value, entry.where) for mode in Mode if entry["faults"].elements]
+    every_mode = [
+        YamlNode(mode.value, entry.where)
+        for mode in Mode
+        if entry["faults"].elements or entry["failures"].elements
+    ]
     modes = entry["modes"].elements or ([] if "mode" in entry["set"].keys else every_mode)
     systems = [_system(node, validator) for node in entry["systems"].elements]
     kinds, replaced = entry["machines"].elements, {each.path for each in last}
@@ -231,9 +238,9 @@ def _cells(
             _note(error.problems, cell, validator)
             continue
         except UsageError as error:
-            if not isinstance(source, _Search):
+            if isinstance(source, _ScenarioFile):
                 raise
-            node = entry["bugs" if source.bug else "drawn"]
+            node = next(entry[key] for key in _SUITES if entry[key].elements)
             _note([Problem(node.where, node.path, str(error).removeprefix("--bug "))], cell, validator)
             continue
         planned = PlannedCell(
@@ -261,7 +268,9 @@ def _sources(entry: YamlNode, validator: Validator) -> Iterator[_Source]:
         validator.reject(entry[named[1]], f"an entry has `{named[0]}` or `{named[1]}`; make two entries")
         return
     if not named:
-        validator.reject(entry["scenarios"], "missing; name `scenarios`, `faults`, `drawn` or `bugs`")
+        validator.reject(
+            entry["scenarios"], "missing; name `scenarios`, `failures`, `faults`, `drawn` or `bugs`"
+        )
     if drawn.value == "all":
         yield _Search(validator.base)
     elif drawn.elements:
@@ -275,7 +284,12 @@ def _sources(entry: YamlNode, validator: Validator) -> Iterator[_Source]:
         yield from map(_ScenarioFile, _files(node, validator))
     for node in faults:
         variants = validator.read(node, lambda each: matrix.every_variant(fields.text(each)))
-        yield from (_MatrixFault(fault, validator.base) for fault in variants or ())
+        yield from (_MatrixCell(column, validator.base) for column in variants or ())
+    for node in entry["failures"].elements:
+        chosen = validator.read(node, fields.choice("all", *FAILURES))
+        yield from (
+            _MatrixCell(MatrixColumn(name), validator.base) for name in FAILURES if chosen in (name, "all")
+        )
 
 
 def _identity(source: _Source, changes: Sequence[Override], system: str) -> NightCell:

@@ -114,6 +114,16 @@ class Section(Struct, frozen=True):
     rows: tuple[tuple[str, ...], ...] = ()
 
 
+class LossesByMode(Struct, frozen=True, kw_only=True):
+    """Which failures lose acknowledged writes: a sentence for each mode.
+
+    `failures` gives what happens in each failure and what it asks, by its name.
+    """
+
+    sentences: tuple[str, ...]
+    failures: Mapping[str, tuple[str, str]]
+
+
 class BatchResult(Struct, frozen=True, kw_only=True):
     """The content of `batch.json`. All other paths in it start at `folder`.
 
@@ -137,6 +147,7 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     damaged: bool
     warnings: tuple[str, ...]
     certainty: Mapping[str, Certainty] = {}
+    answer: LossesByMode | None = None
     comparison: Comparison | None = None
     sections: tuple[Section, ...] = ()
     failed: str | None = None

@@ -13,14 +13,17 @@ from harness.text import plural
 SCREEN_LINES = 20
 """A short summary has at most this many lines of sections."""
 
+ANSWER = "Which failures lose acknowledged writes"
+
 _SECTION_LINES = 5
 _MOST_NAMED = 3
 
 
 def sections(result: BatchResult, folder: Path) -> Iterator[Section]:
-    """Yield the sections that have content, the gravest first. Their paths start with `folder`."""
+    """Yield the sections that have content, the answer first. Their paths start with `folder`."""
     unjudged = [line for group in overview.to_look_at(result) for line in _cells_alike(group, folder)]
     for section in (
+        Section(ANSWER, result.answer.sentences if result.answer else ()),
         *(
             Section(f"Finding {each.key}", tuple(_finding(each, folder, Path(result.folder))))
             for each in result.findings
@@ -65,6 +68,9 @@ def one_screen(full: Iterable[Section]) -> Iterator[Section]:
         if room < 3:
             yield Section(f"The report has {plural(len(wanted) - number, 'more section')}.")
             return
+        if section.title == ANSWER:  # it has a line for each mode, and is never cut
+            yield section
+            continue
         most, lines = min(_SECTION_LINES, room - 1), section.lines
         if len(lines) > most:
             lines = (*lines[: most - 1], f"… and {plural(len(lines) - most + 1, 'more line')} in the report")

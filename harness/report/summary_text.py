@@ -116,6 +116,31 @@ def losses(result: RunResult | RunSummary) -> str:
     return f"{text} ({permitted} permitted, {forbidden} forbidden{more})"
 
 
+def loss(run: RunSummary) -> str:
+    """Say in a few words what a run lost: "nothing lost", "7 lost, permitted" or "7 lost, forbidden"."""
+    if not run.lost:
+        return "nothing lost" if run.lost == 0 else f"losses {NOT_LOOKED_FOR}"
+    if run.permitted == run.lost:
+        return f"{run.lost:,} lost, permitted"
+    if run.forbidden == run.lost:
+        return f"{run.lost:,} lost, forbidden"
+    return f"{run.lost:,} lost, " + (f"{run.forbidden:,} forbidden" if run.forbidden else "unproved")
+
+
+def stop(run: RunSummary) -> str:
+    """Say for how long writes stopped at most."""
+    if not run.outages:
+        return "writes went on"
+    longest = max(run.outages, key=lambda outage: (not outage.ended, outage.seconds))
+    return f"writes stopped for {'' if longest.ended else 'over '}{longest.seconds:.1f} s"
+
+
+def left_out(run: RunSummary) -> str:
+    """Name the planned faults that a run did without, or return ""."""
+    faults = dict.fromkeys((*run.faults.skipped, *run.faults.idle))
+    return f"without {' and '.join(faults)}" if faults else ""
+
+
 def lost(result: RunResult | RunSummary) -> str:
     """Return only the number of lost writes, for a table."""
     if result.lost is None:

@@ -4,9 +4,11 @@ Conditions rest on the nodes' statuses and the clients' replies, so they work fo
 """
 
 import asyncio
+import contextlib
 from collections.abc import Mapping
 
-from harness.api.system import NodeStatus, Role
+from harness.api.system import MOST_ADVANCED, NodeStatus, Role
+from harness.errors import NodeError
 from harness.run.context import RunContext
 from harness.run.status import applied_offset, primary_of
 from harness.run.targets import Targets
@@ -25,6 +27,18 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
             await _new_primary(targets)
         case Condition.CATCHING_UP | Condition.CAUGHT_UP:
             await _catch_up(run, targets, whole=condition is Condition.CAUGHT_UP)
+        case Condition.REPLICAS_RECOVERED:
+            await _replicas_recovered(run, targets)
+
+
+async def _replicas_recovered(run: RunContext, targets: Targets) -> None:
+    """Wait until only the last primary is down, and the logs of all replicas can be compared."""
+    while True:
+        if await run.world.down() <= {targets.primary}:
+            with contextlib.suppress(NodeError):
+                await targets.extremes(MOST_ADVANCED)
+                return
+        await asyncio.sleep(ASK_EVERY_S)
 
 
 async def _new_primary(targets: Targets) -> None:

@@ -133,7 +133,10 @@ class FaultSchedule:
             self.log.record(_never_struck(blank, "the run ended before it was due"))
             return
         try:
-            blank = await self._after(step.when, step, blank)
+            if not await self._comes_true(step.when, step):
+                if step.optional:
+                    raise NodeError(f"waited in vain for {step.when}")
+                blank = _in_vain(blank, step.when)
             aim = fault.target() if step.target is None else step.target
             draws = Draws(derive(self.seed, "targets", id_))
             with refuse_stray_cancellation("the search for targets"):
@@ -171,22 +174,20 @@ class FaultSchedule:
         finally:
             await self._heal(episode, fault)
 
-    async def _after(self, condition: Condition | None, step: FaultStep, episode: Episode) -> Episode:
-        """Wait for a condition, and note a wait in vain in the episode. Raises Interrupted at the run's end."""
-        if condition is None:
-            return episode
+    async def _comes_true(self, condition: Condition | None, step: FaultStep) -> bool:
+        """Wait for a condition, and return whether it holds in time. Raises Interrupted at the run's end."""
         try:
-            async with asyncio.timeout(step.wait_s or WAIT_S):
-                await unless(self._ending.wait(), self.wait_for(condition))
+            if condition is not None:
+                async with asyncio.timeout(step.wait_s or WAIT_S):
+                    await unless(self._ending.wait(), self.wait_for(condition))
         except TimeoutError:
-            note = f"waited in vain for {condition}"
-            return replace(episode, detail=", ".join(filter(None, (episode.detail, note))))
-        return episode
+            return False
+        return True
 
     async def _hold(self, episode: Episode, step: FaultStep) -> Episode:
         """Let a fault last until the step's condition holds."""
         try:
-            return await self._after(step.until, step, episode)
+            return episode if await self._comes_true(step.until, step) else _in_vain(episode, step.until)
         except Interrupted:
             return episode
         except Exception as error:
@@ -272,6 +273,12 @@ async def _after_promotion(episode: Episode, hook: OnNode | None, ending: asynci
         for node in episode.targets:
             if hook:
                 await unless(ending.wait(), hook(node))
+
+
+def _in_vain(episode: Episode, condition: Condition | None) -> Episode:
+    return replace(
+        episode, detail=", ".join(filter(None, (episode.detail, f"waited in vain for {condition}")))
+    )
 
 
 def _never_struck(episode: Episode, why: str) -> Episode:

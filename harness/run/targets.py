@@ -27,6 +27,8 @@ ASK_EVERY_S = 0.1
 SILENT_S = 0.1
 """How long a fault waits for silent nodes once the primary is known. A short wait keeps faults punctual."""
 
+_PRIMARY = ("primary", "last-primary")
+
 Suits = Callable[[str], Awaitable[bool]]
 """Returns whether a fault can affect a node."""
 
@@ -123,7 +125,7 @@ class Targets:
             able = await _suitable(order, suits)
             nodes = (*able, *(node for node in order if node not in able))[:count]
         elif part in (MOST_ADVANCED, LEAST_ADVANCED):
-            nodes = (draws.choice(await self._extremes(part)),)
+            nodes = (draws.choice(await self.extremes(part)),)
         elif part in ROLES:
             return await self._role(part, draws, suits)
         else:
@@ -152,8 +154,14 @@ class Targets:
 
         `replicas` includes the running nodes that have not answered yet, so that a slow node does not escape.
         """
-        if role == "primary":
+        if role in _PRIMARY:
             return (primary,)
+        if role in ("spare", "needed"):
+            contract = self._system.contract()
+            replicas = [node for node in contract.nodes if node != primary]
+            count = len(contract.nodes) - contract.copies
+            spare = [node for node in replicas if node not in contract.members][:count]
+            return [node for node in replicas if (node in spare) is (role == "spare")]
         others = [node for node in self._nodes if node != primary and not _is_witness(statuses.get(node))]
         found = [node for node in others if node in statuses and statuses[node].role is Role.REPLICA]
         if role == "replicas" and found:
@@ -165,14 +173,14 @@ class Targets:
 
     async def _election_pending(self, role: str, statuses: Mapping[str, NodeStatus]) -> bool:
         """Return whether the last primary is gone and will be replaced. A dead primary is still a target."""
-        if self._system.contract().failover is Failover.MANUAL:
+        if role == "last-primary" or self._system.contract().failover is Failover.MANUAL:
             return False
         assert self.primary is not None, "there was one"
         if self.primary in statuses:
             return statuses[self.primary].role is not Role.PRIMARY
         return role != "primary" and not await self._runs(self.primary)
 
-    async def _extremes(self, role: str) -> tuple[str, ...]:
+    async def extremes(self, role: str) -> tuple[str, ...]:
         """Return the most or least advanced replicas, once every running node reports that it is a replica.
 
         An earlier answer could be wrong: the primary may still send entries, and a silent node may be ahead.
@@ -221,7 +229,7 @@ async def _suitable(nodes: Sequence[str], suits: Suits) -> tuple[str, ...]:
 def _choice(
     role: str, able: tuple[str, ...], statuses: Mapping[str, NodeStatus], primary: str, draws: Draws
 ) -> tuple[str, ...]:
-    if role in ("primary", "replicas"):
+    if role in (*_PRIMARY, "replicas", "spare", "needed"):
         return able
     if role == "replica":
         return (draws.choice(able),)

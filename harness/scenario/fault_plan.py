@@ -26,6 +26,7 @@ _FIELDS: Mapping[str, Reader[Any]] = {
     "when": fields.choice(*Condition),
     "until": fields.choice(*Condition),
     "wait_s": fields.number(above=0, most=3600),
+    "optional": fields.flag,
     "every_s": fields.number(above=0),
     "as": fields.name,
     "or": fields.text,
@@ -63,6 +64,7 @@ def read(
 def entry(step: FaultStep) -> dict[str, Any]:
     """Return a step in the form that it has in a file."""
     values = msgspec.to_builtins(step)
+    values["optional"] = step.optional or None
     written = {key: value for key in _FIELDS if (value := values.get(_ATTRIBUTES.get(key, key))) is not None}
     return {step.fault: values["options"], **written}
 

@@ -12,8 +12,11 @@ from harness.api.machine import LOG_LIMIT_MB
 
 ROLES = (
     "primary",
+    "last-primary",
     "replica",
     "replicas",
+    "spare",
+    "needed",
     "holder",
     "slowest",
     "most-advanced",
@@ -35,6 +38,7 @@ class Condition(enum.StrEnum):
     NEW_PRIMARY = "new-primary"
     CATCHING_UP = "catching-up"
     CAUGHT_UP = "caught-up"
+    REPLICAS_RECOVERED = "replicas-recovered"
 
 
 WAIT_S = 5.0
@@ -50,7 +54,8 @@ class FaultStep(Struct, frozen=True, kw_only=True):
     not support the fault. The fallback gets no options.
 
     The injection also waits for the condition `when`, and the heal for `until`, each for at most `wait_s`. The
-    scenario's time stands still meanwhile.
+    scenario's time stands still meanwhile. An `optional` step is left out if it waits in vain for `when`, or has
+    nothing to act on.
     """
 
     fault: str
@@ -61,6 +66,7 @@ class FaultStep(Struct, frozen=True, kw_only=True):
     when: Condition | None = None
     until: Condition | None = None
     wait_s: float | None = None
+    optional: bool = False
     bind: str | None = None
     options: Mapping[str, Any] = {}
 

@@ -127,8 +127,8 @@ def _timing(scenario: Scenario) -> Timing:
         manual = assembly.contract(system).failover is Failover.MANUAL and isinstance(system, Promotes)
     except SettingError:  # the run reports it
         return Timing(timers_s=TIMERS_S)
-    declared = system.timers_s if isinstance(system, HasTimers) else ()
-    timers_s = tuple(each for each in declared if each <= LONGEST_S) or TIMERS_S
+    declared = system.timers if isinstance(system, HasTimers) else ()
+    timers_s = tuple(each.seconds for each in declared if each.seconds <= LONGEST_S) or TIMERS_S
     scale = 1.0 if isinstance(system, HasSearchSpace) else max(1.0, max(timers_s) / PLANNED_S)
     # A careless promotion excuses the loss of all that the node lacked. Without reports, that can hide a bug.
     return Timing(timers_s=timers_s, scale=scale, manual=manual, careful=not isinstance(system, Reports))

@@ -19,7 +19,8 @@ from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.text import plural
 from harness.verdict import Verdict
-from harness.verify.matrix import FAILOVER, Plan, seed_of
+from harness.verify.failures import FAILURES
+from harness.verify.matrix import Plan, seed_of
 
 MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
 
@@ -96,10 +97,10 @@ class _ModeRuns(Struct, frozen=True):
             (cell, result)
             for cell, result in self.matrix
             if result.failovers
-            and (result.lost or (cell.fault == FAILOVER and result.verdict is Verdict.HOLDS))
+            and (result.lost or (cell.fault in FAILURES and result.verdict is Verdict.HOLDS))
         ]
         if not found:
-            raise _Unmeasured("no cell of the failover column was judged")
+            raise _Unmeasured("no cell with a failover was judged")
         return found
 
     def stretch(self, what: str, step: FaultStep | None) -> tuple[str, Stretch]:
@@ -145,7 +146,7 @@ def _loss(runs: _ModeRuns) -> MeasuredValue:
     cell, worst = max(found, key=lambda each: each[1].lost or 0)
     if not worst.lost or worst.rpo is None:
         failovers = plural(sum(result.failovers for _, result in found), "failover")
-        return MeasuredValue("none", f"in {failovers} with replicas cut off", cell.name)
+        return MeasuredValue("none", f"in {failovers}", cell.name)
     detail = f"those of the last {worst.rpo.seconds:.2f} s, in the worst run"
     return MeasuredValue(plural(worst.lost, "write"), detail, cell.name)
 

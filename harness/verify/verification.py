@@ -1,29 +1,29 @@
-"""The suite of `acked verify`: the matrix, the textbook cases, and the runs that compare the modes."""
+"""The suite of `acked verify`: the matrix, cases, and the runs that compare the modes."""
 
-import contextlib
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from msgspec.structs import asdict, replace
 
 from harness import plugins
-from harness.api.contract import Failover, Mode
-from harness.api.system import Promotes
+from harness.api.contract import Mode
+from harness.api.system import HasCases
 from harness.batch import conclusion
 from harness.batch.records import Batch
 from harness.batch.suite import ListedRuns, PlannedRun
-from harness.errors import AckedError, DamagedError, SettingError, UsageError
+from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
 from harness.record.batch_result import BatchResult, Section
 from harness.record.result import RunResult
 from harness.record.run_folder import RESULTS_FILE
 from harness.record.summary import RunSummary
-from harness.scenario import assembly, scenario_file
+from harness.scenario import scenario_file
 from harness.scenario.overrides import Override
 from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import Scenario
-from harness.verify import comparison, matrix
-from harness.verify.matrix import Plan
+from harness.verify import answer, comparison, matrix, timers
+from harness.verify.failures import FAILURES
+from harness.verify.matrix import MatrixColumn, Plan
 
 
 class VerifyResult(BatchResult, frozen=True, kw_only=True):
@@ -42,14 +42,30 @@ class Verification(ListedRuns):
     """The runs of a plan, with the user's `changes` to each. Raises UsageError or PluginError."""
 
     def __init__(self, plan: Plan, changes: Sequence[Override] = ()) -> None:
-        self._plan = plan
-        super().__init__(plan_runs(plan, changes))
+        _require_plugins(plan)
+        self._plan, self._changes, columns = plan, changes, matrix.columns(plan)
+        self._refusals: list[ScenarioError] = []
+        self._not_offered: dict[str, str] = {}
+        self._timers: dict[str, None] = {}
+        cells = [cell for mode in plan.modes or Mode if columns for cell in self._row(mode, columns)]
+        modes = tuple(dict.fromkeys(cell.scenario.mode for cell in cells if not cell.skipped))
+        cells = [*map(self._changed, _own(plan)), *cells, *map(self._changed, _cases(plan))]
+        runs = [_on(kind, cell, plan) for cell in cells for kind in plan.machines]
+        if plan.by_default and not (plan.cases or plan.scenarios):
+            runs += map(self._changed, comparison.cells(replace(plan, modes=modes)) if modes else ())
+        if self._refusals and all(run.skipped for run in runs):
+            raise self._refusals[0]
+        if not runs:
+            raise UsageError("; ".join(f"{name} can't run: {why}" for name, why in self._not_offered.items()))
+        super().__init__(runs)
 
     def conclude(self, batch: Batch) -> VerifyResult:
         """Return the result, with the comparison of modes."""
         plan, made = self._plan, {run.summary.name: run.summary for run in batch.runs}
         done = [(each, made[each.name]) for each in self.runs if each.name in made]
-        without = _without_failover(done, self.runs)
+        without = _without_failover(
+            done, self.runs, able=matrix.NO_FAILOVER not in self._not_offered.values()
+        )
         lines = tuple(f"{mode}: no failover counted; {why}" for mode, why in without.items())
         result = super().conclude(batch)
         if plan.expect_no_loss:
@@ -59,7 +75,12 @@ class Verification(ListedRuns):
             about=f"{result.about}, seed {plan.seed}"
             + ", every loss counts as a violation" * plan.expect_no_loss,
             comparison=comparison.of(list(_recorded(done, batch.folder)), plan.machines[0]),
-            sections=() if plan.expect_no_loss else (Section("Modes without a failover", lines),),
+            answer=answer.of(self.runs, result.cells),
+            sections=(
+                Section("Modes without a failover", () if plan.expect_no_loss else lines),
+                Section("Timers", tuple(self._timers)),
+                Section("Not offered", tuple(f"{name}: {why}" for name, why in self._not_offered.items())),
+            ),
         )
         return VerifyResult(
             **asdict(result),
@@ -69,9 +90,42 @@ class Verification(ListedRuns):
             without_failover=without,
         )
 
+    def _row(self, mode: Mode, columns: Sequence[MatrixColumn]) -> Iterator[PlannedRun]:
+        """Yield the cells of a mode. A mode that the system refuses has none, unless the user has named it."""
+        plan = self._plan
+        blank = Scenario(
+            name=mode,
+            system=plan.system,
+            mode=mode,
+            nodes=plan.nodes,
+            machines=plan.machines[0],
+            time_limit_s=plan.time_limit_s,
+        )
+        row = self._changed(PlannedRun(name=mode, cell=mode, scenario=blank))
+        if row.skipped and not plan.modes:
+            self._not_offered[mode] = "; ".join(each.message for each in self._refusals[-1].problems)
+            return
+        for column in columns:
+            cell = replace(row, name=f"{mode}-{column.title}", fault=column.name, variant=column.label)
+            if row.skipped:
+                yield cell
+            elif why := matrix.lacks(row.scenario, column):
+                self._not_offered[column.name] = why
+            else:
+                yield replace(cell, scenario=matrix.scenario(row.scenario, column, plan.seed))
+                self._timers |= dict.fromkeys(() if column.variant else timers.describe(row.scenario))
 
-def plan_runs(plan: Plan, changes: Sequence[Override] = ()) -> list[PlannedRun]:
-    """Return the runs of a plan. Those that the system refuses are skipped."""
+    def _changed(self, run: PlannedRun) -> PlannedRun:
+        """Apply the user's changes. A run that the system refuses is skipped."""
+        try:
+            text = scenario_file.dump(run.scenario)
+            return replace(run, scenario=scenario_file.parse(text, run.scenario.name, self._changes))
+        except ScenarioError as error:
+            self._refusals.append(error)
+            return replace(run, skipped=str(error))
+
+
+def _require_plugins(plan: Plan) -> None:
     for option, group, name in (
         *(("machines", "acked.machines", kind) for kind in plan.machines),
         ("system", "acked.systems", plan.system),
@@ -80,70 +134,42 @@ def plan_runs(plan: Plan, changes: Sequence[Override] = ()) -> list[PlannedRun]:
             plugins.load(group, name)
         except UsageError as error:
             raise UsageError(f"--{option} {name}: {error}") from error
-    plan = replace(plan, failover=dict(_failovers(plan, changes)))
-    textbook = [
+
+
+def _own(plan: Plan) -> Iterator[PlannedRun]:
+    seen: set[str] = set()
+    for scenario in plan.scenarios:
+        if scenario.name in seen:
+            raise UsageError(f"two scenarios are called {scenario.name}: give one another name")
+        seen.add(scenario.name)
+        yield PlannedRun(name=scenario.name, cell=scenario.name, scenario=scenario)
+
+
+def _cases(plan: Plan) -> Iterator[PlannedRun]:
+    """Yield the cases that the plan names. Otherwise `full` gives the system's own cases of the chosen modes."""
+    own = isinstance(plugins.load("acked.systems", plan.system), HasCases)
+    if not plan.cases and not (plan.full and plan.by_default and own):
+        return
+    cases = [
         scenario_file.parse(text, f"textbook/{name}") for name, text in matrix.textbook_texts(plan.system)
     ]
-    runs, refusals = [], []
-    for run in (*matrix.cells(plan, textbook), *comparison.cells(plan)):
-        try:
-            runs.append(replace(run, scenario=_changed(run.scenario, changes)))
-        except SettingError as error:
-            runs.append(replace(run, skipped=f"{run.scenario.system} refuses {error.field}: {error}"))
-        except ScenarioError as error:
-            runs.append(replace(run, skipped=str(error)))
-            refusals.append(error)
-    if refusals and all(run.skipped for run in runs):
-        raise refusals[0]
-    return runs
+    matrix.refuse_unknown("case", plan.cases, tuple(case.name for case in cases))
+    for case in cases:
+        if case.name in plan.cases if plan.cases else not plan.modes or case.mode in plan.modes:
+            scenario = replace(case, seed=matrix.seed_of(plan.seed, case.name), system=plan.system)
+            yield PlannedRun(name=case.name, cell=case.name, scenario=scenario)
 
 
-def matrix_scenario(cluster: Scenario, fault: str) -> Scenario:
-    """Return the matrix cell of a `NAME:VARIANT` for the system, mode, nodes and time limit of `cluster`."""
-    failover = _failover_of(cluster)
-    plan = Plan(
-        modes=(cluster.mode,),
-        faults=(fault,),
-        nodes=cluster.nodes,
-        system=cluster.system,
-        failover={cluster.mode: failover} if failover else {},
-        time_limit_s=cluster.time_limit_s,
-    )
-    return matrix.cells(plan, ())[0].scenario
-
-
-def _changed(scenario: Scenario, changes: Sequence[Override]) -> Scenario:
-    """Apply the changes. Raises ScenarioError if they are refused, and SettingError if the scenario is."""
-    if changes:
-        return scenario_file.parse(scenario_file.dump(scenario), scenario.name, changes)
-    assembly.system(scenario)
-    return scenario
-
-
-def _failovers(plan: Plan, changes: Sequence[Override]) -> Iterator[tuple[Mode, Failover]]:
-    """Yield the system's kind of failover in each mode that has one."""
-    settings = [each for each in changes if each.path[0] == "settings"]
-    for mode in plan.modes or Mode:
-        with contextlib.suppress(SettingError, ScenarioError):  # each cell reports it
-            scenario = _changed(
-                Scenario(name=mode, mode=mode, nodes=plan.nodes, system=plan.system), settings
-            )
-            if failover := _failover_of(scenario):
-                yield mode, failover
-
-
-def _failover_of(scenario: Scenario) -> Failover | None:
-    """Return the kind of failover; None if the system can't fail over or refuses the scenario."""
-    try:
-        system = assembly.system(scenario)
-        failover = assembly.contract(system).failover
-    except (SettingError, AckedError):  # each cell reports the error
-        return None
-    return failover if failover is not Failover.MANUAL or isinstance(system, Promotes) else None
+def _on(kind: str, cell: PlannedRun, plan: Plan) -> PlannedRun:
+    """Return the cell for one kind of machines, with the expectation that the plan asks for."""
+    name = cell.name if len(plan.machines) == 1 else f"{cell.name}-{kind}"
+    expect = {"loss": "none"} if plan.expect_no_loss else cell.scenario.expect
+    scenario = replace(cell.scenario, name=name, machines=kind, expect=expect)
+    return replace(cell, name=name, cell=name, title=cell.name, scenario=scenario)
 
 
 def _without_failover(
-    done: Sequence[tuple[PlannedRun, RunSummary]], wanted: Sequence[PlannedRun]
+    done: Sequence[tuple[PlannedRun, RunSummary]], wanted: Sequence[PlannedRun], *, able: bool
 ) -> Mapping[str, str]:
     """Return the modes that saw no failover, each with the reason. Skipped and failed runs are ignored."""
     by_mode: dict[str, list[PlannedRun]] = {}
@@ -151,17 +177,20 @@ def _without_failover(
         if not run.skipped and not run.error:
             by_mode.setdefault(run.mode, []).append(planned)
     seen = {run.mode for _, run in done if run.failovers and not run.error}
-    return {mode: _why_no_failover(runs, wanted) for mode, runs in by_mode.items() if mode not in seen}
+    return {
+        mode: _why_no_failover(runs, wanted) if able else matrix.NO_FAILOVER
+        for mode, runs in by_mode.items()
+        if mode not in seen
+    }
 
 
 def _why_no_failover(runs: Sequence[PlannedRun], wanted: Sequence[PlannedRun]) -> str:
-    if tried := [run.name for run in runs if run.fault == matrix.FAILOVER]:
+    losing = [name for name, failure in FAILURES.items() if failure.failover]
+    if tried := [run.name for run in runs if run.fault in losing]:
         return f"no node took over: see {', '.join(tried)}"
-    if all(_failover_of(run.scenario) is None for run in runs):
-        return "the system needs an operator to fail over, but has no `promote` method"
-    if any(run.fault == matrix.FAILOVER and run.scenario.mode is runs[0].scenario.mode for run in wanted):
-        return "no cell of the failover column was judged"
-    return f"no fault caused one: add --fault {matrix.FAILOVER}"
+    if any(run.fault in losing and run.scenario.mode is runs[0].scenario.mode for run in wanted):
+        return "no cell that loses the primary was judged"
+    return f"no fault caused one: add --failure {losing[0]}"
 
 
 def _recorded(

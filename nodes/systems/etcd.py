@@ -22,6 +22,7 @@ from harness.api import (
     Reply,
     Role,
     SystemConfig,
+    Timer,
     contract_for,
 )
 from nodes.systems.releases import Build
@@ -33,6 +34,7 @@ from nodes.systems.servers import (
     endpoint,
     require_mode,
     server_parameters,
+    server_timer,
     until,
 )
 
@@ -109,6 +111,8 @@ class EtcdSystem:
         self._guarded = options.writes == "txn"
         self._parameters = server_parameters(options, _RESERVED)
         self.ports = options.chosen_ports(client=2379, peer=2380)
+        election = server_timer(self._parameters, "election-timeout", unit_s=0.001, default=1000)
+        self.timers = (election, Timer("the longest drawn election time-out", 2 * election.seconds))
         self._nodes = config.nodes
         self._programs: dict[str, str] = {}
         self._formed = False

@@ -26,7 +26,7 @@ from harness.api.events import (
 )
 from harness.api.machine import Cluster, Machine, OwnFiles
 from harness.api.options import PortOptions
-from harness.api.system import NodeStatus, Role, SystemConfig
+from harness.api.system import NodeStatus, Role, SystemConfig, Timer
 from harness.errors import NodeError, OperationFailed, SettingError
 from harness.history.operation import Reply
 from harness.interpreter import Imports
@@ -136,13 +136,14 @@ class ReferenceSystem:
         return "reference" if bug is None else f"reference with the planted bug {bug}"
 
     @property
-    def timers_s(self) -> tuple[float, ...]:
+    def timers(self) -> tuple[Timer, ...]:
         """The store's time-outs. An isolated primary steps down after lease plus election."""
-        lease, election, degrade = (
-            self._settings.get(name, default_of(name))
-            for name in ("lease_ms", "election_ms", "degrade_after_ms")
+        lease, election, *others = (
+            Timer(name, self._settings.get(name, default_of(name)) / 1000, 0.001)
+            for name in ("lease_ms", "election_ms", "degrade_after_ms", "give_up_after_ms")
         )
-        return tuple(ms / 1000 for ms in (lease, election, lease + election, degrade) if ms)
+        both = Timer("lease_ms + election_ms", round(lease.seconds + election.seconds, 3))
+        return lease, election, both, *(each for each in others if each.seconds)
 
     def contract(self) -> Contract:
         settings = self._settings

@@ -21,6 +21,7 @@ from harness.api import (
     Reply,
     SettingError,
     SystemConfig,
+    Timer,
 )
 
 ANSWER_S = 2.0
@@ -83,6 +84,11 @@ FailoverAfter = Annotated[float, Meta(gt=0, lt=3600)]
 """The setting `failover_after_s`: how long the primary may be silent before it is replaced."""
 
 
+def failover_timers(failover: str, after_s: float) -> tuple[Timer, ...]:
+    """Return the timer `failover_after_s`, unless only an operator replaces the primary."""
+    return () if failover == "manual" else (Timer("failover_after_s", after_s, 1),)
+
+
 class ServerOptions(PortOptions, frozen=True):
     """The settings of every real server. `Build` checks `version` and `build`."""
 
@@ -113,6 +119,17 @@ def timer_s(
     if not (found := re.fullmatch(rf"\s*([0-9]+(?:\.[0-9]*)?)\s*({'|'.join(units)})\s*", value)):
         raise SettingError("parameters", f"{name} is a time, not {value!r}")
     return float(found[1]) * units[found[2]]
+
+
+def server_timer(
+    parameters: Mapping[str, Parameter], name: str, *, unit_s: float = 1.0, default: float = 0
+) -> Timer:
+    """Return one of the `parameters` as a timer, whatever the spelling of its name. Raises SettingError."""
+    spelled = (
+        each for each in parameters if each.lower().replace("-", "_") == name.lower().replace("-", "_")
+    )
+    name = next(spelled, name)
+    return Timer(f"parameters.{name}", timer_s(parameters, name, unit_s=unit_s, default=str(default)), unit_s)
 
 
 def require_mode(config: SystemConfig, mode: Mode, subject: str) -> None:

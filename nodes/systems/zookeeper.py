@@ -27,6 +27,7 @@ from harness.api import (
     Role,
     SettingError,
     SystemConfig,
+    Timer,
     contract_for,
 )
 from nodes.systems.releases import Build
@@ -38,6 +39,7 @@ from nodes.systems.servers import (
     output_of,
     require_mode,
     server_parameters,
+    timer_s,
     until,
     write_file,
 )
@@ -47,6 +49,8 @@ _JVM = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerf
 """A small JVM that starts quickly, and writes nothing to /tmp, which local machines share."""
 
 _RESERVED = ("datadir", "clientport", "clientportaddress", "admin.enableserver")
+_TICK_MS, _SYNC_LIMIT = 500, 5
+
 _SESSION_S = 40.0
 _CONNECT_S = 0.5
 
@@ -137,6 +141,9 @@ class ZooKeeperSystem:
                 "parameters", "forceSync is yes or no: ZooKeeper takes all other values as yes"
             )
         self.ports = options.chosen_ports(client=2181, quorum=2888, election=3888)
+        silence_s = timer_s(self._parameters, "tickTime", unit_s=0.001, default=str(_TICK_MS))
+        silence_s *= timer_s(self._parameters, "syncLimit", default=str(_SYNC_LIMIT))
+        self.timers = (Timer("tickTime × syncLimit", silence_s),)
         self._nodes = config.nodes
         self._commands: dict[str, list[str]] = {}
 
@@ -203,9 +210,9 @@ class ZooKeeperSystem:
             "maxClientCnxns": 0,  # all clients have the same address
             "maxSessionTimeout": int(_SESSION_S * 1000),
             "preAllocSize": 1024,
-            "tickTime": 500,
+            "tickTime": _TICK_MS,
             "initLimit": 20,
-            "syncLimit": 5,
+            "syncLimit": _SYNC_LIMIT,
             **self._parameters,
         }
         for number, each in enumerate(self._machines.values(), start=1):

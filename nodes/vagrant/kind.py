@@ -15,13 +15,7 @@ from nodes.vagrant import kvm, lifecycle, preparation, settings
 from nodes.vagrant.lifecycle import VirtualMachines
 from nodes.vagrant.vagrant import OnProgress
 
-_FAULTS = (
-    "failover:all-cut-off",
-    "kill:primary",
-    "power-cut:all",
-    "disk-loss:primary",
-    "flush-error:primary",
-)
+_EMULATED_FAILURES = ("primary-restarts", "all-lose-power", "primary-lost", "primary-cut-off", "flush-fails")
 _EMULATED_MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
 _TIME_LIMIT_S = 12.0
 
@@ -37,9 +31,11 @@ class VagrantMachines:
     def default_matrix(self) -> DefaultMatrix:
         vms = lifecycle.existing()
         if vms.settings.emulate if vms else not kvm.probe().usable:
-            why = "Without KVM, only async, semi_sync and sync run by default. --mode chooses others."
-            return DefaultMatrix(faults=_FAULTS, time_limit_s=_TIME_LIMIT_S, modes=_EMULATED_MODES, why=why)
-        return DefaultMatrix(faults=_FAULTS, time_limit_s=_TIME_LIMIT_S)
+            why = "Without KVM, only these run by default. --mode and --failure choose others."
+            return DefaultMatrix(
+                failures=_EMULATED_FAILURES, time_limit_s=_TIME_LIMIT_S, modes=_EMULATED_MODES, why=why
+            )
+        return DefaultMatrix(time_limit_s=_TIME_LIMIT_S)
 
     @contextmanager
     def provision(self, nodes: int, say: OnProgress) -> Iterator[None]:

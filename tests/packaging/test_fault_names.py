@@ -10,7 +10,7 @@ ROOT = Path(__file__).parents[2]
 
 NAMED = {
     "harness/api/runbook.py": "the last step of an operator's work is this fault, asked for by the run itself",
-    "harness/verify/matrix.py": "the column `failover` is a story of several faults, as a textbook case is",
+    "harness/verify/failures.py": "a failure is a story of several faults, as a textbook case is",
     "harness/verify/comparison.py": "the cells of the comparison are scenarios, as the textbook cases are",
     "nodes/planted/catalogue": "a planted bug says which faults bring it to light",
 }

@@ -23,7 +23,7 @@ REAL_SEEDS = 20
 
 @click.command(help=__doc__)
 @options.modes
-@options.faults
+@click.option("--fault", "faults", multiple=True, metavar="FAULT", help="Only this fault (repeatable).")
 @click.option("--bug", metavar="NAME", help="Plant this bug in the system.")
 @click.option(
     "--seeds",

@@ -1,4 +1,4 @@
-"""Run every mode against every fault, and the textbook cases.
+"""Run every mode of a system against every failure, and say which failures lose acknowledged writes.
 
 Each run is a cell of the report. If you name SCENARIO files, Acked runs those instead. Repeat --machines to
 compare several kinds of machines side by side. The default kind is local, or ssh if you name hosts.
@@ -25,26 +25,33 @@ from harness.verify.verification import Verification
 
 _DURATION = options.Finite(min=1)
 
-_CHOSEN = ("name", "mode", "system", "machines", "seed")
+_CHOSEN = ("name", "mode", "system", "machines", "seed", "faults")
 """The fields of a scenario that `--set` can't change, because they make the cells differ."""
 
 
 @click.command(help=__doc__)
 @click.argument("scenarios", nargs=-1, metavar="[SCENARIO]...", type=options.FILE)
 @options.modes
-@options.faults
+@click.option("--failure", "failures", multiple=True, metavar="NAME", help="Only this failure (repeatable).")
+@click.option(
+    "--fault",
+    "faults",
+    multiple=True,
+    metavar="FAULT",
+    help="Only this single fault, with every target (repeatable).",
+)
 @click.option("--case", "cases", multiple=True, metavar="NAME", help="Only this textbook case (repeatable).")
-@click.option("--nodes", type=click.IntRange(3, 99), default=3, help="Number of nodes in each cluster.")
+@click.option("--nodes", type=click.IntRange(1, 99), default=3, help="Number of nodes in each cluster.")
 @click.option(
     "--time-limit",
     "time_limit_s",
     type=_DURATION,
     metavar="S",
-    help="Seconds per cell. [default: 4; VMs: 12]",
+    help="Seconds for a single fault. A failure begins after a quarter of them. [default: 4; VMs: 12]",
 )
 @click.option("--seed", type=options.SEED, default=1, help="Each cell's seed derives from this one.")
 @click.option("--expect-no-loss", is_flag=True, help="Treat a permitted loss as a violation, too.")
-@click.option("--full", is_flag=True, help="Run every variant of each fault instead of a random one.")
+@click.option("--full", is_flag=True, help="Add the usual single faults, and the textbook cases.")
 @batch_options.add()
 def command(*, batch: BatchOptions, **what: Any) -> int:
     if refused := next((each for each in batch.changes if each.path[0] in _CHOSEN), None):
@@ -65,7 +72,7 @@ def _plan(
 ) -> tuple[Plan, Sequence[str]]:
     """Return the plan that the options ask for, without repeated names, and lines on what its machines chose."""
     matrix.refuse_unknown("mode", modes, tuple(Mode))
-    for name in ("faults", "cases"):
+    for name in ("failures", "faults", "cases"):
         others[name] = tuple(dict.fromkeys(others[name]))
     plan, outline = _narrowed(
         Plan(
@@ -84,12 +91,14 @@ def _narrowed(plan: Plan) -> tuple[Plan, Sequence[str]]:
     except UsageError:  # `Verification` reports it, with the option's name
         return plan, ()
     kind = next((each for each in kinds if isinstance(each, ChoosesMatrix)), None)
-    if kind is None or ((plan.cases or plan.scenarios) and not plan.modes and not plan.faults):
+    if kind is None or not (plan.by_default or plan.failures or plan.faults):
         return plan, ()
     default = kind.default_matrix()
-    faults = plan.faults or tuple(each.partition(":")[0] if plan.full else each for each in default.faults)
-    modes = plan.modes or default.modes or tuple(Mode)
-    outline = [f"  modes: {', '.join(modes)}", f"  faults: {', '.join(faults)}"]
-    if default.why and not plan.modes:
+    if plan.by_default and not plan.full:
+        plan = replace(plan, failures=default.failures)
+    modes = plan.modes or default.modes
+    chosen = {"modes": modes, "failures": plan.failures, "faults": plan.faults}
+    outline = [f"  {what}: {', '.join(names)}" for what, names in chosen.items() if names]
+    if default.why and (modes != plan.modes or plan.failures == default.failures):
         outline.append(default.why)
-    return replace(plan, modes=modes, faults=faults, time_limit_s=default.time_limit_s), outline
+    return replace(plan, modes=modes, time_limit_s=default.time_limit_s), outline

@@ -5,6 +5,7 @@ from typing_extensions import override
 from harness.api import Machine, OperationFailed, SystemConfig
 from nodes.systems.mariadb.server import MariaDBServer
 from nodes.systems.mariadb.settings import MariaDBOptions, MariaDBSettings
+from nodes.systems.servers import server_timer
 from nodes.systems.sql.connections import WAIT_S
 from nodes.systems.sql.system import BACKUP_OPERATIONS, SqlSystem
 
@@ -23,8 +24,9 @@ class MariaDBSystem(SqlSystem[MariaDBServer]):
         self.origin = self._settings.build.origin
         self.ports = self._settings.ports
         super().__init__(self._settings.contract, options.failover_after_s)
-        if (timeout_ms := self._settings.parameters["rpl_semi_sync_master_timeout"]).isdecimal():
-            self.timers_s += (int(timeout_ms) / 1000,)
+        if self._settings.semi_sync:
+            parameters = {**options.parameters, **self._settings.parameters}
+            self.timers += (server_timer(parameters, "rpl_semi_sync_master_timeout", unit_s=0.001),)
 
     async def stop_applying(self, node: str) -> str:
         """Make a replica lag until the next failover or restart. It still receives and acknowledges events."""

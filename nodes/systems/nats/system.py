@@ -25,6 +25,7 @@ from harness.api import (
     Role,
     SettingError,
     SystemConfig,
+    Timer,
     contract_for,
     derive,
 )
@@ -80,6 +81,7 @@ class NatsSystem:
                 raise SettingError("sync_interval", f"{interval!r} is neither always nor a time such as 2m")
             self._parameters["jetstream.sync_interval"] = interval
         self.ports = options.chosen_ports(client=4222, monitor=8222, cluster=6222)
+        self.timers = (Timer("the longest drawn election time-out", 9.0),) if count > 1 else ()
         self._connect = partial(NatsClient, port=self.ports["client"], batch_reads=options.batch_reads)
         self._config = config
         self._draws = Draws(derive(config.seed, "bits"))

@@ -25,13 +25,14 @@ from harness.api import (
     Role,
     SettingError,
     SystemConfig,
+    Timer,
     cancel_and_wait,
     together,
 )
 from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, PostgresNode
 from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
 from nodes.systems.releases import Build
-from nodes.systems.servers import endpoint
+from nodes.systems.servers import endpoint, timer_s
 from nodes.systems.sql.connections import WAIT_S, RoutedClient
 from nodes.systems.sql.settings import require_users
 
@@ -64,16 +65,15 @@ class PatroniSystem:
         self.origin = self._settings.build.origin
         self.ports = self._settings.ports
         self._dynamic = _dynamic_configuration(self._settings, options.patroni)
+        # The life of the leader's key in etcd, and the time after which a leader without etcd steps down.
+        self.timers = tuple(
+            Timer(f"patroni.{name}", timer_s(self._dynamic, name), 1) for name in ("ttl", "retry_timeout")
+        )
         self._password = secrets.token_hex(16)
         self._nodes: dict[str, PostgresNode] = {}
         self._primary = config.nodes[0]
         self._writable: dict[str, int] = {}  # the timelines of the nodes that last answered as primaries
         self._watchers: list[asyncio.Task[None]] = []
-
-    @property
-    def timers_s(self) -> tuple[float, ...]:
-        """The life of the leader's key in etcd, and the time after which a leader without etcd steps down."""
-        return float(self._dynamic["ttl"]), float(self._dynamic["retry_timeout"])
 
     def contract(self) -> Contract:
         """Return the contract of the mode.

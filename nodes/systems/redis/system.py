@@ -26,8 +26,10 @@ from nodes.systems.servers import (
     FAILOVER_AFTER_S,
     FailoverAfter,
     ServerOptions,
+    failover_timers,
     require_mode,
     server_parameters,
+    server_timer,
     timer_s,
     until,
 )
@@ -67,7 +69,12 @@ class RedisSystem:
             timeout_ms=options.wait_ms,
             ignore_count=options.ignore_count,
         )
-        self.timers_s = (self._silence_s,)
+        self.timers = failover_timers(self._failover, self._silence_s)
+        if self._parameters.keys() & {"min-replicas-to-write", "min-slaves-to-write"}:
+            name = (
+                "min-slaves-max-lag" if "min-slaves-max-lag" in self._parameters else "min-replicas-max-lag"
+            )
+            self.timers += (server_timer(self._parameters, name, default=10),)
         if self._wait.replicas >= len(config.nodes):
             raise SettingError("wait", f"wait must be less than the number of nodes, {len(config.nodes)}")
         if self._failover == "sentinel":

@@ -19,6 +19,7 @@ from harness.api import (
     Role,
     together,
 )
+from nodes.systems.servers import failover_timers
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import AdminPool, RoutedClient, SqlClient
 from nodes.systems.sql.settings import require_users
@@ -64,7 +65,7 @@ class SqlSystem(abc.ABC, Generic[ServerT]):
     def __init__(self, contract: Contract, silence_s: float) -> None:
         self._contract = contract
         self._silence_s = silence_s
-        self.timers_s: tuple[float, ...] = (self._silence_s,)
+        self.timers = failover_timers(contract.failover, silence_s)
         self._servers: dict[str, ServerT] = {}
 
     @abc.abstractmethod

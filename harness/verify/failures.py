@@ -1,0 +1,249 @@
+"""The *failures*: sequences of faults that each attack one thing on which an acknowledgement rests.
+
+A failure has the same steps for every mode, system and kind of machines. Only its waits follow the system's
+timers, and Acked acts as the operator of a system that can't replace its own primary.
+
+*Cut off* means from the other nodes: the clients still write, and the operator waits. *Lost* means that the power
+and the disk are gone before any other fault heals.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from harness.api.contract import Contract, Failover
+from harness.api.runbook import PROMOTE
+from harness.api.system import MOST_ADVANCED
+from harness.scenario.scenario import Condition, FaultStep
+
+NONE = "none"
+"""The control, which has no fault."""
+
+BEAT_S = 0.05
+"""The time between steps that only need an order."""
+
+BRIEF_S = 0.3
+"""How long a node is down if it restarts at once. That is shorter than any lease."""
+
+LAG_S = 0.5
+"""How long a replica misses writes, or the primary goes on after a disk error."""
+
+PENDING_MS = 1000
+"""How long a flush is held back, so that the power fails while it is pending."""
+
+_ISOLATED = {"shape": "isolated"}
+
+
+class Pace(Struct, frozen=True, kw_only=True):
+    """What the steps of a failure depend on.
+
+    Clients work undisturbed for `calm_s` before the first fault. `timer_s` is the system's longest timer.
+    A node may need `start_s` to start.
+    """
+
+    contract: Contract
+    calm_s: float
+    timer_s: float
+    start_s: float
+
+    @property
+    def beyond_s(self) -> float:
+        """A time after which all timers have fired."""
+        return 1.2 * self.timer_s + self.calm_s
+
+    @property
+    def bound_s(self) -> float:
+        """The longest wait for an event. It leaves room for a second round of an election."""
+        return 2 * self.timer_s + self.calm_s
+
+    @property
+    def manual(self) -> bool:
+        """Whether only an operator replaces the primary."""
+        return self.contract.failover is Failover.MANUAL
+
+    @property
+    def spare(self) -> int:
+        """The number of replicas without which the primary still acknowledges writes."""
+        return len(self.contract.nodes) - self.contract.copies
+
+
+class Failure(Struct, frozen=True, kw_only=True):
+    """`what` happens, and it `asks` a question. The times of the `steps` count from the first fault.
+
+    The cluster needs so many data `nodes`. A failure with a `failover` ends only when another node leads.
+    """
+
+    what: str
+    asks: str
+    steps: Callable[[Pace], Iterator[FaultStep]]
+    nodes: int = 1
+    failover: bool = False
+    workload_options: Mapping[str, Any] = {}
+
+
+def _nothing(pace: Pace) -> Iterator[FaultStep]:
+    yield from ()
+
+
+def _primary_restarts(pace: Pace) -> Iterator[FaultStep]:
+    yield FaultStep(fault="kill", target="primary", at_s=0, for_s=BRIEF_S)
+
+
+def _all_lose_power(pace: Pace) -> Iterator[FaultStep]:
+    yield FaultStep(fault="power-cut", target="all", at_s=0, for_s=BRIEF_S)
+
+
+def _primary_lost(pace: Pace, at_s: float = 0, primary: str = "last-primary") -> Iterator[FaultStep]:
+    """Yield the loss of the primary. Its machine returns blank, once a successor acknowledges writes.
+
+    Other faults should heal at `_after_loss_s`. The operator comes after that.
+    """
+    yield FaultStep(fault="power-cut", otherwise="kill", target=primary, at_s=at_s, for_s=LAG_S, bind="lost")
+    yield FaultStep(
+        fault="disk-loss",
+        target="$lost",
+        at_s=at_s + BEAT_S,
+        for_s=LAG_S - 2 * BEAT_S,
+        until=Condition.ACKNOWLEDGED,
+    )
+    if pace.manual:
+        yield FaultStep(
+            fault=PROMOTE,
+            target=MOST_ADVANCED,
+            at_s=_after_loss_s(at_s) + 2 * BEAT_S,
+            when=Condition.REPLICAS_RECOVERED,
+            wait_s=pace.start_s,
+        )
+
+
+def _after_loss_s(at_s: float) -> float:
+    return at_s + 2 * BEAT_S
+
+
+def _primary_cut_off(pace: Pace) -> Iterator[FaultStep]:
+    end_s = _after_loss_s(pace.beyond_s)
+    options = {"shape": "primary-isolated"}
+    yield FaultStep(fault="partition", target="primary", at_s=0, for_s=end_s, bind="cut", options=options)
+    yield from _primary_lost(pace, pace.beyond_s, "$cut")
+
+
+def _replicas_down(pace: Pace) -> Iterator[FaultStep]:
+    yield FaultStep(fault="kill", target="replicas", at_s=0, for_s=_after_loss_s(pace.beyond_s))
+    yield from _primary_lost(pace, pace.beyond_s)
+
+
+def _replica_lags(pace: Pace) -> Iterator[FaultStep]:
+    target = "spare" if pace.contract.members and pace.spare else "replica"
+    yield FaultStep(fault="partition", target=target, at_s=0, for_s=_after_loss_s(LAG_S), options=_ISOLATED)
+    yield from _primary_lost(pace, LAG_S)
+
+
+def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
+    slow_s, cut_s = BRIEF_S, 2 * BRIEF_S
+    end_s = _after_loss_s(cut_s + 2 * BEAT_S)
+    if pace.spare:
+        yield FaultStep(fault="partition", target="spare", at_s=0, for_s=end_s, options=_ISOLATED)
+    if pace.contract.copies > 1:
+        yield FaultStep(
+            fault="slow-disk",
+            target="needed",
+            at_s=slow_s,
+            for_s=cut_s + BEAT_S - slow_s,
+            bind="slow",
+            options={"delay_ms": PENDING_MS},
+        )
+        yield FaultStep(fault="power-cut", target="$slow", at_s=cut_s, for_s=end_s - cut_s)
+    yield from _primary_lost(pace, cut_s + 2 * BEAT_S)
+
+
+def _primary_paused(pace: Pace) -> Iterator[FaultStep]:
+    for_s, until = (pace.beyond_s, None) if pace.manual else (LAG_S, Condition.ACKNOWLEDGED)
+    yield FaultStep(fault="pause", target="primary", at_s=0, for_s=for_s, until=until)
+
+
+def _logs_diverge(pace: Pace) -> Iterator[FaultStep]:
+    options = {"shape": "primary-isolated"}
+    for_s, until = (pace.beyond_s, None) if pace.manual else (2 * LAG_S, Condition.NEW_PRIMARY)
+    yield FaultStep(fault="partition", target="primary", at_s=0, for_s=for_s, until=until, options=options)
+    if not pace.manual:
+        when = Condition.NEW_PRIMARY
+        yield FaultStep(fault="kill", target="primary", at_s=LAG_S, for_s=BRIEF_S, when=when, optional=True)
+
+
+def _flush_fails(pace: Pace) -> Iterator[FaultStep]:
+    yield FaultStep(fault="flush-error", target="primary", at_s=0, for_s=LAG_S + BEAT_S, bind="failed")
+    yield FaultStep(fault="power-cut", target="$failed", at_s=LAG_S, for_s=BRIEF_S)
+
+
+def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
+    yield FaultStep(fault="disk-full", target="primary", at_s=0, for_s=pace.calm_s + BEAT_S, bind="full")
+    yield FaultStep(fault="kill", target="$full", at_s=pace.calm_s, for_s=BRIEF_S, optional=True)
+
+
+FAILURES: Mapping[str, Failure] = {
+    NONE: Failure(what="nothing fails", asks="the control", steps=_nothing),
+    "primary-restarts": Failure(
+        what="the primary is killed, and restarts", asks="is its log replayed?", steps=_primary_restarts
+    ),
+    "all-lose-power": Failure(
+        what="all nodes lose power at once", asks="was anything flushed?", steps=_all_lose_power
+    ),
+    "primary-lost": Failure(
+        what="the primary's disk is lost",
+        asks="was there another copy?",
+        steps=_primary_lost,
+        nodes=2,
+        failover=True,
+    ),
+    "primary-cut-off": Failure(
+        what="the primary is cut off beyond its time-outs, then lost",
+        asks="does it go on alone?",
+        steps=_primary_cut_off,
+        nodes=2,
+        failover=True,
+    ),
+    "replicas-down": Failure(
+        what="all replicas are down beyond the primary's time-outs, then the primary is lost, and they return",
+        asks="does it go on alone when its connections close?",
+        steps=_replicas_down,
+        nodes=2,
+        failover=True,
+    ),
+    "replica-lags": Failure(
+        what="one replica lags, and the primary is lost",
+        asks="is the right one promoted?",
+        steps=_replica_lags,
+        nodes=3,
+        failover=True,
+    ),
+    "flush-pending": Failure(
+        what="the replicas that the mode can spare are cut off, the others lose power with a flush pending, "
+        "the primary is lost, and they return",
+        asks="was their copy on disk, and does it survive their restart?",
+        steps=_flush_pending,
+        nodes=2,
+        failover=True,
+    ),
+    "primary-paused": Failure(
+        what="the primary is paused beyond its lease, and wakes", asks="is it fenced?", steps=_primary_paused
+    ),
+    "logs-diverge": Failure(
+        what="the primary is cut off, its successor is killed and restarts, a node leads in a new epoch, "
+        "and the cut heals",
+        asks="is a divergent log cut rightly?",
+        steps=_logs_diverge,
+        nodes=2,
+    ),
+    "flush-fails": Failure(
+        what="a flush fails on the primary, then its power is cut",
+        asks="is the error swallowed?",
+        steps=_flush_fails,
+    ),
+    "disk-fills": Failure(
+        what="the primary's disk fills up, then it restarts",
+        asks="is a short write acknowledged?",
+        steps=_disk_fills,
+    ),
+}
+"""The default columns of the matrix, by name."""

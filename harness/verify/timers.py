@@ -1,0 +1,61 @@
+"""Fits a system's timers to the length of a run, so that a failure can outlast them."""
+
+from collections.abc import Iterator, Sequence
+
+from harness.api.system import HasTimers, Timer
+from harness.scenario import assembly, overrides, scenario_file
+from harness.scenario.scenario import Scenario
+from harness.text import plural
+
+LONGEST_S = 60.0
+"""A longer timer is shortened."""
+
+NEVER_S = 86_400.0
+"""A longer timer counts as never."""
+
+ASSUMED_S = 2.0
+"""The longest timer of a system that does not list its timers."""
+
+SHORT_S = 10.0
+"""A timer is shortened to this, or to three times the longest timer that stays, which may have to fit into it."""
+
+
+def shorten(cluster: Scenario) -> Scenario:
+    """Return the scenario with its long timers shortened. Raises ScenarioError if the system refuses that."""
+    changes = [
+        overrides.of_option(
+            f"the shortened {timer.name}", f"settings.{timer.name}", round(to_s / timer.unit_s)
+        )
+        for timer, to_s in _to_shorten(_timers(cluster))
+        if timer.unit_s
+    ]
+    return scenario_file.parse(scenario_file.dump(cluster), cluster.name, changes) if changes else cluster
+
+
+def longest_s(cluster: Scenario) -> float:
+    """Return the longest timer that does not count as never."""
+    if not isinstance(system := assembly.system(cluster), HasTimers):
+        return ASSUMED_S
+    return max((timer.seconds for timer in system.timers if timer.seconds <= NEVER_S), default=0.0)
+
+
+def describe(cluster: Scenario) -> Iterator[str]:
+    """Yield a sentence for each timer that the failures do not wait for as it is."""
+    timers = _timers(cluster)
+    for timer, to_s in _to_shorten(timers):
+        yield f"{timer.name} is {timer.seconds:g} s. The failures ran with {to_s:g} s, so that they outlast it."
+    for timer in timers:
+        if timer.seconds > NEVER_S:
+            days = plural(round(timer.seconds / NEVER_S), "day")
+            yield f"{timer.name} is {days}, which counts as never. No failure waited for it."
+
+
+def _timers(cluster: Scenario) -> Sequence[Timer]:
+    system = assembly.system(cluster)
+    return system.timers if isinstance(system, HasTimers) else ()
+
+
+def _to_shorten(timers: Sequence[Timer]) -> list[tuple[Timer, float]]:
+    staying_s = max((each.seconds for each in timers if each.seconds <= LONGEST_S), default=0.0)
+    to_s = min(LONGEST_S, max(SHORT_S, 3 * staying_s))
+    return [(each, to_s) for each in timers if each.unit_s and LONGEST_S < each.seconds <= NEVER_S]

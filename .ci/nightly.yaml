@@ -1,9 +1,10 @@
-# Acked's own night: the textbook cases, with real processes and in simulation, and drawn faults.
+# Acked's own night: the failures, the textbook cases with real processes and in simulation, and drawn faults.
 name: acked
 budget: 60m
 jobs: 2
 keep: {size: 300M}
 matrix:
+  - {failures: all, machines: [local], seeds: {fixed: [], new: 1}}
   - {scenarios: [textbook], machines: [local], share: 3}
   - {scenarios: [textbook], machines: [sim], seeds: {fixed: [1, 2, 3], new: 20}}
   - {drawn: all, machines: [local], seeds: {fixed: []}, share: 10}

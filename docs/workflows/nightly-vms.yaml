@@ -4,7 +4,7 @@ budget: 1h
 run_limit: 15m
 keep: {size: 300M}
 matrix:
-  - faults: [failover, partition, kill:primary, power-cut:all, disk-loss:primary, flush-error]
+  - failures: all
     systems: [reference]
     modes: [async, semi_sync, sync]
     machines: [vagrant]

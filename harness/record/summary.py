@@ -8,7 +8,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
+from harness.api.episode import Effect
 from harness.api.machine import Death
+from harness.api.runbook import struck
 from harness.api.system import ServerOrigin
 from harness.record.causes import RootCause
 from harness.record.result import FaultTally, Latency, Outage, Rpo, RunResult
@@ -71,8 +73,8 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     """The output of `acked run --json`, and a run in the result of a batch.
 
     Most fields come from `RunResult`, and `seconds` is the total duration. Only the runs of a batch have a
-    `title`, which is the same on all kinds of machines. Only those of the matrix have a `fault` and a `variant`.
-    A run is `flaky` if it held only after a `first_try` without a verdict.
+    `title`, which is the same on all kinds of machines. Only those of the matrix have a `fault`, which names
+    their failure or their single fault. A run is `flaky` if it held only after a `first_try` without a verdict.
     """
 
     name: str
@@ -129,7 +131,9 @@ def summarise(result: RunResult, *, folder: Path | None) -> RunSummary:
     fields = {name: getattr(result, name) for name in shared}
     fields.update(checks=tuple(checks), seconds=round(sum(result.seconds.values()), 3))
     causes = tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes)
-    fields.update(headline=result.headline, causes=causes)
+    broken = struck(result.episodes, [Effect.DISK_FAILED])  # a server is right to stop there
+    deaths = tuple(death for death in result.deaths if death.node not in broken or death.status < 0)
+    fields.update(headline=result.headline, causes=causes, deaths=deaths)
     place = None if folder is None else str(folder)
     return RunSummary(folder=place, **fields)
 

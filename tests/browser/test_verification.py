@@ -46,7 +46,7 @@ def folder(tmp_path_factory):
     home = tmp_path_factory.mktemp("verify")
     for name, text in SCENARIOS.items():
         (home / f"{name}.yaml").write_text(f"name: {name}\n{COMMON}{text}")
-    options = ("--machines=sim", "--mode=async", "--mode=sync", "--fault=none", "--time-limit=1")
+    options = ("--machines=sim", "--mode=async", "--mode=sync", "--failure=none", "--time-limit=1")
     return Path(acked("verify", "lossy.yaml", "doubtful.yaml", *options, cwd=home)["folder"])
 
 

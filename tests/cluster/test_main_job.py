@@ -1,4 +1,4 @@
-"""The main job as a user runs it: every mode against every fault, and the textbook cases, on real processes."""
+"""The main job as a user runs it: every mode against every failure, and the textbook cases, on real processes."""
 
 import json
 import os
@@ -8,14 +8,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from effort import LONG, size
+from effort import LONG, sample, size
+
+from harness.verify.failures import FAILURES
 
 pytestmark = [pytest.mark.cluster, pytest.mark.root]
 
 MODES = size(
     {"async", "semi_sync", "sync"}, {"async", "semi_sync", "semi_sync_memory", "sync", "quorum", "hybrid"}
 )
-FAULTS = size({"failover"}, {"none", "partition", "kill", "pause", "power-cut", "disk-loss", "failover"})
+COLUMNS = size({"primary-cut-off"}, {*FAILURES, "partition", "kill", "pause", "power-cut", "disk-loss"})
 LOSING = {
     "01-async-failover",
     "04-sync-degraded-loss",
@@ -30,7 +32,7 @@ CASES = size({"07-memory-power-cut", "08-hybrid-third-site"}, LOSING)
 
 SAMPLE = [
     f"--{what}={name}"
-    for what, names in (("mode", MODES), ("fault", FAULTS), ("case", CASES))
+    for what, names in (("mode", MODES), ("failure", COLUMNS), ("case", CASES))
     for name in sorted(names)
 ]
 
@@ -39,7 +41,7 @@ def verify(folder: Path, *options: str) -> tuple[int, dict[str, Any]]:
     done = subprocess.run(
         [sys.executable, "-m", "harness", "verify", "--json", "--results", str(folder), *options],
         capture_output=True,
-        timeout=1200,
+        timeout=size(1200, 3600),
         check=False,
     )
     print(done.stderr.decode())
@@ -49,15 +51,17 @@ def verify(folder: Path, *options: str) -> tuple[int, dict[str, Any]]:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="power cuts need root: loop mounts")
 def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path) -> None:
-    status, result = verify(tmp_path, *size(SAMPLE, []))
+    status, result = verify(tmp_path, *size(SAMPLE, ["--full"]))
     cells = [cell["example"] for cell in result["cells"]]
     unlike = [cell for cell in cells if cell["verdict"] != "holds"]
     assert not unlike, unlike
     assert status == 0
     matrix = [cell for cell in cells if cell["fault"] is not None]
-    assert {(cell["mode"], cell["fault"]) for cell in matrix} == {(m, f) for m in MODES for f in FAULTS}
+    assert {(cell["mode"], cell["fault"]) for cell in matrix} == {(m, f) for m in MODES for f in COLUMNS}
     assert all(cell["acknowledged"] > 50 for cell in matrix)
-    assert all(cell["failovers"] for cell in matrix if cell["fault"] == "failover")
+    assert all(cell["failovers"] for cell in matrix if cell["fault"] == "primary-cut-off")
+    losing = {cell["mode"] for cell in matrix if cell["fault"] == "primary-cut-off" and cell["lost"]}
+    assert losing == {"async"}
     textbook = {cell["name"]: cell for cell in cells if cell["name"][0].isdigit()}
     assert textbook.keys() >= CASES
     for name, cell in textbook.items():
@@ -71,9 +75,20 @@ def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path)
     assert any("× the round trip" in value["detail"] for value in latencies) is LONG
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="PostgreSQL needs its own user, and power cuts need loop mounts")
+@pytest.mark.parametrize("seed", sample(range(1, 6), [1]))
+def test_postgresql_loses_writes_with_a_flush_pending_only_under_remote_write(tmp_path: Path, seed: int) -> None:
+    modes = ("--mode=semi_sync_memory", "--mode=semi_sync")
+    status, result = verify(tmp_path, "--system=postgresql", "--failure=flush-pending", *modes, f"--seed={seed}")
+    remote_write, on = (cell["example"] for cell in result["cells"])
+    assert status == 0, result["headline"]
+    assert remote_write["lost"] == remote_write["permitted"] > 0
+    assert (on["lost"], on["failovers"]) == (0, 1)
+
+
 def test_the_harness_can_say_no(tmp_path: Path) -> None:
     """A user who expects no loss at all, of a mode that may lose, gets the story of a lost write."""
-    status, result = verify(tmp_path, "--mode", "async", "--fault", "partition", "--expect-no-loss")
+    status, result = verify(tmp_path, "--mode", "async", "--failure", "primary-cut-off", "--expect-no-loss")
     assert status == 1
     assert result["verdict"] == "violated"
     assert sum(cell["example"]["lost"] for cell in result["cells"]) > 0

@@ -82,8 +82,8 @@ def test_a_verification_without_a_failover_does_not_certify_it(tmp_path: Path) -
     verify = [sys.executable, "-m", "harness", "verify", "--system", system, "--mode", "async", "--json"]
     verify += ["--expect-no-loss", "--results", str(tmp_path)]
     verdicts = {}
-    for fault in ("kill", "failover"):
-        done = subprocess.run([*verify, "--fault", fault], capture_output=True, timeout=300, check=False)
+    for failure in ("none", "primary-cut-off"):
+        done = subprocess.run([*verify, "--failure", failure], capture_output=True, timeout=300, check=False)
         told = json.loads(done.stdout)
-        verdicts[fault] = told["verdict"], [cell["example"]["failovers"] for cell in told["cells"]]
-    assert verdicts == {"kill": ("inconclusive", [0]), "failover": ("violated", [1, 1])}
+        verdicts[failure] = told["verdict"], [cell["example"]["failovers"] for cell in told["cells"]]
+    assert verdicts == {"none": ("inconclusive", [0]), "primary-cut-off": ("violated", [1])}

@@ -34,7 +34,7 @@ LINES = {
     "run runs/latest --shrink": 1,
     "check large.edn --jobs 2 --checker statistics": 0,
     "fuzz --seeds 1 --jobs 1 --mode async": 0,
-    "verify --machines sim --mode async --fault kill --time-limit 1": 0,
+    "verify --machines sim --mode async --fault kill:primary --time-limit 1": 0,
     "nightly plan.yaml --night 1": 1,
     "nightly plan.yaml --night 2": 1,
     "system new mine": 0,

@@ -52,7 +52,7 @@ def acked(cluster: Any, folder: Path, *args: str) -> dict[str, Any]:
 
 
 def test_the_runs_of_a_verification_come_back_with_their_pages(cluster: Any, tmp_path: Path) -> None:
-    options = ("--machines", "sim", "--mode", "quorum", "--fault", "none", "--time-limit", "2")
+    options = ("--machines", "sim", "--mode", "quorum", "--failure", "none", "--time-limit", "2")
     told = acked(cluster, tmp_path, "verify", *options)
     assert told["verdict"] == "holds", told["headline"]
     run = Path(told["folder"], told["cells"][0]["example"]["folder"])

@@ -18,8 +18,9 @@ from harness import files, plugins
 from harness.api.checker import CheckResult
 from harness.api.system import SystemConfig
 from harness.batch.attempts import Attempts
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import ListedRuns
 from harness.cli import batches, command_line, commands
+from harness.cli.commands import verify
 from harness.cli.display import Display
 from harness.errors import AckedError, FolderError, HarnessError, KilledError, MissingError, UsageError
 from harness.record.batch_result import CellResult, CellState
@@ -30,7 +31,7 @@ from harness.report import batch_reports, batch_text, html
 from harness.run import running
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
-from harness.verify import matrix, verification
+from harness.verify import matrix
 
 pytestmark = pytest.mark.slow
 
@@ -138,7 +139,8 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
         (["run", "s.yaml", "--machines", "sim"], "acked: --machines sim: machines: no kind of machines is"),
         (["run", "s.yaml", "--system", "mysql"], "acked: --system mysql: system: no system is called 'mysql'"),
         (["verify", "--mode", "semisync"], "acked: --mode semisync: unknown mode; did you mean 'semi_sync'?"),
-        (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: none, partition, kill"),
+        (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: partition, kill"),
+        (["verify", "--failure", "primary-lots"], "--failure primary-lots: unknown failure; did you mean 'primary-lost'?"),
         (["verify", "--case", "nothing"], "acked: --case nothing: unknown case"),
         (["verify", "--machines", "sim"], "acked: --machines sim: no kind of machines is called 'sim' (installed"),
         (["verify", "--time-limit", "5s"], "'5s' is not a valid float"),
@@ -148,11 +150,12 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
         (["list", "modes", "semi-sync"], "did you mean 'semi_sync'?"),
         (["list", "checkers", "bnak"], "did you mean 'bank'?"),
         (["verify", "--set", "mode=sync"], "--set mode=sync: the matrix chooses that itself"),
+        (["verify", "--set", "faults.0.at_s=1"], "--set faults.0.at_s=1: the matrix chooses that itself"),
         (["verify", "--fault", "kill", "--set", "time_limt_s=1"], "did you mean 'time_limit_s'?"),
         (["verify", "--budget", "0s"], "the budget must be more than 0"),
         (["run", "s.yaml", "--times", "2", "--repeat", "2"], "choose one"),
         (["run", "s.yaml", "s.yaml"], "two runs would be called s"),
-        (["verify", "--nodes", "2"], "2 is not in the range 3<=x<=99"),
+        (["verify", "--nodes", "0"], "0 is not in the range 1<=x<=99"),
         (["check", "gone"], "acked: gone: there is no such run folder\n"),
         (["report", "."], "it has neither results.json nor batch.json"),
     ],
@@ -461,17 +464,18 @@ def test_a_verification_tells_every_cell(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     behave(monkeypatch, {})
-    code, out, err = acked("verify", "--mode", "async", "--mode", "async", "--json")
+    failures = ("--failure=none", "--failure=primary-lost", "--failure=none")
+    others = ("--fault=kill:all", "--case=textbook-tail")
+    code, out, err = acked("verify", "--mode", "async", "--mode", "async", *failures, *others, "--json")
     assert code == 0
     told = json.loads(out)
     assert told["verdict"] == "holds"
     assert [cell["name"] for cell in told["cells"]] == [
-        "async-none", "async-partition", "async-kill", "async-pause", "async-power-cut", "async-disk-loss",
-        "async-failover-all-cut-off", "async-failover-one-cut-off", "textbook-tail",
+        "async-none", "async-primary-lost", "async-kill-all", "textbook-tail",
     ]  # fmt: skip
-    assert "[9/9] " in err
-    assert "async × no fault: holds, 812 acknowledged, 0 lost, 0 failovers" in err
-    assert "async: no failover counted; no node took over: see async-failover-all-cut-off, " in err
+    assert "[4/4] " in err
+    assert "async × none: holds, 812 acknowledged, 0 lost, 0 failovers" in err
+    assert "async: no failover counted; no node took over: see async-primary-lost" in err
     assert told["failovers"] == 0 and list(told["without_failover"]) == ["async"]
     folder = tmp_path / "runs" / "latest"
     assert sorted(path.name for path in folder.iterdir()) == [
@@ -493,8 +497,8 @@ def test_a_verification_tells_every_cell(
         ("doubtful", ["--fail-on", "error"], (0, "INCONCLUSIVE")),
         ("starved-once", [], (0, "flaky")),
         ("starved-once", ["--fail-on", "flaky"], (2, "flaky")),
-        ("skipped", [], (2, "INCONCLUSIVE: 1 of 2 kept its promise; 1 was skipped: async-kill")),
-        ("skipped", ["--allow-skipped"], (0, "HOLDS: 1 of 2 kept its promise; 1 was skipped: async-kill")),
+        ("skipped", [], (2, "INCONCLUSIVE: 1 of 2 kept its promise; 1 was skipped: async-primary-lost")),
+        ("skipped", ["--allow-skipped"], (0, "HOLDS: 1 of 2 kept its promise; 1 was skipped: async-primary-lost")),
     ],
 )
 def test_the_exit_code_of_a_verification_is_its_worst_verdict(
@@ -505,8 +509,8 @@ def test_the_exit_code_of_a_verification_is_its_worst_verdict(
     expected: tuple[int, str],
 ) -> None:
     code, told = expected
-    behave(monkeypatch, {"async-kill": behaviour})
-    found, out, _ = acked("verify", "--mode", "async", "--fault", "kill", "--fault", "none", *options)
+    behave(monkeypatch, {"async-primary-lost": behaviour})
+    found, out, _ = acked("verify", "--mode=async", "--failure=primary-lost", "--failure=none", *options)
     assert found == code
     assert told in out
     assert "report: " in out
@@ -516,8 +520,8 @@ def test_the_exit_code_of_a_verification_is_its_worst_verdict(
 def test_a_verification_in_which_nothing_held_never_passes(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, behaviour: str, code: int
 ) -> None:
-    behave(monkeypatch, {"async-kill": behaviour})
-    assert acked("verify", "--mode", "async", "--fault", "kill", "--fail-on", "violated")[0] == code
+    behave(monkeypatch, {"async-none": behaviour})
+    assert acked("verify", "--mode", "async", "--failure", "none", "--fail-on", "violated")[0] == code
 
 
 def test_a_table_says_what_was_tried_on_a_narrow_terminal_too(
@@ -564,15 +568,22 @@ def test_the_same_seed_gives_the_same_cells(
     behave(monkeypatch, {})
     written = []
     for seed in ("5", "5", "6"):
-        acked("verify", "--mode", "sync", "--seed", seed)
+        acked("verify", "--mode", "sync", "--failure", "primary-lost", "--fault", "kill:all", "--seed", seed)
         cells = tmp_path / "runs" / "latest" / "cells"
         written.append({path.name: path.read_text() for path in cells.glob("*.yaml")})
     assert written[0] == written[1] != written[2]
 
 
+def test_the_answer_comes_before_the_table(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
+    behave(monkeypatch, {})
+    out = acked("verify", "--mode=async", "--failure=none", "--failure=primary-lost")[1]
+    lines = [line.strip() for line in out.splitlines() if line.strip() and not line.startswith("[")]
+    assert lines[1:3] == [batch_text.ANSWER, "async loses no acknowledged write in 1 failure."]
+
+
 def test_a_change_reaches_every_cell(acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     behave(monkeypatch, {})
-    args = ("--mode", "async", "--fault", "kill", "--case", "textbook-tail", "--set", "recovery_s=77")
+    args = ("--mode", "async", "--failure", "none", "--case", "textbook-tail", "--set", "recovery_s=77")
     assert acked("verify", *args)[0] == 0
     assert ["recovery_s: 77" in path.read_text() for path in tmp_path.glob("runs/latest/cells/*.yaml")] == [
         True
@@ -580,10 +591,8 @@ def test_a_change_reaches_every_cell(acked: Acked, monkeypatch: pytest.MonkeyPat
 
 
 def test_without_a_terminal_the_summary_fits_a_screen(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
-    def plan_runs(*_: object) -> list[PlannedRun]:
-        return [fake_batch.planned(f"run-{number}", skipped=f"reason {number}") for number in range(60)]
-
-    monkeypatch.setattr(verification, "plan_runs", plan_runs)
+    runs = [fake_batch.planned(f"run-{number}", skipped=f"reason {number}") for number in range(60)]
+    monkeypatch.setattr(verify, "Verification", lambda *_: ListedRuns(runs))
     lines = acked("verify")[1].splitlines()
     assert [line.startswith("[") for line in lines[1:62]] == [True] * 60 + [False]
     assert len(lines[61:]) <= 24 and "  … and 56 more lines in the report" in lines
@@ -597,8 +606,8 @@ def test_a_batch_whose_reports_can_not_be_written_is_never_forgiven(
 
     monkeypatch.setattr(batch_reports, "write", fail)
     for behaviour, code in (("holds", 3), ("violated", 1)):
-        behave(monkeypatch, {"async-kill": behaviour})
-        assert acked("verify", "--mode", "async", "--fault", "kill", "--fail-on", "violated")[0] == code
+        behave(monkeypatch, {"async-none": behaviour})
+        assert acked("verify", "--mode", "async", "--failure", "none", "--fail-on", "violated")[0] == code
 
 
 def test_help_imports_nothing_slow() -> None:

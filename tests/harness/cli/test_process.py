@@ -45,7 +45,7 @@ with test_cli.pytest.MonkeyPatch.context() as patch:
 END = "    __main__.main()\n"
 
 PASS = ["run", "s.yaml", "--json"]
-VERIFY = ["verify", "--mode", "async", "--fault", "none", "--json"]
+VERIFY = ["verify", "--mode", "async", "--failure", "none", "--json"]
 NOT_WRITTEN = "acked: standard output can't be written: No space left on device\n"
 
 

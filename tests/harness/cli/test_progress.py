@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from harness.cli.display import Display
 from harness.cli.progress import BatchProgress
+from harness.record.result import FaultTally
 from harness.verdict import Verdict
 
 
@@ -22,11 +23,12 @@ def end(
     verdict: Verdict = Verdict.HOLDS,
     *,
     fault: str | None = "kill",
+    variant: str = "primary",
     seconds: float = 6.12,
     **fields: Any,
 ) -> None:
     run = entry("async-kill", verdict, **{"acknowledged": 812, "looked_for": 812, "lost": 0, **fields})
-    shown.ended(planned("async-kill", fault=fault, variant="primary"), replace(run, seconds=seconds), 0.0)
+    shown.ended(planned("async-kill", fault=fault, variant=variant), replace(run, seconds=seconds), 0.0)
 
 
 def test_a_line_for_each_run(capsys: pytest.CaptureFixture[str]) -> None:
@@ -34,15 +36,17 @@ def test_a_line_for_each_run(capsys: pytest.CaptureFixture[str]) -> None:
         end(progress(12, runs=11), *verdict, **fields)
         return capsys.readouterr().out
 
-    assert line() == "[12/12] async × kill (primary): holds, 812 acknowledged, 0 lost, 0 failovers, 6.1 s\n"
-    assert line(fault="none").startswith("[12/12] async × no fault: holds, ")
-    assert line(fault=None).startswith("[12/12] async-kill: holds, ")
+    figures = "holds, 812 acknowledged, 0 lost, 0 failovers"
+    assert line() == f"[12/12] async × kill (primary): {figures}, writes went on, 6.1 s\n"
+    assert line(fault="none", variant="").startswith("[12/12] async × none: holds, ")
+    assert "writes went on, without power-cut, 6.1 s" in line(faults=FaultTally(skipped=("power-cut",)))
+    assert line(fault=None) == f"[12/12] async-kill: {figures}, 6.1 s\n"
     lost = line(Verdict.VIOLATED, lost=3, permitted=1, forbidden=2)
-    assert "violated, 812 acknowledged, 3 lost (1 permitted, 2 forbidden), 0 failovers, 6.1 s" in lost
+    assert "violated, 812 acknowledged, 3 lost (1 permitted, 2 forbidden), 0 failovers" in lost
     part = line(looked_for=500, lost=3, permitted=1, forbidden=0)
     assert "3 lost of 500 that were looked for (1 permitted, 0 forbidden, 2 unproved)" in part
     unread = line(Verdict.INCONCLUSIVE, looked_for=0, lost=None)
-    assert "812 acknowledged, losses not looked for, 0 failovers, 6.1 s" in unread
+    assert "812 acknowledged, losses not looked for, 0 failovers" in unread
     assert line(Verdict.INCONCLUSIVE, skipped="no root").endswith("(primary): skipped: no root\n")
     assert line(Verdict.ERROR, error="boom").endswith("(primary): error: boom\n")
 

@@ -26,6 +26,7 @@ def doubts(
     *episodes: Episode,
     acknowledged: int = 5,
     planned: int | None = None,
+    optional: tuple[int, ...] = (),
     drawn: bool = False,
     recovery_expected: bool = True,
 ) -> list[str]:
@@ -34,6 +35,7 @@ def doubts(
         episodes,
         acknowledged=acknowledged,
         planned=len(episodes) if planned is None else planned,
+        optional=optional,
         drawn=drawn,
         recovery_expected=recovery_expected,
     )
@@ -103,6 +105,20 @@ def test_a_drawn_fault_that_found_nothing_to_bite_is_no_doubt_if_another_one_bit
     assert result.summary == "7 writes of clients, 1 fault with evidence, 2 idle"
     assert doubts(WENT, IDLE, NEVER, drawn=True) == [
         "no fault had any effect while the clients ran | nothing ran there | nothing ran there"
+    ]
+
+
+def test_an_optional_step_may_be_idle_only_if_another_step_had_an_effect() -> None:
+    assert doubts(WENT, EPISODE, replace(IDLE, id=1), replace(NEVER, id=2), optional=(1, 2)) == []
+    assert doubts(WENT, NEVER, optional=(0,)) == [
+        "no fault had any effect while the clients ran | nothing ran there"
+    ]
+
+
+def test_an_optional_step_excuses_neither_another_step_nor_its_own_lack_of_evidence() -> None:
+    assert doubts(WENT, EPISODE, replace(IDLE, id=1), optional=(0,)) != []
+    assert doubts(WENT, EPISODE, replace(EPISODE, id=1, injected=(UNSEEN,)), optional=(1,)) == [
+        "nothing shows that kill on n1, n2 acted | 412 packets"
     ]
 
 

@@ -6,7 +6,9 @@ import pytest
 from harness.batch import known
 from harness.errors import UsageError
 from harness.nights import plan_file
-from harness.verify import availability, matrix, verification
+from harness.verify import availability, matrix
+from harness.verify.failures import FAILURES
+from harness.verify.verification import Verification
 
 
 @pytest.fixture
@@ -30,28 +32,38 @@ def test_the_matrix_has_every_combination_that_is_not_excluded(load):
     assert {each.scenario.rate for each in plan.cells} == {7}
 
 
-def test_faults_give_the_cells_of_the_matrix_in_every_mode_and_variant(load):
-    faults = ("none", "partition", "power-cut:all", "failover")
+@pytest.mark.parametrize(
+    ("key", "names", "one"),
+    [
+        ("faults", ("partition", "power-cut:all"), "power-cut-all"),
+        ("failures", ("none", "primary-cut-off"), "primary-cut-off"),
+    ],
+)
+def test_faults_and_failures_give_the_cells_of_the_matrix_in_every_mode(load, key, names, one):
     plan = load(
-        f"}}\n- {{faults: [{', '.join(faults)}], machines: sim, set: {{time_limit_s: 12, nodes: 5}}, rotate: true"
+        f"}}\n- {{{key}: [{', '.join(names)}], machines: sim, set: {{time_limit_s: 12, nodes: 5}}, rotate: true"
     )
     own, *cells = plan.cells
-    same = matrix.Plan(faults=faults, full=True, machines=("sim",), time_limit_s=12, nodes=5)
+    same = matrix.Plan(**{key: names}, machines=("sim",), time_limit_s=12, nodes=5)
     assert {each.scenario.name: each.scenario for each in cells} == {
-        each.name: each.scenario for each in verification.plan_runs(same)
+        each.name: each.scenario for each in Verification(same).runs
     }
-    assert "power-cut-all.reference.hybrid.sim" in [each.name for each in cells]
+    assert f"{one}.reference.hybrid.sim" in [each.name for each in cells]
     assert (own.cell.rotation, {each.cell.rotation for each in cells}) == (None, {2})
 
 
-def test_the_cells_of_faults_follow_set_systems_and_exclude(load):
+def test_all_stands_for_every_failure(load):
+    _, *cells = load("}\n- {failures: all, modes: sync").cells
+    assert [each.name for each in cells] == [f"{name}.reference.sync.local" for name in FAILURES]
+
+
+def test_the_cells_of_failures_follow_set_systems_and_exclude(load):
     _, automatic, manual = load(
-        "}\n- {faults: failover, set: {mode: sync, workload.rate: 7, faults.0.at_s: 0.1}, exclude: '*-one-*',"
+        "}\n- {failures: [none, primary-lost], set: {mode: sync, workload.rate: 7}, exclude: 'none.*',"
         "systems: [reference, {name: manual, settings: {failover: manual}}]"
     ).cells
-    assert manual.name == "failover-all-cut-off.manual.sync.local"
-    assert [each.scenario.faults[-1].fault for each in (automatic, manual)] == ["power-cut", "promote"]
-    assert (manual.scenario.rate, manual.scenario.faults[0].at_s) == (7, 0.1)
+    assert (manual.name, manual.scenario.rate) == ("primary-lost.manual.sync.local", 7)
+    assert [each.scenario.faults[-1].fault for each in (automatic, manual)] == ["disk-loss", "promote"]
 
 
 def test_each_seed_of_a_drawn_cell_draws_its_own_faults_within_the_entry(load):
@@ -123,10 +135,17 @@ def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, t
         ("}\n- {faults: kill:x", "budget: 1h", "plan.yaml:4:.*unknown variant of kill; allowed: primary"),
         ("}\n- {faults: kil", "budget: 1h", "plan.yaml:4:.*did you mean 'kill'"),
         ("}\n- {faults: kill, set: {nodes: x}", "budget: 1h", "plan.yaml:4:.*nodes"),
+        ("}\n- {faults: primary-lost", "budget: 1h", "plan.yaml:4:.*a failure, not a single fault"),
+        ("}\n- {failures: primary-lots", "budget: 1h", "plan.yaml:4:.*did you mean 'primary-lost'"),
+        (
+            "}\n- {failures: replica-lags, modes: async, set: {nodes: 2}",
+            "budget: 1h",
+            "plan.yaml:4:.*failures: replica-lags can't run: it takes 3 nodes",
+        ),
         ("drawn: all", "budget: 1h", "plan.yaml:3:.*matrix.0.drawn: an entry has `scenarios` or `drawn`"),
         ("}\n- {drawn: [kill, kil]", "budget: 1h", "plan.yaml:4:.*matrix.1.drawn.1: .*did you mean 'kill'"),
         ("}\n- {drawn: true, modes: [sync, async]", "budget: 1h", "plan.yaml:4:.*matrix.1.drawn.*allowed"),
-        ("}\n- {drawn: []", "budget: 1h", "plan.yaml:4:.*name `scenarios`, `faults`, `drawn` or `bugs`"),
+        ("}\n- {drawn: []", "budget: 1h", "plan.yaml:4:.*name `scenarios`, `failures`, `faults`, `drawn` or `bugs`"),
         ("}\n- {drawn: all, set: {seed: 3}", "budget: 1h", "plan.yaml:4:.*drawn: .*a search chooses that"),
         ("}\n- {drawn: all, set: {nodes: x}", "budget: 1h", "plan.yaml:4:.*nodes"),
         ("}\n- {drawn: all, systems: redis, machines: sim", "budget: 1h", "plan.yaml:4:.*redis"),

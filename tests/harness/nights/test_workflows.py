@@ -12,7 +12,10 @@ import pytest
 import yaml
 
 from harness.nights import plan_file
-from harness.verify import matrix
+from harness.scenario.planned_faults import in_matrix
+from harness.verify.failures import FAILURES
+from harness.verify.matrix import Plan
+from harness.verify.verification import Verification
 
 pytestmark = pytest.mark.slow
 
@@ -65,7 +68,7 @@ def test_a_ready_plan_is_valid(path):
 
 def test_our_plan_for_vms_has_every_mode_and_every_cell_of_the_matrix():
     cells = plan_file.load(ROOT / ".ci/nightly-vms.yaml").cells
-    every = matrix.cells(matrix.Plan(faults=tuple(matrix.columns()), full=True), ())
+    every = Verification(Plan(failures=tuple(FAILURES), faults=tuple(in_matrix()))).runs
     assert {each.scenario.name for each in cells} == {each.name for each in every}
     assert all(each.cell.rotation for each in cells)
 

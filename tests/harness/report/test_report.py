@@ -191,6 +191,7 @@ def verification(text: str = "plain") -> BatchResult:
     return replace(
         fake_batch.EMPTY, verdict=Verdict.VIOLATED, command=text, headline=text, about=text, cells=tuple(cells),
         findings=(finding,), gaps=(text, text), warnings=(text,), sections=sections, failed=text, folder=text,
+        answer=LossesByMode(sentences=(text,), failures={text: (text, text)}),
     )  # fmt: skip
 
 

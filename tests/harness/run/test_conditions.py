@@ -11,6 +11,7 @@ from harness.api.events import Applied, Elected
 from harness.history.operation import Outcome
 from harness.record.recording import Recording
 from harness.run import running
+from harness.scenario import scenario_file
 from harness.scenario.scenario import Condition, FaultStep, Scenario
 from harness.verdict import Verdict
 
@@ -66,6 +67,17 @@ def test_a_wait_for_an_acknowledgement_ends_at_its_bound_if_the_mode_blocks(
     assert (second.from_ns - first.injected_ns > 2 * SECOND) is blocks
     written = (op for op in recording.history if op.outcome is Outcome.OK and op.f == "append")
     assert any(first.injected_ns + SECOND // 10 <= op.return_ns <= second.from_ns for op in written) != blocks
+
+
+def test_an_optional_step_that_waits_in_vain_is_left_out_and_alone_it_shows_nothing(tmp_path: Path) -> None:
+    text = """
+    {name: x, mode: quorum, machines: sim, time_limit_s: 1, workload: {rate: 20},
+     faults: [{kill: {}, target: n2, at_s: 0.5, when: new-primary, wait_s: 1, optional: true}]}
+    """
+    scenario = scenario_file.parse(scenario_file.dump(scenario_file.parse(text, "x")), "x")
+    result = running.perform(Recording(tmp_path, scenario))
+    assert (result.verdict, result.faults.idle) == (Verdict.INCONCLUSIVE, ("kill",))
+    assert result.headline == "no fault had any effect while the clients ran"
 
 
 @pytest.mark.parametrize("condition", [Condition.CATCHING_UP, Condition.CAUGHT_UP])

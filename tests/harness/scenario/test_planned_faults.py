@@ -34,24 +34,24 @@ FAULTS = "as-kill = theirs:AsKill\nonly-named = theirs:OnlyNamed\nout-of-memory 
 
 SHOW = """\
 import json
-from harness.api.contract import Mode
 from harness.scenario import planned_faults
 from harness.search import crashes, fault_plans, fault_steps
 from harness.search.drawn_scenarios import Aim, scenario
 from harness.verify import matrix
 
-cells = matrix.cells(matrix.Plan(modes=(Mode.ASYNC,), faults=("as-kill", "out-of-memory")), [])
+columns = matrix.columns(matrix.Plan(faults=("as-kill:all", "out-of-memory")))
+usual = [column.title for column in matrix.columns(matrix.Plan(full=True))]
 print(json.dumps({
     "in search": list(planned_faults.in_search()),
     "in matrix": list(planned_faults.in_matrix()),
-    "unasked": [fault_steps.usual(), fault_steps.usual(["Clocks"]), matrix.usual()],
+    "unasked": [fault_steps.usual(), fault_steps.usual(["Clocks"]), usual],
     "first crashes": sorted({crashes.crash(seed, Aim()).faults[0].fault for seed in range(100)}),
     "drawn": [
         (step.fault, step.target, step.for_s)
         for seed in range(10)
         for step in scenario(seed, Aim(faults=("out-of-memory",), nodes=4)).faults
     ],
-    "cells": [(cell.name, cell.variant) for cell in cells],
+    "columns": [column.title for column in columns],
 }))
 """
 
@@ -80,15 +80,14 @@ def packages(tmp_path: Path) -> Path:
 
 
 def test_faults_of_others_are_drawn_and_get_a_column_when_they_are_asked_for(packages: Path) -> None:
-    alone = json.loads(run("-c", SHOW.replace('"out-of-memory"', '"kill"').replace('"as-kill"', '"pause"')))
+    alone = json.loads(run("-c", SHOW.replace('"out-of-memory"', '"kill"').replace("as-kill", "kill")))
     shown = json.loads(run("-c", SHOW, packages=packages))
     assert shown["in search"] == [*alone["in search"], "as-kill", "out-of-memory"]
     assert set(shown["in matrix"]) - set(alone["in matrix"]) == {"as-kill", "out-of-memory"}
     assert shown["unasked"] == alone["unasked"], "a seed stands for the same whatever is installed"
     assert shown["first crashes"] == alone["first crashes"] == ["kill", "power-cut"]
     assert ["out-of-memory", "n4", 0.7] in shown["drawn"]
-    assert [name for name, _ in shown["cells"]] == ["async-as-kill", "async-out-of-memory"]
-    assert shown["cells"][1][1] == "replica"
+    assert shown["columns"] == ["as-kill-all", "out-of-memory-replica"]
 
 
 def test_a_search_strikes_with_a_fault_of_others(packages: Path, tmp_path: Path) -> None:

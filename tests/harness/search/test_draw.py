@@ -74,7 +74,8 @@ def test_some_crashes_are_aimed_at_steps_of_an_acknowledgement():
 
 
 def timers_s(**settings):
-    return assembly.system(Scenario(name="timers", mode=Mode.SYNC, settings=settings)).timers_s
+    system = assembly.system(Scenario(name="timers", mode=Mode.SYNC, settings=settings))
+    return [timer.seconds for timer in system.timers]
 
 
 def steps():

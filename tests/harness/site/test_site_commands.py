@@ -182,7 +182,7 @@ def test_the_site_shows_the_batches_that_the_commands_really_write(out, tmp_path
     (tmp_path / "s.yaml").write_text("{name: s, mode: quorum, time_limit_s: 1, workload: {rate: 20}}")
     commands = {
         "run": "s.yaml --times 2",
-        "verify": "--mode async --fault none",
+        "verify": "--mode async --failure none",
         "fuzz": f"--bug {BUG} --seeds 1 --no-shrink",
     }
     verdicts = {}

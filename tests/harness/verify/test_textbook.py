@@ -4,12 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from harness import plugins
 from harness.api.contract import Mode
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import Scenario
 from harness.verify import matrix
 from harness.verify.matrix import Plan
+from harness.verify.verification import Verification
 
 TEXTS = dict(matrix.textbook_texts())
 
@@ -30,17 +30,12 @@ def test_there_is_a_textbook_case_of_every_mode() -> None:
 
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_every_cell_of_the_matrix_is_right(nodes: int) -> None:
-    cells = matrix.cells(Plan(full=True, nodes=nodes), [])
+    cells = Verification(Plan(full=True, nodes=nodes)).runs
     assert len(cells) > 100
     for cell in cells:
+        assert not cell.skipped
         assert scenario_file.parse(scenario_file.dump(cell.scenario), cell.name) == cell.scenario
         assembly.system(cell.scenario)
-
-
-@pytest.mark.parametrize("fault", ["partition", "kill", "pause", "power-cut", "disk-loss"])
-def test_a_column_of_the_matrix_is_a_fault_that_is_installed(fault: str) -> None:
-    assert fault in plugins.installed("acked.faults")
-    assert fault in matrix.usual()
 
 
 def test_the_default_scenario_needs_nothing_but_a_name_and_a_mode() -> None:

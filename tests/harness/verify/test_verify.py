@@ -1,14 +1,12 @@
-"""The suite of `acked verify`: what it skips, and what it says of failovers."""
+"""The suite of `acked verify`: what it says of failovers."""
 
 import pytest
 from fake_batch import batch, entry
 
 from harness.api.contract import Contract, Failover, Mode, contract_for
-from harness.errors import SettingError
 from harness.scenario import assembly
-from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
-from harness.verify import matrix, verification
+from harness.verify import matrix
 from harness.verify.matrix import Plan
 from harness.verify.verification import Verification, VerifyResult
 
@@ -33,14 +31,10 @@ NO_PROMOTION = "the system needs an operator to fail over, but has no `promote` 
 @pytest.mark.parametrize(
     ("system", "column", "why"),
     [
-        (Led(Failover.MANUAL), "kill", NO_PROMOTION),
-        (Promotable(Failover.MANUAL), "kill", "no fault caused one: add --fault failover"),
-        (Led(Failover.AUTOMATIC), "kill", "no fault caused one: add --fault failover"),
-        (
-            Promotable(Failover.MANUAL),
-            "failover:one-cut-off",
-            "no node took over: see async-failover-one-cut-off",
-        ),
+        (Led(Failover.MANUAL), "primary-restarts", NO_PROMOTION),
+        (Promotable(Failover.MANUAL), "primary-restarts", "no fault caused one: add --failure primary-lost"),
+        (Led(Failover.AUTOMATIC), "primary-restarts", "no fault caused one: add --failure primary-lost"),
+        (Promotable(Failover.MANUAL), "replica-lags", "no node took over: see async-replica-lags"),
     ],
 )
 def test_without_a_failover_nobody_can_say_that_nothing_is_lost(
@@ -49,7 +43,7 @@ def test_without_a_failover_nobody_can_say_that_nothing_is_lost(
     monkeypatch.setattr(assembly, "system", lambda scenario: system)
 
     def conclude(verdict: Verdict = Verdict.HOLDS, failovers: int = 0, **plan: bool) -> VerifyResult:
-        suite = Verification(Plan(modes=(Mode.ASYNC,), faults=(column,), **plan))
+        suite = Verification(Plan(modes=(Mode.ASYNC,), failures=(column,), **plan))
         return suite.conclude(batch(*(entry(run.name, verdict, failovers=failovers) for run in suite.runs)))
 
     plain, strict = conclude(), conclude(expect_no_loss=True)
@@ -61,34 +55,21 @@ def test_without_a_failover_nobody_can_say_that_nothing_is_lost(
     assert (failed_over.verdict, failed_over.failovers, failed_over.without_failover) == ("holds", 2, {})
 
 
-def test_nobody_is_told_to_add_the_failover_column_that_was_not_reached() -> None:
-    result = Verification(Plan(modes=(Mode.ASYNC,))).conclude(batch(entry("async-kill")))
-    assert result.without_failover == {"async": "no cell of the failover column was judged"}
+def test_nobody_is_told_to_add_a_failure_that_was_not_reached() -> None:
+    result = Verification(Plan(modes=(Mode.ASYNC,))).conclude(batch(entry("async-none")))
+    assert result.without_failover == {"async": "no cell that loses the primary was judged"}
 
 
 def test_a_plan_knows_who_makes_another_node_the_primary(monkeypatch: pytest.MonkeyPatch) -> None:
-    def columns(system: Led) -> list[tuple[str, ...]]:
+    def steps(system: Led) -> list[list[str]]:
         monkeypatch.setattr(assembly, "system", lambda scenario: system)
-        cells = verification.plan_runs(Plan(modes=(Mode.ASYNC,)))
-        found = (each.scenario.faults for each in cells if each.fault == matrix.FAILOVER)
-        return [tuple(step.fault for step in faults) for faults in found]
+        runs = Verification(Plan(modes=(Mode.ASYNC,), failures=("none", "primary-lost"))).runs
+        return [[step.fault for step in run.scenario.faults] for run in runs[1:]]
 
-    assert columns(Led(Failover.MANUAL)) == []
-    assert columns(Led(Failover.AUTOMATIC)) == [("partition", "power-cut")] * 2
-    assert columns(Promotable(Failover.AUTOMATIC)) == [("partition", "power-cut")] * 2
-    assert columns(Promotable(Failover.MANUAL)) == [("partition", "power-cut", "promote")] * 2
-
-
-def test_what_the_system_does_not_offer_is_skipped_with_the_reason(monkeypatch: pytest.MonkeyPatch) -> None:
-    def system(scenario: Scenario) -> Led:
-        if scenario.mode is Mode.HYBRID:
-            raise SettingError("mode", "no hybrid here")
-        return Led(Failover.MANUAL)
-
-    monkeypatch.setattr(assembly, "system", system)
-    monkeypatch.setattr(matrix, "textbook_texts", lambda system: ())
-    runs = verification.plan_runs(Plan(modes=(Mode.ASYNC, Mode.HYBRID), faults=("kill",)))
-    assert [run.skipped for run in runs] == [None, "reference refuses mode: no hybrid here"]
+    assert steps(Led(Failover.MANUAL)) == []
+    assert steps(Led(Failover.AUTOMATIC)) == [["power-cut", "disk-loss"]]
+    assert steps(Promotable(Failover.AUTOMATIC)) == [["power-cut", "disk-loss"]]
+    assert steps(Promotable(Failover.MANUAL)) == [["power-cut", "disk-loss", "promote"]]
 
 
 def test_the_textbook_is_in_the_package() -> None:

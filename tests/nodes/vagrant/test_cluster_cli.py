@@ -80,6 +80,7 @@ def test_verify_prints_its_plan_before_it_starts_machines(
         assert command_line.main(argv) == ExitCode.USAGE, "one machine is too few"
         return capsys.readouterr().out
 
-    assert all(part in plan() for part in ("15 runs", "Without KVM", "power-cut:all", "flush-error:primary"))
-    assert "5 runs" in plan("--mode", "quorum") and "Without KVM" not in plan("--mode", "quorum")
-    assert "3 runs" in plan("--fault", "pause")
+    assert all(part in plan() for part in ("15 runs", "Without KVM", "all-lose-power", "flush-fails"))
+    assert "5 runs" in plan("--mode", "quorum")
+    assert "3 runs" in plan("--fault", "pause:primary")
+    assert "Without KVM" not in plan("--mode", "quorum", "--failure", "none")

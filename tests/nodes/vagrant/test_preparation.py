@@ -156,7 +156,8 @@ def test_machines_do_not_outlive_their_private_hypervisor() -> None:
     assert not settings.cluster_folder().exists()
 
 
-def test_without_kvm_three_modes_run_by_default(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_kvm_three_modes_and_five_failures_run_by_default(monkeypatch: pytest.MonkeyPatch) -> None:
     assert machines.default_matrix().modes == ("async", "semi_sync", "sync")
+    assert len(machines.default_matrix().failures) == 5
     monkeypatch.setattr(kvm, "probe", lambda: kvm.Kvm(True, "usable"))
-    assert not machines.default_matrix().modes
+    assert machines.default_matrix().modes == machines.default_matrix().failures == ()

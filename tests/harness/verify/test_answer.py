@@ -1,0 +1,119 @@
+"""What a verification says of each mode in its first sentences, and of each cell in its tiles."""
+
+import re
+from typing import Any
+
+import pytest
+from fake_batch import batch, entry
+from msgspec.structs import replace
+
+from harness.api.checker import CheckResult
+from harness.api.contract import Mode
+from harness.record.batch_result import BatchResult, Section
+from harness.record.result import FaultTally, Outage
+from harness.report import batch_reports, batch_text
+from harness.verdict import Verdict
+from harness.verify.matrix import Plan
+from harness.verify.verification import Verification
+
+PLAN = Plan(modes=(Mode.ASYNC,), failures=("none", "primary-restarts", "primary-lost"))
+NOTHING_LOST = {"acknowledged": 9, "looked_for": 9, "lost": 0, "permitted": 0, "forbidden": 0}
+UNKNOWN = "loses no acknowledged write in 1 failure; nothing is known of primary-lost"
+
+
+def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
+    """Conclude a batch in which only the last run may differ from a harmless one. With None, it was not reached."""
+    suite, entries = Verification(plan), []
+    for run in suite.runs:
+        if (fields := last if run is suite.runs[-1] else {}) is not None:
+            made = entry(run.name, **{**NOTHING_LOST, **fields})
+            entries.append(replace(made, summary=replace(made.summary, fault=run.fault, variant=run.variant)))
+    return suite.conclude(batch(*entries))
+
+
+@pytest.mark.parametrize(
+    ("last", "sentence"),
+    [
+        ({}, "loses no acknowledged write in 2 failures"),
+        ({"lost": 7, "permitted": 7}, "loses acknowledged writes in primary-lost (7 lost, permitted)"),
+        (
+            {"verdict": Verdict.VIOLATED, "lost": 7, "forbidden": 7},
+            "loses acknowledged writes in primary-lost (7 lost, forbidden)",
+        ),
+        (
+            {"verdict": Verdict.VIOLATED, "lost": 7, "permitted": 5, "forbidden": 2},
+            "loses acknowledged writes in primary-lost (7 lost, 2 forbidden)",
+        ),
+        (
+            {"verdict": Verdict.VIOLATED},
+            "loses no acknowledged write in 1 failure; it breaks another promise in primary-lost",
+        ),
+        ({"verdict": Verdict.INCONCLUSIVE}, UNKNOWN),
+        ({"verdict": Verdict.INCONCLUSIVE, "skipped": "no root"}, UNKNOWN),
+        ({"verdict": Verdict.ERROR, "error": "boom"}, UNKNOWN),
+        ({"looked_for": 0, "lost": None}, UNKNOWN),
+        (None, UNKNOWN),
+    ],
+)
+def test_a_failure_counts_as_harmless_only_if_its_cell_held_and_losses_were_looked_for(
+    last: dict[str, Any] | None, sentence: str
+) -> None:
+    assert conclude(last).answer.sentences == (f"async {sentence}.",)
+
+
+def test_the_control_is_no_failure_that_a_mode_has_passed() -> None:
+    plan = replace(PLAN, failures=("none",))
+    assert conclude({}, plan).answer.sentences == ("async loses no acknowledged write without a failure.",)
+    assert conclude(None, plan).answer.sentences == ("async passed no failure; nothing is known of none.",)
+
+
+def test_each_kind_of_machines_has_its_own_sentence() -> None:
+    plan = replace(PLAN, failures=("primary-lost",), machines=("sim", "local"))
+    assert conclude(None, plan).answer.sentences == (
+        "async on sim machines loses no acknowledged write in 1 failure.",
+        "async on local machines passed no failure; nothing is known of primary-lost.",
+    )
+
+
+def test_single_faults_give_no_answer() -> None:
+    assert conclude({}, Plan(modes=(Mode.ASYNC,), faults=("kill:all",))).answer is None
+
+
+def test_a_short_summary_keeps_the_sentence_of_every_mode() -> None:
+    answer = Section(batch_text.ANSWER, tuple(Mode))
+    first, other = batch_text.one_screen([answer, Section("Other", tuple(Mode))])
+    assert first == answer and len(other.lines) < len(Mode)
+
+
+def outage(seconds: float, *, ended: bool = True) -> Outage:
+    return Outage(from_ns=0, seconds=seconds, faults=(), ended=ended)
+
+
+@pytest.mark.parametrize(
+    ("last", "classes", "text"),
+    [
+        ({"outages": (outage(1), outage(2.5))}, "holds", "✔ nothing lost writes stopped for 2.5 s"),
+        ({"outages": (outage(3), outage(2, ended=False))}, "holds", "✔ nothing lost writes stopped for over 2.0 s"),
+        ({"faults": FaultTally(skipped=("power-cut",))}, "holds", "✔ nothing lost writes went on without power-cut"),
+        ({"lost": 7, "permitted": 7}, "holds permitted", "▼ 7 lost, permitted writes went on"),
+        ({"verdict": Verdict.VIOLATED, "lost": 7, "forbidden": 7}, "violated", "✘ 7 lost, forbidden writes went on"),
+        ({"verdict": Verdict.VIOLATED}, "violated", "✘ violated writes went on"),
+        ({"verdict": Verdict.INCONCLUSIVE}, "inconclusive", "? inconclusive writes went on"),
+        ({"verdict": Verdict.INCONCLUSIVE, "lost": 7}, "inconclusive", "? inconclusive 7 lost, unproved writes went on"),
+        ({"verdict": Verdict.ERROR, "error": "boom", "lost": None, "checks": ()}, "error", "! error"),
+    ],
+)  # fmt: skip
+def test_a_tile_says_what_happened_with_its_own_sign_and_colour(
+    last: dict[str, Any], classes: str, text: str
+) -> None:
+    checks = (CheckResult(checker="durability", verdict=Verdict.HOLDS, summary=""),)
+    page = batch_reports.render(conclude({"checks": checks, **last}), None, set())
+    found, markup = re.findall(r'<div class="tile ([^"]*)"[^>]*>(.*?)</div>', page, re.DOTALL)[-1]
+    assert (found, " ".join(re.sub("<[^>]*>", " ", markup).split())) == (classes, text)
+
+
+def test_failures_and_single_faults_have_a_table_each() -> None:
+    page = batch_reports.render(conclude({}, replace(PLAN, faults=("kill:all",))), None, set())
+    tables = re.findall(r'<table class="tiles matrix".*?</thead>', page, re.DOTALL)
+    assert [re.findall(r">([\w-]+)</th>", each)[1:] for each in tables] == [list(PLAN.failures), ["kill"]]
+    assert page.index('id="answer"') < page.index('id="matrix"') < page.index("was there another copy?")

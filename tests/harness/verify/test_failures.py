@@ -1,0 +1,214 @@
+"""What really happens in each failure, and what each mode loses in it. The store runs in simulation."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from effort import sample, size
+from msgspec.structs import replace
+
+from harness.api.contract import Mode
+from harness.api.episode import Episode
+from harness.record.recording import Recording
+from harness.record.result import RunResult
+from harness.run import running
+from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
+from harness.verify import matrix
+from harness.verify.failures import FAILURES
+from harness.verify.matrix import MatrixColumn
+
+SECOND = 1_000_000_000
+FAILOVERS = ("automatic", "manual")
+
+
+def cell(mode: str, failure: str, nodes: int = 3, **settings: Any) -> Scenario:
+    cluster = Scenario(
+        name="x", mode=Mode(mode), nodes=nodes, machines="sim", rate=30, time_limit_s=4, settings=settings
+    )
+    return matrix.scenario(cluster, MatrixColumn(failure), seed=1)
+
+
+def simulate(folder: Path, scenario: Scenario, verdict: Verdict = Verdict.HOLDS) -> RunResult:
+    result = running.perform(Recording(folder, scenario))
+    assert result.verdict is verdict, result.headline
+    return result
+
+
+def steps(result: RunResult) -> list[Episode]:
+    """Return the episodes of the failure's steps, without what the runbook did afterwards."""
+    return sorted((each for each in result.episodes if not each.compared), key=lambda each: each.id)
+
+
+def stories(result: RunResult) -> str:
+    return "\n".join(line for check in result.checks for found in check.findings for line in found.lines)
+
+
+LOSING = {
+    ("async", "primary-cut-off"): FAILOVERS,
+    ("async", "replicas-down"): FAILOVERS,
+    ("async", "flush-pending"): FAILOVERS,
+    ("async", "logs-diverge"): ("automatic",),
+    ("semi_sync_memory", "flush-pending"): FAILOVERS,
+}
+SWEEP = [
+    (mode.value, failure, failover, nodes)
+    for mode in Mode
+    for failure in FAILURES
+    for failover in FAILOVERS
+    for nodes in (3, 5)
+]
+KEPT = [
+    ("async", "replicas-down", "automatic", 3),
+    ("semi_sync_memory", "flush-pending", "automatic", 3),
+    ("semi_sync_memory", "flush-pending", "manual", 3),
+    ("semi_sync_memory", "primary-cut-off", "manual", 3),
+    ("sync", "primary-cut-off", "automatic", 3),
+    ("quorum", "disk-fills", "automatic", 3),
+]
+
+
+@pytest.mark.parametrize(("mode", "failure", "failover", "nodes"), sample(SWEEP, KEPT))
+def test_every_cell_holds_and_only_the_weak_modes_lose_writes(
+    tmp_path: Path, mode: str, failure: str, failover: str, nodes: int
+) -> None:
+    result = simulate(tmp_path, cell(mode, failure, nodes, failover=failover))
+    assert result.lost == result.permitted
+    if failover in LOSING.get((mode, failure), ()):
+        assert result.lost
+    elif mode != "async":  # whether a write is on its way when an asynchronous primary fails is luck
+        assert result.lost == 0
+
+
+@pytest.mark.parametrize("failover", FAILOVERS)
+def test_async_loses_what_no_replica_had_and_nobody_blames_the_operator(tmp_path: Path, failover: str) -> None:
+    result = simulate(tmp_path, cell("async", "primary-cut-off", failover=failover))
+    assert result.failovers == 1 and result.lost == result.permitted > 0
+    assert "clause " in stories(result) and "operator_promoted_non_holder" not in stories(result)
+
+
+@pytest.mark.parametrize(
+    ("failure", "expected"),
+    [
+        ("none", []),
+        ("primary-restarts", ["kill n1"]),
+        ("all-lose-power", ["power-cut n1 n2 n3"]),
+        ("flush-fails", ["flush-error n1", "power-cut n1"]),
+    ],
+)
+def test_a_short_failure_strikes_its_targets_before_it_heals(
+    tmp_path: Path, failure: str, expected: list[str]
+) -> None:
+    episodes = steps(simulate(tmp_path, cell("semi_sync", failure)))
+    assert [" ".join((each.fault, *each.targets)) for each in episodes] == expected
+    assert all(one.injected_ns < other.healing_ns for one in episodes for other in episodes)
+
+
+@pytest.mark.parametrize("failover", FAILOVERS)
+@pytest.mark.parametrize(
+    ("failure", "before"),
+    [
+        ("primary-lost", []),
+        ("primary-cut-off", [("partition", 1)]),
+        ("replicas-down", [("kill", 2)]),
+        ("replica-lags", [("partition", 1)]),
+        ("flush-pending", [("partition", 1), ("slow-disk", 1), ("power-cut", 1)]),
+    ],
+)
+def test_the_primary_is_lost_before_any_replica_returns_and_stays_away_until_it_has_a_successor(
+    tmp_path: Path, failure: str, before: list[tuple[str, int]], failover: str
+) -> None:
+    result = simulate(tmp_path, cell("semi_sync", failure, failover=failover))
+    earlier, (power, disk, *promotions) = steps(result)[: len(before)], steps(result)[len(before) :]
+    assert [(each.fault, len(each.targets)) for each in earlier] == before
+    assert [(each.fault, each.targets) for each in (power, disk)] == [
+        ("power-cut", ("n1",)),
+        ("disk-loss", ("n1",)),
+    ]
+    assert all(("n1" in each.targets) is (failure == "primary-cut-off") for each in earlier)
+    assert all(disk.injected_ns < each.healing_ns for each in earlier if each.fault != "slow-disk")
+    assert [each.fault for each in promotions] == ["promote"] * (failover == "manual")
+    assert all(each.until_ns < promotion.from_ns for each in earlier for promotion in promotions)
+    assert (result.failovers, result.lost, disk.detail) == (1, 0, "")
+
+
+@pytest.mark.parametrize(
+    ("mode", "nodes", "settings", "spare", "needed"),
+    sample(
+        ROLES := [
+            ("async", 3, {}, "n2 n3", ""),
+            ("semi_sync", 3, {}, "n2", "n3"),
+            ("sync", 3, {}, "", "n2 n3"),
+            ("quorum", 3, {}, "n2", "n3"),
+            ("hybrid", 3, {}, "n3", "n2"),
+            ("semi_sync", 5, {}, "n2 n3 n4", "n5"),
+            ("semi_sync_memory", 5, {"k": 3}, "n2", "n3 n4 n5"),
+            ("sync", 5, {"sync_set": ["n1", "n2", "n4"]}, "n3 n5", "n2 n4"),
+            ("quorum", 5, {}, "n2 n3", "n4 n5"),
+            ("hybrid", 5, {}, "n3 n4 n5", "n2"),
+        ],
+        [ROLES[number] for number in (0, 4, 7, 8)],
+    ),
+)
+def test_the_spare_replicas_are_cut_off_and_the_others_lose_power_with_a_flush_pending(
+    tmp_path: Path, mode: str, nodes: int, settings: dict[str, Any], spare: str, needed: str
+) -> None:
+    by_aim = {each.aim: each for each in steps(simulate(tmp_path, cell(mode, "flush-pending", nodes, **settings)))}
+    struck = {aim: " ".join(each.targets) for aim, each in by_aim.items()}
+    assert [struck.get(aim, "") for aim in ("spare", "needed", "$slow")] == [spare, needed, needed]
+    if needed:
+        assert by_aim["needed"].injected_ns < by_aim["$slow"].injected_ns < by_aim["needed"].healing_ns
+
+
+def test_a_cell_in_which_sync_blocks_concludes_at_its_bound(tmp_path: Path) -> None:
+    result = simulate(tmp_path, cell("sync", "logs-diverge"))
+    cut, kill = steps(result)
+    assert cut.detail.endswith("waited in vain for new-primary") and kill.idle
+    assert (result.lost, result.faults.idle) == (0, ("kill",))
+
+
+def test_the_successor_is_killed_and_replaced_while_the_first_primary_is_cut_off(tmp_path: Path) -> None:
+    cut, kill = steps(simulate(tmp_path, cell("quorum", "logs-diverge")))
+    assert cut.targets == ("n1",) != kill.targets
+    assert cut.injected_ns < kill.injected_ns < kill.until_ns < cut.healing_ns
+    assert "in vain" not in cut.detail + kill.detail
+
+
+def test_a_paused_primary_wakes_only_after_its_successor_has_acknowledged_a_write(tmp_path: Path) -> None:
+    result = simulate(tmp_path, cell("quorum", "primary-paused", lease_ms=2000, election_ms=2100))
+    (pause,) = steps(result)
+    assert (pause.targets, pause.detail, result.failovers) == (("n1",), "", 1)
+    assert pause.healing_ns - pause.injected_ns > 2 * SECOND
+
+
+def test_the_operator_waits_for_a_replica_that_returns_late(tmp_path: Path) -> None:
+    scenario = cell("semi_sync", "flush-pending", failover="manual")
+    cut, slow, power, *later = scenario.faults
+    promotion = later[-1]
+    late = replace(power, for_s=promotion.at_s - power.at_s, until="new-primary", wait_s=2)
+    result = simulate(tmp_path, replace(scenario, faults=(cut, slow, late, *later)))
+    holder, promoted = steps(result)[2], steps(result)[-1]
+    assert holder.until_ns <= promoted.from_ns and promoted.targets == holder.targets
+    assert result.lost == 0
+
+
+@pytest.mark.parametrize("target", ["most-advanced", "least-advanced"])
+def test_an_operator_loses_writes_only_by_promoting_the_replica_that_lags(tmp_path: Path, target: str) -> None:
+    scenario = cell("quorum", "replica-lags", failover="manual")
+    *before, promotion = scenario.faults
+    assert promotion.target == "most-advanced"
+    result = simulate(tmp_path, replace(scenario, faults=(*before, replace(promotion, target=target))))
+    lagging, *_, promoted = steps(result)
+    careless = target == "least-advanced"
+    assert (promoted.targets == lagging.targets, result.lost > 0) == (careless, careless)
+    assert ("clause operator_promoted_non_holder" in stories(result)) is careless
+
+
+@pytest.mark.parametrize("failure", ["primary-cut-off", "replicas-down"])
+@pytest.mark.parametrize("after_ms", size([90_000], [5000, 90_000]))
+def test_a_failure_outlasts_the_timer_after_which_the_primary_goes_on_alone(
+    tmp_path: Path, failure: str, after_ms: int
+) -> None:
+    scenario = cell("semi_sync", failure, failover="manual", degrade_after_ms=after_ms)
+    result = simulate(tmp_path, replace(scenario, rate=10))
+    assert result.lost == result.permitted > 0

@@ -16,8 +16,11 @@ NEVER_S = 86_400.0
 ASSUMED_S = 2.0
 """The longest timer of a system that does not list its timers."""
 
-SHORT_S = 10.0
-"""A timer is shortened to this, or to three times the longest timer that stays, which may have to fit into it."""
+SHORT_S = 20.0
+"""A timer is shortened to this, or to three times the longest timer that stays, which may have to fit into it.
+
+Some servers silently raise a lease that is shorter than this.
+"""
 
 
 def shorten(cluster: Scenario) -> Scenario:

@@ -53,7 +53,8 @@ class Verification(ListedRuns):
         runs = [_on(kind, cell, plan) for cell in cells for kind in plan.machines]
         if plan.by_default and not (plan.cases or plan.scenarios):
             runs += map(self._changed, comparison.cells(replace(plan, modes=modes)) if modes else ())
-        if self._refusals and all(run.skipped for run in runs):
+        lacking = any(column.name in self._not_offered for column in columns)
+        if self._refusals and not lacking and all(run.skipped for run in runs):
             raise self._refusals[0]
         if not runs:
             raise UsageError("; ".join(f"{name} can't run: {why}" for name, why in self._not_offered.items()))
@@ -63,9 +64,7 @@ class Verification(ListedRuns):
         """Return the result, with the comparison of modes."""
         plan, made = self._plan, {run.summary.name: run.summary for run in batch.runs}
         done = [(each, made[each.name]) for each in self.runs if each.name in made]
-        without = _without_failover(
-            done, self.runs, able=matrix.NO_FAILOVER not in self._not_offered.values()
-        )
+        without = _without_failover(done, self.runs)
         lines = tuple(f"{mode}: no failover counted; {why}" for mode, why in without.items())
         result = super().conclude(batch)
         if plan.expect_no_loss:
@@ -169,7 +168,7 @@ def _on(kind: str, cell: PlannedRun, plan: Plan) -> PlannedRun:
 
 
 def _without_failover(
-    done: Sequence[tuple[PlannedRun, RunSummary]], wanted: Sequence[PlannedRun], *, able: bool
+    done: Sequence[tuple[PlannedRun, RunSummary]], wanted: Sequence[PlannedRun]
 ) -> Mapping[str, str]:
     """Return the modes that saw no failover, each with the reason. Skipped and failed runs are ignored."""
     by_mode: dict[str, list[PlannedRun]] = {}
@@ -177,11 +176,7 @@ def _without_failover(
         if not run.skipped and not run.error:
             by_mode.setdefault(run.mode, []).append(planned)
     seen = {run.mode for _, run in done if run.failovers and not run.error}
-    return {
-        mode: _why_no_failover(runs, wanted) if able else matrix.NO_FAILOVER
-        for mode, runs in by_mode.items()
-        if mode not in seen
-    }
+    return {mode: _why_no_failover(runs, wanted) for mode, runs in by_mode.items() if mode not in seen}
 
 
 def _why_no_failover(runs: Sequence[PlannedRun], wanted: Sequence[PlannedRun]) -> str:
@@ -190,7 +185,8 @@ def _why_no_failover(runs: Sequence[PlannedRun], wanted: Sequence[PlannedRun]) -
         return f"no node took over: see {', '.join(tried)}"
     if any(run.fault in losing and run.scenario.mode is runs[0].scenario.mode for run in wanted):
         return "no cell that loses the primary was judged"
-    return f"no fault caused one: add --failure {losing[0]}"
+    lacking = matrix.lacks(runs[0].scenario, MatrixColumn(losing[0]))
+    return lacking or f"no fault caused one: add --failure {losing[0]}"
 
 
 def _recorded(

@@ -75,11 +75,17 @@ def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path)
     assert any("× the round trip" in value["detail"] for value in latencies) is LONG
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="PostgreSQL needs its own user, and power cuts need loop mounts")
+@pytest.mark.skipif(
+    os.geteuid() != 0, reason="PostgreSQL needs its own user, and power cuts need loop mounts"
+)
 @pytest.mark.parametrize("seed", sample(range(1, 6), [1]))
-def test_postgresql_loses_writes_with_a_flush_pending_only_under_remote_write(tmp_path: Path, seed: int) -> None:
+def test_postgresql_loses_writes_with_a_flush_pending_only_under_remote_write(
+    tmp_path: Path, seed: int
+) -> None:
     modes = ("--mode=semi_sync_memory", "--mode=semi_sync")
-    status, result = verify(tmp_path, "--system=postgresql", "--failure=flush-pending", *modes, f"--seed={seed}")
+    status, result = verify(
+        tmp_path, "--system=postgresql", "--failure=flush-pending", *modes, f"--seed={seed}"
+    )
     remote_write, on = (cell["example"] for cell in result["cells"])
     assert status == 0, result["headline"]
     assert remote_write["lost"] == remote_write["permitted"] > 0

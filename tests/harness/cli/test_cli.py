@@ -139,7 +139,7 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
         (["run", "s.yaml", "--machines", "sim"], "acked: --machines sim: machines: no kind of machines is"),
         (["run", "s.yaml", "--system", "mysql"], "acked: --system mysql: system: no system is called 'mysql'"),
         (["verify", "--mode", "semisync"], "acked: --mode semisync: unknown mode; did you mean 'semi_sync'?"),
-        (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: partition, kill"),
+        (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: bit-rot, cache-loss"),
         (["verify", "--failure", "primary-lots"], "--failure primary-lots: unknown failure; did you mean 'primary-lost'?"),
         (["verify", "--case", "nothing"], "acked: --case nothing: unknown case"),
         (["verify", "--machines", "sim"], "acked: --machines sim: no kind of machines is called 'sim' (installed"),
@@ -498,7 +498,11 @@ def test_a_verification_tells_every_cell(
         ("starved-once", [], (0, "flaky")),
         ("starved-once", ["--fail-on", "flaky"], (2, "flaky")),
         ("skipped", [], (2, "INCONCLUSIVE: 1 of 2 kept its promise; 1 was skipped: async-primary-lost")),
-        ("skipped", ["--allow-skipped"], (0, "HOLDS: 1 of 2 kept its promise; 1 was skipped: async-primary-lost")),
+        (
+            "skipped",
+            ["--allow-skipped"],
+            (0, "HOLDS: 1 of 2 kept its promise; 1 was skipped: async-primary-lost"),
+        ),
     ],
 )
 def test_the_exit_code_of_a_verification_is_its_worst_verdict(

@@ -145,7 +145,11 @@ def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, t
         ("drawn: all", "budget: 1h", "plan.yaml:3:.*matrix.0.drawn: an entry has `scenarios` or `drawn`"),
         ("}\n- {drawn: [kill, kil]", "budget: 1h", "plan.yaml:4:.*matrix.1.drawn.1: .*did you mean 'kill'"),
         ("}\n- {drawn: true, modes: [sync, async]", "budget: 1h", "plan.yaml:4:.*matrix.1.drawn.*allowed"),
-        ("}\n- {drawn: []", "budget: 1h", "plan.yaml:4:.*name `scenarios`, `failures`, `faults`, `drawn` or `bugs`"),
+        (
+            "}\n- {drawn: []",
+            "budget: 1h",
+            "plan.yaml:4:.*name `scenarios`, `failures`, `faults`, `drawn` or `bugs`",
+        ),
         ("}\n- {drawn: all, set: {seed: 3}", "budget: 1h", "plan.yaml:4:.*drawn: .*a search chooses that"),
         ("}\n- {drawn: all, set: {nodes: x}", "budget: 1h", "plan.yaml:4:.*nodes"),
         ("}\n- {drawn: all, systems: redis, machines: sim", "budget: 1h", "plan.yaml:4:.*redis"),

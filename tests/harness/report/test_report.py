@@ -31,6 +31,7 @@ from harness.record.batch_result import (
     CellResult,
     CellState,
     Counterexample,
+    LossesByMode,
     Section,
 )
 from harness.record.causes import RootCause

@@ -76,7 +76,7 @@ def test_an_optional_step_that_waits_in_vain_is_left_out_and_alone_it_shows_noth
     """
     scenario = scenario_file.parse(scenario_file.dump(scenario_file.parse(text, "x")), "x")
     result = running.perform(Recording(tmp_path, scenario))
-    assert (result.verdict, result.faults.idle) == (Verdict.INCONCLUSIVE, ("kill",))
+    assert (result.verdict, result.faults.skipped) == (Verdict.INCONCLUSIVE, ("kill",))
     assert result.headline == "no fault had any effect while the clients ran"
 
 

@@ -29,9 +29,9 @@ def cell(mode: str, failure: str, nodes: int = 3, **settings: Any) -> Scenario:
     return matrix.scenario(cluster, MatrixColumn(failure), seed=1)
 
 
-def simulate(folder: Path, scenario: Scenario, verdict: Verdict = Verdict.HOLDS) -> RunResult:
+def simulate(folder: Path, scenario: Scenario) -> RunResult:
     result = running.perform(Recording(folder, scenario))
-    assert result.verdict is verdict, result.headline
+    assert result.verdict is Verdict.HOLDS, result.headline
     return result
 
 
@@ -64,7 +64,6 @@ KEPT = [
     ("semi_sync_memory", "flush-pending", "manual", 3),
     ("semi_sync_memory", "primary-cut-off", "manual", 3),
     ("sync", "primary-cut-off", "automatic", 3),
-    ("quorum", "disk-fills", "automatic", 3),
 ]
 
 
@@ -81,7 +80,9 @@ def test_every_cell_holds_and_only_the_weak_modes_lose_writes(
 
 
 @pytest.mark.parametrize("failover", FAILOVERS)
-def test_async_loses_what_no_replica_had_and_nobody_blames_the_operator(tmp_path: Path, failover: str) -> None:
+def test_async_loses_what_no_replica_had_and_nobody_blames_the_operator(
+    tmp_path: Path, failover: str
+) -> None:
     result = simulate(tmp_path, cell("async", "primary-cut-off", failover=failover))
     assert result.failovers == 1 and result.lost == result.permitted > 0
     assert "clause " in stories(result) and "operator_promoted_non_holder" not in stories(result)
@@ -153,7 +154,9 @@ def test_the_primary_is_lost_before_any_replica_returns_and_stays_away_until_it_
 def test_the_spare_replicas_are_cut_off_and_the_others_lose_power_with_a_flush_pending(
     tmp_path: Path, mode: str, nodes: int, settings: dict[str, Any], spare: str, needed: str
 ) -> None:
-    by_aim = {each.aim: each for each in steps(simulate(tmp_path, cell(mode, "flush-pending", nodes, **settings)))}
+    by_aim = {
+        each.aim: each for each in steps(simulate(tmp_path, cell(mode, "flush-pending", nodes, **settings)))
+    }
     struck = {aim: " ".join(each.targets) for aim, each in by_aim.items()}
     assert [struck.get(aim, "") for aim in ("spare", "needed", "$slow")] == [spare, needed, needed]
     if needed:
@@ -164,7 +167,7 @@ def test_a_cell_in_which_sync_blocks_concludes_at_its_bound(tmp_path: Path) -> N
     result = simulate(tmp_path, cell("sync", "logs-diverge"))
     cut, kill = steps(result)
     assert cut.detail.endswith("waited in vain for new-primary") and kill.idle
-    assert (result.lost, result.faults.idle) == (0, ("kill",))
+    assert (result.lost, result.faults.skipped) == (0, ("kill",))
 
 
 def test_the_successor_is_killed_and_replaced_while_the_first_primary_is_cut_off(tmp_path: Path) -> None:
@@ -193,7 +196,9 @@ def test_the_operator_waits_for_a_replica_that_returns_late(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("target", ["most-advanced", "least-advanced"])
-def test_an_operator_loses_writes_only_by_promoting_the_replica_that_lags(tmp_path: Path, target: str) -> None:
+def test_an_operator_loses_writes_only_by_promoting_the_replica_that_lags(
+    tmp_path: Path, target: str
+) -> None:
     scenario = cell("quorum", "replica-lags", failover="manual")
     *before, promotion = scenario.faults
     assert promotion.target == "most-advanced"

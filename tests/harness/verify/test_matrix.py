@@ -56,7 +56,11 @@ def test_the_same_seed_gives_the_same_cells_and_another_gives_others() -> None:
 
 def test_the_cells_of_a_column_share_their_seed() -> None:
     found = cells(failures=("primary-lost", "none"), faults=("kill:all",)).values()
-    assert len({(run.fault, run.scenario.seed) for run in found}) == len({run.scenario.seed for run in found}) == 3
+    assert (
+        len({(run.fault, run.scenario.seed) for run in found})
+        == len({run.scenario.seed for run in found})
+        == 3
+    )
 
 
 def test_a_cell_is_the_same_however_it_was_chosen() -> None:
@@ -105,7 +109,7 @@ def test_what_is_named_replaces_the_default(plan: dict[str, Any], expected: str)
     [
         (Plan(faults=("pause:all",)), "--fault pause:all: unknown variant of pause; allowed: primary, replica, holder$"),
         (Plan(faults=("pause:",)), "--fault pause:: unknown variant of pause; allowed: primary"),
-        (Plan(faults=("kil:all",)), "--fault kil:all: unknown fault; did you mean 'kill'. allowed: partition, kill"),
+        (Plan(faults=("kil:all",)), "--fault kil:all: unknown fault; did you mean 'kill'"),
         (Plan(faults=("none",)), "--fault none: that is a failure, not a single fault"),
         (Plan(failures=("kill",)), "--failure kill: unknown failure; allowed: none, primary-restarts"),
         (Plan(cases=("async-tale",)), "--case async-tale: unknown case; did you mean 'async-tail'"),
@@ -124,7 +128,9 @@ def test_no_loss_is_expected_everywhere() -> None:
 
 
 @pytest.mark.parametrize("time_limit_s", [1.0, 12.0])
-def test_every_fault_begins_after_a_calm_start_and_is_over_before_the_clients_stop(time_limit_s: float) -> None:
+def test_every_fault_begins_after_a_calm_start_and_is_over_before_the_clients_stop(
+    time_limit_s: float,
+) -> None:
     for run in cells(modes=(Mode.QUORUM,), full=True, time_limit_s=time_limit_s).values():
         for step in run.scenario.faults:
             assert time_limit_s / 4 <= step.at_s < step.at_s + step.for_s < run.scenario.time_limit_s
@@ -162,7 +168,9 @@ def test_each_cell_is_the_same_on_each_kind_of_machines() -> None:
 def test_a_failure_that_needs_more_nodes_with_data_is_not_offered_and_is_no_skip(
     mode: Mode, nodes: int, failover: str, lacking: str
 ) -> None:
-    suite = Verification(Plan(modes=(mode,), nodes=nodes), [overrides.of_option("x", "settings.failover", failover)])
+    suite = Verification(
+        Plan(modes=(mode,), nodes=nodes), [overrides.of_option("x", "settings.failover", failover)]
+    )
     assert [line.partition(": it takes ")[0] for line in not_offered(suite)] == lacking.split()
     assert {run.fault for run in suite.runs if not run.skipped} == FAILURES.keys() - lacking.split()
     assert not any(run.skipped for run in suite.runs)

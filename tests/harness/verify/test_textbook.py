@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from effort import sample
 
 from harness.api.contract import Mode
 from harness.scenario import assembly, scenario_file
@@ -28,7 +29,7 @@ def test_there_is_a_textbook_case_of_every_mode() -> None:
     assert modes >= set(Mode) - {Mode.QUORUM}
 
 
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("nodes", sample([3, 5], [5]))
 def test_every_cell_of_the_matrix_is_right(nodes: int) -> None:
     cells = Verification(Plan(full=True, nodes=nodes)).runs
     assert len(cells) > 100

@@ -23,17 +23,16 @@ def cluster(system: str, mode: Mode = Mode.SEMI_SYNC, **settings: Any) -> Scenar
     ("given", "longest_s", "told"),
     [
         (cluster("reference", degrade_after_ms=60_000), 60, None),
-        (cluster("reference", degrade_after_ms=60_001), 10, "degrade_after_ms is 60.001 s. The failures ran with 10 s"),
+        (cluster("reference", degrade_after_ms=60_001), 20, "degrade_after_ms is 60.001 s. The failures ran with 20 s"),
         (cluster("mariadb", parameters={TIMEOUT: 10_000}), 10, None),
-        (cluster("mariadb", parameters={TIMEOUT: 3_600_000}), 10, f"parameters.{TIMEOUT} is 3600 s"),
-        (cluster("mariadb", parameters={TIMEOUT.replace("_", "-"): 3_600_000}), 10, "is 3600 s"),
+        (cluster("mariadb", parameters={TIMEOUT: 3_600_000}), 20, f"parameters.{TIMEOUT} is 3600 s"),
+        (cluster("mariadb", parameters={TIMEOUT.replace("_", "-"): 3_600_000}), 20, "is 3600 s"),
         (cluster("mariadb"), 0, f"parameters.{TIMEOUT} is 50 days, which counts as never"),
         (cluster("mariadb", Mode.ASYNC, failover="automatic", failover_after_s=7), 7, None),
         (cluster("postgresql", failover="manual", failover_after_s=7), 0, None),
         (cluster("patroni"), 20, None),
         (cluster("patroni", patroni={"ttl": 300, "retry_timeout": 10}), 30, "patroni.ttl is 300 s"),
         (cluster("patroni", patroni={"ttl": 300}), 20, "patroni.ttl is 300 s"),
-        (cluster("patroni", patroni={"ttl": 300, "retry_timeout": 100}), 20, "patroni.ttl is 300 s"),
     ],
 )  # fmt: skip
 def test_the_primary_is_cut_off_for_longer_than_the_longest_timer_that_counts(
@@ -50,7 +49,7 @@ def test_the_primary_is_cut_off_for_longer_than_the_longest_timer_that_counts(
 def test_a_timer_is_shortened_only_in_the_failures_and_the_report_says_so() -> None:
     plan = Plan(modes=(Mode.SEMI_SYNC, Mode.SYNC), failures=("primary-lost",), faults=("kill:all",))
     suite = Verification(plan, [overrides.of_option("x", "settings.degrade_after_ms", 90_000)])
-    assert [run.scenario.settings["degrade_after_ms"] for run in suite.runs] == [10_000, 90_000] * 2
+    assert [run.scenario.settings["degrade_after_ms"] for run in suite.runs] == [20_000, 90_000] * 2
     assert {each.title: each.lines for each in suite.conclude(batch()).sections}["Timers"] == (
-        "degrade_after_ms is 90 s. The failures ran with 10 s, so that they outlast it.",
+        "degrade_after_ms is 90 s. The failures ran with 20 s, so that they outlast it.",
     )

@@ -176,13 +176,12 @@ class FaultSchedule:
 
     async def _comes_true(self, condition: Condition | None, step: FaultStep) -> bool:
         """Wait for a condition, and return whether it holds in time. Raises Interrupted at the run's end."""
-        try:
+        with contextlib.suppress(TimeoutError):
             if condition is not None:
                 async with asyncio.timeout(step.wait_s or WAIT_S):
                     await unless(self._ending.wait(), self.wait_for(condition))
-        except TimeoutError:
-            return False
-        return True
+            return True
+        return False
 
     async def _hold(self, episode: Episode, step: FaultStep) -> Episode:
         """Let a fault last until the step's condition holds."""

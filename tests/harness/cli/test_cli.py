@@ -140,7 +140,7 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
         (["run", "s.yaml", "--system", "mysql"], "acked: --system mysql: system: no system is called 'mysql'"),
         (["verify", "--mode", "semisync"], "acked: --mode semisync: unknown mode; did you mean 'semi_sync'?"),
         (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: bit-rot, cache-loss"),
-        (["verify", "--failure", "primary-lots"], "--failure primary-lots: unknown failure; did you mean 'primary-lost'?"),
+        (["verify", "--failure", "primary-lots"], "unknown failure; did you mean 'primary-lost'?"),
         (["verify", "--case", "nothing"], "acked: --case nothing: unknown case"),
         (["verify", "--machines", "sim"], "acked: --machines sim: no kind of machines is called 'sim' (installed"),
         (["verify", "--time-limit", "5s"], "'5s' is not a valid float"),

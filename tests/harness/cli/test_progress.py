@@ -28,7 +28,8 @@ def end(
     **fields: Any,
 ) -> None:
     run = entry("async-kill", verdict, **{"acknowledged": 812, "looked_for": 812, "lost": 0, **fields})
-    shown.ended(planned("async-kill", fault=fault, variant=variant), replace(run, seconds=seconds), 0.0)
+    run = replace(run, seconds=seconds, summary=replace(run.summary, fault=fault))
+    shown.ended(planned("async-kill", fault=fault, variant=variant), run, 0.0)
 
 
 def test_a_line_for_each_run(capsys: pytest.CaptureFixture[str]) -> None:

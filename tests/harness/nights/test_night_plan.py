@@ -2,6 +2,7 @@ import subprocess
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from harness.batch import known
 from harness.errors import UsageError
@@ -45,9 +46,9 @@ def test_faults_and_failures_give_the_cells_of_the_matrix_in_every_mode(load, ke
     )
     own, *cells = plan.cells
     same = matrix.Plan(**{key: names}, machines=("sim",), time_limit_s=12, nodes=5)
-    assert {each.scenario.name: each.scenario for each in cells} == {
-        each.name: each.scenario for each in Verification(same).runs
-    }
+    assert {
+        f"{each.scenario.mode}-{each.scenario.name}": replace(each.scenario, name="") for each in cells
+    } == {each.name: replace(each.scenario, name="") for each in Verification(same).runs}
     assert f"{one}.reference.hybrid.sim" in [each.name for each in cells]
     assert (own.cell.rotation, {each.cell.rotation for each in cells}) == (None, {2})
 

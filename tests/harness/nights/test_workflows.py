@@ -69,7 +69,7 @@ def test_a_ready_plan_is_valid(path):
 def test_our_plan_for_vms_has_every_mode_and_every_cell_of_the_matrix():
     cells = plan_file.load(ROOT / ".ci/nightly-vms.yaml").cells
     every = Verification(Plan(failures=tuple(FAILURES), faults=tuple(in_matrix()))).runs
-    assert {each.scenario.name for each in cells} == {each.name for each in every}
+    assert {f"{each.scenario.mode}-{each.scenario.name}" for each in cells} == {each.name for each in every}
     assert all(each.cell.rotation for each in cells)
 
 

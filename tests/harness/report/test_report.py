@@ -354,7 +354,7 @@ def test_what_came_of_a_case_on_each_kind_of_machines_is_side_by_side() -> None:
     text = batch_reports.render(replace(outcome, cells=cells), info("plain"), {"cells/ssh"})
     (table,) = [part for part in text.split("<h2>") if part.startswith("Side by side")]
     shown = Tags(table.split("</table>")[0])
-    places = [shown.text.index(word) for word in ("sim", "ssh", "a-case", "holds", "violated")]
+    places = [shown.text.index(word) for word in ("sim", "ssh", "a-case", "▼", "✘")]
     assert places == sorted(places)
     assert ("href", "cells/ssh/report.html") in shown.attributes
     assert "Side by side" not in batch_reports.render(replace(outcome, cells=cells[:1]), info("plain"), {})

@@ -20,7 +20,10 @@ from harness.scenario.scenario import FaultStep, Scenario
 
 MODES = "async, semi_sync, semi_sync_memory, sync, quorum, hybrid"
 FAULTS = "kill, partition, pause, promote"
-ROLES = "primary, replica, replicas, holder, slowest, most-advanced, least-advanced, minority, majority, all"
+ROLES = (
+    "primary, last-primary, replica, replicas, spare, needed, holder, slowest, most-advanced, least-advanced, "
+    "minority, majority, all"
+)
 NODES = "n1, n2, n3, $name of an earlier step"
 
 
@@ -328,7 +331,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: async\nfaults:\n  - {partiton: {}, at_s: 1}\n",
         [
             "s.yaml:4:6: faults.0.partiton: unknown fault; did you mean 'partition'? "
-            f"allowed: {FAULTS}, target, at_s, for_s, when, until, wait_s, every_s, as, or"
+            f"allowed: {FAULTS}, target, at_s, for_s, when, until, wait_s, optional, every_s, as, or"
         ],
     ),
     "two faults in a step": (
@@ -339,7 +342,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: async\nfaults:\n  - {kill: {}, at_s: 1, fr_s: 2}\n",
         [
             "s.yaml:4:25: faults.0.fr_s: unknown field; did you mean 'for_s'? "
-            "allowed: target, at_s, for_s, when, until, wait_s, every_s, as, or"
+            "allowed: target, at_s, for_s, when, until, wait_s, optional, every_s, as, or"
         ],
     ),
     "a fault without a time": (
@@ -442,7 +445,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
             f"s.yaml:2:7: mode: 'asinc' is not known; did you mean 'async'? allowed: {MODES}",
             "s.yaml:3:8: nodes: 0 is not allowed; allowed: a whole number from 1 to 99",
             "s.yaml:6:6: faults.0.kil: unknown fault; did you mean 'kill'? "
-            f"allowed: {FAULTS}, target, at_s, for_s, when, until, wait_s, every_s, as, or",
+            f"allowed: {FAULTS}, target, at_s, for_s, when, until, wait_s, optional, every_s, as, or",
         ],
     ),
 }

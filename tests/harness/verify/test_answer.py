@@ -22,7 +22,7 @@ UNKNOWN = "loses no acknowledged write in 1 failure; nothing is known of primary
 
 
 def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
-    """Conclude a batch in which only the last run may differ from a harmless one. With None, it was not reached."""
+    """Conclude a batch of harmless runs. `last` changes the last run, and None leaves it out."""
     suite, entries = Verification(plan), []
     for run in suite.runs:
         if (fields := last if run is suite.runs[-1] else {}) is not None:
@@ -93,16 +93,32 @@ def outage(seconds: float, *, ended: bool = True) -> Outage:
     ("last", "classes", "text"),
     [
         ({"outages": (outage(1), outage(2.5))}, "holds", "✔ nothing lost writes stopped for 2.5 s"),
-        ({"outages": (outage(3), outage(2, ended=False))}, "holds", "✔ nothing lost writes stopped for over 2.0 s"),
-        ({"faults": FaultTally(skipped=("power-cut",))}, "holds", "✔ nothing lost writes went on without power-cut"),
+        (
+            {"outages": (outage(3), outage(2, ended=False))},
+            "holds",
+            "✔ nothing lost writes stopped for over 2.0 s",
+        ),
+        (
+            {"faults": FaultTally(skipped=("power-cut",))},
+            "holds",
+            "✔ nothing lost writes went on without power-cut",
+        ),
         ({"lost": 7, "permitted": 7}, "holds permitted", "▼ 7 lost, permitted writes went on"),
-        ({"verdict": Verdict.VIOLATED, "lost": 7, "forbidden": 7}, "violated", "✘ 7 lost, forbidden writes went on"),
+        (
+            {"verdict": Verdict.VIOLATED, "lost": 7, "forbidden": 7},
+            "violated",
+            "✘ 7 lost, forbidden writes went on",
+        ),
         ({"verdict": Verdict.VIOLATED}, "violated", "✘ violated writes went on"),
         ({"verdict": Verdict.INCONCLUSIVE}, "inconclusive", "? inconclusive writes went on"),
-        ({"verdict": Verdict.INCONCLUSIVE, "lost": 7}, "inconclusive", "? inconclusive 7 lost, unproved writes went on"),
+        (
+            {"verdict": Verdict.INCONCLUSIVE, "lost": 7},
+            "inconclusive",
+            "? inconclusive 7 lost, unproved writes went on",
+        ),
         ({"verdict": Verdict.ERROR, "error": "boom", "lost": None, "checks": ()}, "error", "! error"),
     ],
-)  # fmt: skip
+)
 def test_a_tile_says_what_happened_with_its_own_sign_and_colour(
     last: dict[str, Any], classes: str, text: str
 ) -> None:

@@ -133,30 +133,25 @@ def test_the_primary_is_lost_before_any_replica_returns_and_stays_away_until_it_
     assert (result.failovers, result.lost, disk.detail) == (1, 0, "")
 
 
-@pytest.mark.parametrize(
-    ("mode", "nodes", "settings", "spare", "needed"),
-    sample(
-        ROLES := [
-            ("async", 3, {}, "n2 n3", ""),
-            ("semi_sync", 3, {}, "n2", "n3"),
-            ("sync", 3, {}, "", "n2 n3"),
-            ("quorum", 3, {}, "n2", "n3"),
-            ("hybrid", 3, {}, "n3", "n2"),
-            ("semi_sync", 5, {}, "n2 n3 n4", "n5"),
-            ("semi_sync_memory", 5, {"k": 3}, "n2", "n3 n4 n5"),
-            ("sync", 5, {"sync_set": ["n1", "n2", "n4"]}, "n3 n5", "n2 n4"),
-            ("quorum", 5, {}, "n2 n3", "n4 n5"),
-            ("hybrid", 5, {}, "n3 n4 n5", "n2"),
-        ],
-        [ROLES[number] for number in (0, 4, 7, 8)],
-    ),
-)
+ROLES = [
+    ("async", {}, "n2 n3", ""),
+    ("semi_sync", {}, "n2", "n3"),
+    ("sync", {}, "", "n2 n3"),
+    ("quorum", {}, "n2", "n3"),
+    ("hybrid", {}, "n3", "n2"),
+    ("semi_sync", {"nodes": 5}, "n2 n3 n4", "n5"),
+    ("semi_sync_memory", {"nodes": 5, "k": 3}, "n2", "n3 n4 n5"),
+    ("sync", {"nodes": 5, "sync_set": ["n1", "n2", "n4"]}, "n3 n5", "n2 n4"),
+    ("quorum", {"nodes": 5}, "n2 n3", "n4 n5"),
+    ("hybrid", {"nodes": 5}, "n3 n4 n5", "n2"),
+]
+
+
+@pytest.mark.parametrize(("mode", "cluster", "spare", "needed"), sample(ROLES, ROLES[::4]))
 def test_the_spare_replicas_are_cut_off_and_the_others_lose_power_with_a_flush_pending(
-    tmp_path: Path, mode: str, nodes: int, settings: dict[str, Any], spare: str, needed: str
+    tmp_path: Path, mode: str, cluster: dict[str, Any], spare: str, needed: str
 ) -> None:
-    by_aim = {
-        each.aim: each for each in steps(simulate(tmp_path, cell(mode, "flush-pending", nodes, **settings)))
-    }
+    by_aim = {each.aim: each for each in steps(simulate(tmp_path, cell(mode, "flush-pending", **cluster)))}
     struck = {aim: " ".join(each.targets) for aim, each in by_aim.items()}
     assert [struck.get(aim, "") for aim in ("spare", "needed", "$slow")] == [spare, needed, needed]
     if needed:

@@ -92,14 +92,17 @@ def test_full_adds_every_variant_of_the_usual_faults_and_the_cases_of_its_modes(
     [
         ({"modes": ASYNC, "failures": ("primary-lost", "none")}, "async-primary-lost async-none"),
         ({"modes": ASYNC, "failures": ("none",), "full": True}, "async-none"),
-        ({"modes": SYNC, "faults": ("pause:holder", "pause")}, "sync-pause-holder sync-pause-primary sync-pause-replica"),
+        (
+            {"modes": SYNC, "faults": ("pause:holder", "pause")},
+            "sync-pause-holder sync-pause-primary sync-pause-replica",
+        ),
         ({"modes": ASYNC, "faults": ("lying-flush:primary",)}, "async-lying-flush-primary"),
         ({"cases": ("async-tail",)}, "async-tail"),
         ({"cases": ("async-tail",), "modes": SYNC, "faults": ("kill:all",)}, "sync-kill-all async-tail"),
         ({"scenarios": (OWN,), "modes": SYNC, "failures": ("none",)}, "mine sync-none"),
         ({"scenarios": (OWN,), "cases": ("async-tail",)}, "mine async-tail"),
     ],
-)  # fmt: skip
+)
 def test_what_is_named_replaces_the_default(plan: dict[str, Any], expected: str) -> None:
     assert [run.name for run in Verification(Plan(**plan)).runs] == expected.split()
 
@@ -107,7 +110,10 @@ def test_what_is_named_replaces_the_default(plan: dict[str, Any], expected: str)
 @pytest.mark.parametrize(
     ("plan", "message"),
     [
-        (Plan(faults=("pause:all",)), "--fault pause:all: unknown variant of pause; allowed: primary, replica, holder$"),
+        (
+            Plan(faults=("pause:all",)),
+            "--fault pause:all: unknown variant of pause; allowed: primary, replica, holder$",
+        ),
         (Plan(faults=("pause:",)), "--fault pause:: unknown variant of pause; allowed: primary"),
         (Plan(faults=("kil:all",)), "--fault kil:all: unknown fault; did you mean 'kill'"),
         (Plan(faults=("none",)), "--fault none: that is a failure, not a single fault"),
@@ -116,7 +122,7 @@ def test_what_is_named_replaces_the_default(plan: dict[str, Any], expected: str)
         (Plan(scenarios=(OWN, OWN)), "two scenarios are called mine"),
         (Plan(failures=("replica-lags",), nodes=2), ".*replica-lags can't run: it takes 3 nodes with data"),
     ],
-)  # fmt: skip
+)
 def test_a_plan_that_can_not_run_is_refused(plan: Plan, message: str) -> None:
     with pytest.raises(UsageError, match=f"^{message}"):
         Verification(plan)
@@ -160,11 +166,16 @@ def test_each_cell_is_the_same_on_each_kind_of_machines() -> None:
 @pytest.mark.parametrize(
     ("mode", "nodes", "failover", "lacking"),
     [
-        (Mode.ASYNC, 1, "automatic", "primary-lost primary-cut-off replicas-down replica-lags flush-pending logs-diverge"),
+        (
+            Mode.ASYNC,
+            1,
+            "automatic",
+            "primary-lost primary-cut-off replicas-down replica-lags flush-pending logs-diverge",
+        ),
         (Mode.ASYNC, 2, "manual", "replica-lags"),
         (Mode.SYNC, 3, "mirror", "replica-lags"),
     ],
-)  # fmt: skip
+)
 def test_a_failure_that_needs_more_nodes_with_data_is_not_offered_and_is_no_skip(
     mode: Mode, nodes: int, failover: str, lacking: str
 ) -> None:

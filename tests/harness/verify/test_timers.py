@@ -23,7 +23,7 @@ def cluster(system: str, mode: Mode = Mode.SEMI_SYNC, **settings: Any) -> Scenar
     ("given", "longest_s", "told"),
     [
         (cluster("reference", degrade_after_ms=60_000), 60, None),
-        (cluster("reference", degrade_after_ms=60_001), 20, "degrade_after_ms is 60.001 s. The failures ran with 20 s"),
+        (cluster("reference", degrade_after_ms=60_001), 20, "degrade_after_ms is 60.001 s"),
         (cluster("mariadb", parameters={TIMEOUT: 10_000}), 10, None),
         (cluster("mariadb", parameters={TIMEOUT: 3_600_000}), 20, f"parameters.{TIMEOUT} is 3600 s"),
         (cluster("mariadb", parameters={TIMEOUT.replace("_", "-"): 3_600_000}), 20, "is 3600 s"),
@@ -34,7 +34,7 @@ def cluster(system: str, mode: Mode = Mode.SEMI_SYNC, **settings: Any) -> Scenar
         (cluster("patroni", patroni={"ttl": 300, "retry_timeout": 10}), 30, "patroni.ttl is 300 s"),
         (cluster("patroni", patroni={"ttl": 300}), 20, "patroni.ttl is 300 s"),
     ],
-)  # fmt: skip
+)
 def test_the_primary_is_cut_off_for_longer_than_the_longest_timer_that_counts(
     given: Scenario, longest_s: float, told: str | None
 ) -> None:

@@ -9,10 +9,11 @@ from msgspec.structs import replace
 
 from harness.api.contract import Mode
 from harness.api.episode import Episode
+from harness.api.events import Elected
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import running
-from harness.scenario.scenario import Scenario
+from harness.scenario.scenario import FaultStep, Scenario
 from harness.verdict import Verdict
 from harness.verify import matrix
 from harness.verify.failures import FAILURES
@@ -166,10 +167,10 @@ def test_a_cell_in_which_sync_blocks_concludes_at_its_bound(tmp_path: Path) -> N
 
 
 def test_the_successor_is_killed_and_replaced_while_the_first_primary_is_cut_off(tmp_path: Path) -> None:
-    cut, kill = steps(simulate(tmp_path, cell("quorum", "logs-diverge")))
-    assert cut.targets == ("n1",) != kill.targets
-    assert cut.injected_ns < kill.injected_ns < kill.until_ns < cut.healing_ns
-    assert "in vain" not in cut.detail + kill.detail
+    cut, kill = steps(simulate(tmp_path, cell("quorum", "logs-diverge", lease_ms=1400, election_ms=1500)))
+    _, second, third = (each for each in Recording(tmp_path).reports.events if isinstance(each, Elected))
+    assert cut.targets == ("n1",) != kill.targets == (second.node,)
+    assert cut.injected_ns < second.at_ns < kill.injected_ns < third.at_ns < cut.healing_ns
 
 
 def test_a_paused_primary_wakes_only_after_its_successor_has_acknowledged_a_write(tmp_path: Path) -> None:
@@ -179,15 +180,15 @@ def test_a_paused_primary_wakes_only_after_its_successor_has_acknowledged_a_writ
     assert pause.healing_ns - pause.injected_ns > 2 * SECOND
 
 
-def test_the_operator_waits_for_a_replica_that_returns_late(tmp_path: Path) -> None:
-    scenario = cell("semi_sync", "flush-pending", failover="manual")
-    cut, slow, power, *later = scenario.faults
-    promotion = later[-1]
-    late = replace(power, for_s=promotion.at_s - power.at_s, until="new-primary", wait_s=2)
-    result = simulate(tmp_path, replace(scenario, faults=(cut, slow, late, *later)))
-    holder, promoted = steps(result)[2], steps(result)[-1]
-    assert holder.until_ns <= promoted.from_ns and promoted.targets == holder.targets
-    assert result.lost == 0
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_the_operator_waits_while_a_replica_with_a_disk_does_not_answer(tmp_path: Path, fault: str) -> None:
+    scenario = cell("quorum", "primary-lost", failover="manual")
+    *loss, promotion = scenario.faults
+    away = FaultStep(fault=fault, target="n3", at_s=promotion.at_s - 0.1, for_s=0.2)
+    faults = (*loss, away, replace(promotion, wait_s=2))
+    absence, promoted = steps(running.perform(Recording(tmp_path, replace(scenario, faults=faults))))[-2:]
+    assert "waited in vain for replicas-recovered" in f"{promoted.detail} {promoted.error}"
+    assert absence.healing_ns - absence.injected_ns > 2 * SECOND
 
 
 @pytest.mark.parametrize("target", ["most-advanced", "least-advanced"])

@@ -137,6 +137,15 @@ class Contract(Struct, frozen=True, kw_only=True):
         return not self.stale_reads and self.failover is not Failover.MANUAL
 
     @property
+    def spare(self) -> int:
+        """The number of replicas without which the primary still replicates and acknowledges writes.
+
+        An elected primary may also need a majority to keep its lease.
+        """
+        elected = self.failover is Failover.AUTOMATIC and self.copies > 1
+        return len(self.nodes) - max(self.copies, self._majority if elected else 0)
+
+    @property
     def primary_reads(self) -> Reads:
         """The promise for reads from the primary.
 

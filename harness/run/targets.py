@@ -159,8 +159,7 @@ class Targets:
         if role in ("spare", "needed"):
             contract = self._system.contract()
             replicas = [node for node in contract.nodes if node != primary]
-            count = len(contract.nodes) - contract.copies
-            spare = [node for node in replicas if node not in contract.members][:count]
+            spare = [node for node in replicas if node not in contract.members][: contract.spare]
             return [node for node in replicas if (node in spare) is (role == "spare")]
         others = [node for node in self._nodes if node != primary and not _is_witness(statuses.get(node))]
         found = [node for node in others if node in statuses and statuses[node].role is Role.REPLICA]

@@ -62,11 +62,6 @@ class Pace(Struct, frozen=True, kw_only=True):
         """Whether only an operator replaces the primary."""
         return self.contract.failover is Failover.MANUAL
 
-    @property
-    def spare(self) -> int:
-        """The number of replicas without which the primary still acknowledges writes."""
-        return len(self.contract.nodes) - self.contract.copies
-
 
 class Failure(Struct, frozen=True, kw_only=True):
     """`what` happens, and it `asks` a question. The times of the `steps` count from the first fault.
@@ -134,7 +129,7 @@ def _replicas_down(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _replica_lags(pace: Pace) -> Iterator[FaultStep]:
-    target = "spare" if pace.contract.members and pace.spare else "replica"
+    target = "spare" if pace.contract.members and pace.contract.spare else "replica"
     yield FaultStep(fault="partition", target=target, at_s=0, for_s=_after_loss_s(LAG_S), options=_ISOLATED)
     yield from _primary_lost(pace, LAG_S)
 
@@ -142,7 +137,7 @@ def _replica_lags(pace: Pace) -> Iterator[FaultStep]:
 def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
     slow_s, cut_s = BRIEF_S, 2 * BRIEF_S
     end_s = _after_loss_s(cut_s + 2 * BEAT_S)
-    if pace.spare:
+    if pace.contract.spare:
         yield FaultStep(fault="partition", target="spare", at_s=0, for_s=end_s, options=_ISOLATED)
     if pace.contract.copies > 1:
         yield FaultStep(

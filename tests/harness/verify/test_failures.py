@@ -140,11 +140,12 @@ ROLES = [
     ("sync", {}, "", "n2 n3"),
     ("quorum", {}, "n2", "n3"),
     ("hybrid", {}, "n3", "n2"),
-    ("semi_sync", {"nodes": 5}, "n2 n3 n4", "n5"),
+    ("semi_sync", {"nodes": 5, "failover": "manual"}, "n2 n3 n4", "n5"),
     ("semi_sync_memory", {"nodes": 5, "k": 3}, "n2", "n3 n4 n5"),
     ("sync", {"nodes": 5, "sync_set": ["n1", "n2", "n4"]}, "n3 n5", "n2 n4"),
+    ("semi_sync", {"nodes": 5}, "n2 n3", "n4 n5"),  # the primary needs a majority for its lease
     ("quorum", {"nodes": 5}, "n2 n3", "n4 n5"),
-    ("hybrid", {"nodes": 5}, "n3 n4 n5", "n2"),
+    ("hybrid", {"nodes": 5}, "n3 n4", "n2 n5"),
 ]
 
 

@@ -14,7 +14,7 @@ from harness import files, host, interpreter, ownership
 from harness.api.controls import Clocks, OwnKernel
 from harness.api.disks import DetachableDisk, FaultyDisk, WriteCache
 from harness.api.machine import CLIENTS, Check, ClusterConfig, require
-from harness.api.network import Cloggable, ResetsConnections, TrafficShaper
+from harness.api.network import ResetsConnections
 from harness.draws import Draws, derive
 from harness.errors import HarnessError, MissingError, UsageError
 from harness.scratch import temporary_folder
@@ -26,13 +26,12 @@ from nodes.linux.programs import feed, find, last_line
 from nodes.loading import OWN_CODE
 from nodes.local import enter, network
 from nodes.local.machine import LocalMachine
-from nodes.local.switch import PROBE_PORT, BridgeSwitch
+from nodes.local.shaper import BridgeShaper
+from nodes.local.switch import PROBE_PORT
 
 ELSEWHERE: Mapping[str, str] = {
     ability.__name__: f"{why}: use machines: {kind}"
     for kind, ability, why in (
-        ("sim", TrafficShaper, "the network of local machines can't delay or lose packets"),
-        ("sim", Cloggable, "the network of local machines can't hold packets back"),
         ("sim", ResetsConnections, "the network of local machines can't reset connections"),
         ("sim", FaultyDisk, "the disks of local machines can't be made to fail"),
         ("sim", Clocks, "local machines share the host's clocks"),
@@ -49,7 +48,7 @@ _NEEDED = ("ip", "nft", "unshare", "mount")
 _SELF_CHECK_S = 60.0
 
 
-class LocalCluster(BridgeSwitch):
+class LocalCluster(BridgeShaper):
     """Machines in namespaces, on one bridge with the clients (`harness.api.machine.Cluster` and `Switch`).
 
     Call `LocalCluster.enter()` first. With root, each machine has an ext4 file system and can lose power. Without
@@ -64,7 +63,7 @@ class LocalCluster(BridgeSwitch):
         if len(config.names) > network.MAX_MACHINES or CLIENTS in config.names:
             raise UsageError(f"a cluster has up to {network.MAX_MACHINES} machines, none called {CLIENTS!r}")
         self.refuse_folder(config.folder)
-        super().__init__(network.ports(config.names))
+        super().__init__(network.ports(config.names), config.seed)
         self._ip = config.ip
         self._data = config.folder.resolve() / "machines"
         self._undo = AsyncExitStack()
@@ -77,7 +76,7 @@ class LocalCluster(BridgeSwitch):
         for name in config.names:
             folder, draws = self._data / name, Draws(derive(config.seed, "power", name))
             disk = DirectoryDisk(folder) if no_ext4 else Ext4Disk(folder, draws)
-            self.machines[name] = LocalMachine(name, config, disk, self._ports)
+            self.machines[name] = LocalMachine(name, config, disk, self)
 
     @staticmethod
     def enter() -> None:
@@ -107,9 +106,10 @@ class LocalCluster(BridgeSwitch):
             raise MissingError("this kernel has IPv6 switched off (ipv6.disable): use ip: 4, or enable IPv6")
         self._undo.callback(self._remove_disks)
         self._undo.push_async_callback(network.delete_interface, network.BRIDGE)
-        await feed(network.bridge_batch(self._ports.values(), versions=versions), "ip", "-batch", "-")
+        await feed(network.bridge_batch(self.ports.values(), versions=versions), "ip", "-batch", "-")
         self._undo.push_async_callback(self._delete_table)
         await self._create_table()
+        self._undo.push_async_callback(self._stop_relay)
         self._undo.push_async_callback(lambda: together(machine.cut_power() for machine in machines))
         await together(machine.service.hardware.install() for machine in machines)
 
@@ -126,7 +126,7 @@ class LocalCluster(BridgeSwitch):
         boot = None
         if source != CLIENTS and (boot := self.machines[source].service.hardware.boot) is None:
             return False
-        address = self._ports[target].address(self._ip)
+        address = self.ports[target].address(self._ip)
         return await connects(address, PROBE_PORT, netns=boot.network if boot else None, timeout_s=timeout_s)
 
 

@@ -1,7 +1,7 @@
 """A local machine: the agent's service in the harness's own process, plus crashes at a chosen step."""
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Mapping
+from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager, suppress
 
 from harness import interpreter
@@ -13,7 +13,7 @@ from nodes.agent.service import MachineService
 from nodes.linux.disk import DataDisk
 from nodes.linux.programs import last_line
 from nodes.local import trap
-from nodes.local.network import BridgeCable, BridgePort
+from nodes.local.shaper import BridgeShaper
 from nodes.machine import AgentMachine
 from nodes.processes import ProcessTable
 
@@ -32,8 +32,8 @@ class LocalMachine(AgentMachine):
 
     seal = "an image file that belongs to the run and is mounted only inside the machine"
 
-    def __init__(self, name: str, config: ClusterConfig, disk: DataDisk, ports: Mapping[str, BridgePort]):
-        table, cable = ProcessTable(name, config), BridgeCable(ports[name], ports.values())
+    def __init__(self, name: str, config: ClusterConfig, disk: DataDisk, network: BridgeShaper):
+        table, cable, ports = ProcessTable(name, config), network.cable(name), network.ports
         service = MachineService(name, disk, cable, table.on_event, namespaces=_NAMESPACES, mounts=_MOUNTS)
         super().__init__(config, service, table)
         self.address = ports[name].address(config.ip)

@@ -12,7 +12,8 @@ import asyncio
 import json
 import socket
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct
@@ -29,6 +30,7 @@ INTERFACE = "eth0"
 """The name of the interface inside each machine."""
 
 _PLUG_S = 20.0
+_SHOW = ("ip", "-json", "-details", "link", "show", "dev")
 _CLIENTS_INDEX = 254
 MAX_MACHINES = _CLIENTS_INDEX - 1
 
@@ -48,11 +50,17 @@ class BridgePort(Struct, frozen=True, kw_only=True):
 
 
 class BridgeCable:
-    """A veth pair between the bridge and one machine (`nodes.linux.hardware.Cable`)."""
+    """A veth pair between the bridge and one machine (`nodes.linux.hardware.Cable`).
 
-    def __init__(self, port: BridgePort, everyone: Collection[BridgePort]) -> None:
+    Each boot gets a new pair. `on_new_pair` runs before the machine can send through it.
+    """
+
+    def __init__(
+        self, port: BridgePort, everyone: Collection[BridgePort], on_new_pair: Callable[[], Awaitable[None]]
+    ) -> None:
         self._port = port
         self._everyone = everyone
+        self._on_new_pair = on_new_pair
 
     async def plug(self, boot: Boot) -> None:
         """Create the pair, set the machine's addresses, and wait until packets get through.
@@ -60,13 +68,10 @@ class BridgeCable:
         The kernel drops packets for a moment after the interfaces come up, and a lost SYN costs a whole second.
         """
         await feed(cable_batch(self._port, boot.pid), "ip", "-batch", "-")
+        await self._on_new_pair()
         addresses = machine_batch(self._port, self._everyone, versions=ip_versions())
         await run_setup(boot, "ip", "-batch", "-", stdin=addresses, failure="has no network")
-        deadline = time.monotonic() + _PLUG_S
-        while not await self._is_open(boot):
-            if time.monotonic() > deadline:
-                raise NodeError(f"{boot.name} has no network: its interface gets no carrier")
-            await asyncio.sleep(0.002)
+        await wait_until_open(boot.name, partial(self._is_open, boot))
 
     async def pull(self) -> None:
         """Take the bridge's end down."""
@@ -78,11 +83,23 @@ class BridgeCable:
         await delete_interface(self._port.interface)
 
     async def _is_open(self, boot: Boot) -> bool:
-        show = ("ip", "-json", "-details", "link", "show", "dev")
-        (outer,) = json.loads(await feed("", *show, self._port.interface))
-        (inner,) = json.loads(await run_setup(boot, *show, INTERFACE, failure="has no network"))
-        forwards = outer["linkinfo"]["info_slave_data"]["state"] == "forwarding"
-        return bool(forwards and outer["operstate"] == inner["operstate"] == "UP")
+        (inner,) = json.loads(await run_setup(boot, *_SHOW, INTERFACE, failure="has no network"))
+        return inner["operstate"] == "UP" and await forwards(self._port.interface)
+
+
+async def forwards(interface: str) -> bool:
+    """Return whether a port of the bridge passes frames."""
+    (port,) = json.loads(await feed("", *_SHOW, interface))
+    return bool(port["operstate"] == "UP" and port["linkinfo"]["info_slave_data"]["state"] == "forwarding")
+
+
+async def wait_until_open(name: str, is_open: Callable[[], Awaitable[bool]]) -> None:
+    """Wait until the new cable of `name` passes frames; raises NodeError."""
+    deadline = time.monotonic() + _PLUG_S
+    while not await is_open():
+        if time.monotonic() > deadline:
+            raise NodeError(f"{name} has no network: its interface gets no carrier")
+        await asyncio.sleep(0.002)
 
 
 def ports(names: Iterable[str]) -> dict[str, BridgePort]:

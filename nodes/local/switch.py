@@ -52,13 +52,13 @@ class BridgeSwitch(KeyedSwitch):
 
     def __init__(self, ports: Mapping[str, BridgePort]) -> None:
         super().__init__(ports)
-        self._ports = ports
+        self.ports = ports
         self._applied: frozenset[Link] = frozenset()
 
     async def dropped(self) -> Mapping[Link, int]:
         listing = json.loads(await feed("", "nft", "-j", "list", "set", "bridge", "acked", "links"))
         (elements,) = (entry["set"].get("elem", []) for entry in listing["nftables"] if "set" in entry)
-        names = {port.mac: name for name, port in self._ports.items()}
+        names = {port.mac: name for name, port in self.ports.items()}
         counts = {}
         for element in elements:
             source, target = element["elem"]["val"]["concat"]
@@ -81,7 +81,7 @@ class BridgeSwitch(KeyedSwitch):
 
     def _commands(self, verb: str, links: Iterable[Link]) -> Iterator[str]:
         for link in sorted(links):
-            source, target = (self._ports[name] for name in link)
+            source, target = (self.ports[name] for name in link)
             for name in ("links", "probed"):
                 yield f"{verb} element bridge acked {name} {{ {source.mac} . {target.mac} }}"
             if target.name == CLIENTS:

@@ -9,7 +9,7 @@ from harness.api.controls import OwnKernel
 from harness.api.disks import DetachableDisk, WriteCache
 from harness.api.machine import CLIENTS, ClusterConfig
 from harness.errors import HarnessError
-from nodes.simulated.links import PacketNetwork
+from nodes.links import PacketNetwork
 from nodes.simulated.loop import VirtualLoop
 from nodes.simulated.machine import SimulatedMachine
 from nodes.simulated.pipe import Station, send_packet
@@ -56,7 +56,7 @@ class SimulatedCluster(PacketNetwork):
         self._loop = loop
         self.time = SimulatedTime(loop)
         tape = Tape(config.seed)
-        super().__init__(tape)
+        super().__init__(tape.stream)
         self._clients = Station(CLIENTS)
         self._stations = {CLIENTS: self._clients}
         self._net = TcpNetwork(loop, self, self._station_of)

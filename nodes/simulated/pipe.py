@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from nodes.simulated.links import PacketLink
+from nodes.links import PacketLink
 from nodes.simulated.scheduler import Scheduler
 
 RETRANSMIT_NS = 200_000_000

@@ -13,9 +13,9 @@ from typing import TypeVar
 
 from harness.api.controls import Point
 from harness.api.machine import Death, OnDeath, OnLine
+from nodes.links import MS
 from nodes.simulated.clock import MachineClock
 from nodes.simulated.disk import SimulatedDisk
-from nodes.simulated.links import MS
 from nodes.simulated.pipe import Station
 from nodes.simulated.scheduler import Owner, ProcessDied
 from nodes.simulated.streams import TcpNetwork

@@ -10,7 +10,7 @@ import itertools
 from collections.abc import Callable
 from typing import Any
 
-from nodes.simulated.links import PacketNetwork
+from nodes.links import PacketNetwork
 from nodes.simulated.loop import VirtualLoop
 from nodes.simulated.pipe import Pipe, Station, send_packet
 from nodes.simulated.scheduler import Owner

@@ -4,6 +4,7 @@ import asyncio
 import errno
 import json
 import os
+import time
 from collections.abc import Collection
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from local_cluster import Lines, on_cluster, until
 
 from faults.disk import BitRot, DiskLoss
 from faults.network import Partition
+from faults.packets import Clog, Flaky
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Slow
 from harness.api.machine import CLIENTS, Machine
@@ -215,6 +217,25 @@ async def counts_on(cluster: LocalCluster, system: Beats, node: str) -> dict[str
 
 def test_clients_are_cut_off_where_the_shape_says_so(tmp_path: Path) -> None:
     on_cluster(clients, tmp_path)
+
+
+async def late_and_held(cluster: LocalCluster) -> None:
+    world, system = await world_of(cluster)
+    flaky, clog = Flaky({"delay_ms": 20, "clients": True}), Clog({})
+    check(await flaky.inject(world, ("n1",)))
+    begun = time.monotonic()
+    await system.ask("n1")
+    assert time.monotonic() - begun >= 0.08, "the handshake and the question each go there and back"
+    check(await clog.inject(world, ("n1",)))
+    assert await system.hears("n2") == {"n3"}
+    for fault in (flaky, clog):
+        check(await fault.evidence(world, ("n1",)))
+        check(await fault.heal(world, ("n1",)))
+    assert await system.hears("n2") == {"n1", "n3"}
+
+
+def test_heartbeats_are_delayed_and_held_back(tmp_path: Path) -> None:
+    on_cluster(late_and_held, tmp_path)
 
 
 async def kill(cluster: LocalCluster) -> None:

@@ -24,9 +24,9 @@ def aim_with(*assignments: str, **named: Any) -> Aim:
     return aims.aim(changes=[overrides.of_set(each) for each in assignments], **named)
 
 
-def drawn(*assignments: str, system: str = "redis") -> list[Scenario]:
+def drawn(*assignments: str, system: str = "redis", seeds: int = 40) -> list[Scenario]:
     aim = replace(aim_with(*assignments, system=system), lacking=tuple(ELSEWHERE))
-    return [drawn_scenarios.scenario(seed, aim) for seed in range(40)]
+    return [drawn_scenarios.scenario(seed, aim) for seed in range(seeds)]
 
 
 def test_the_modes_are_those_that_the_system_accepts_with_the_settings() -> None:
@@ -68,7 +68,7 @@ def test_some_plans_isolate_the_primary_beyond_a_time_out_and_then_fail_over(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(fault_plans, "CHAINED", 0.0)
-    plans = [each.faults for each in drawn() if each.faults[0].options == {"shape": "isolated"}]
+    plans = [each.faults for each in drawn(seeds=80) if each.faults[0].options == {"shape": "isolated"}]
     assert len(plans) >= 4
     for cut, crash, promotion, *_ in plans:
         assert (cut.target, crash.target, promotion.fault) == ("primary", "primary", "promote")

@@ -16,7 +16,7 @@ def drawn(aim: Aim, seeds: int) -> list[Scenario]:
 
 
 def test_real_machines_are_struck_by_the_faults_that_they_have() -> None:
-    early = replace(LOCAL, faults=("power-cut", "flaky"))
+    early = replace(LOCAL, faults=("power-cut", "reset"))
     assert {step.fault for each in drawn(early, 20) for step in each.faults} == {"power-cut"}
     everything = drawn(LOCAL, 80)
     assert {step.fault for each in everything for step in each.faults} == {
@@ -26,6 +26,8 @@ def test_real_machines_are_struck_by_the_faults_that_they_have() -> None:
         "disk-loss",
         "partition",
         "promote",
+        "flaky",
+        "clog",
     }
     assert {each.machines for each in everything} == {"local"}
     assert len(everything) == 80

@@ -12,7 +12,7 @@ from machine_checks import LISTEN, existing, raises_node_error, states_of_thread
 from harness.api.controls import Killable, Pausable, Point
 from harness.api.disks import WipeableDisk
 from harness.api.machine import CLIENTS, Link
-from harness.api.network import Switch
+from harness.api.network import PacketCounts, PacketFaults, Switch
 from harness.errors import HarnessError
 from nodes.local import LocalCluster, network
 
@@ -228,6 +228,20 @@ async def one_way(cluster: LocalCluster) -> None:
     for version in (0, 1):
         to = addresses(cluster, "n2")[version]
         assert await heard(cluster, "n2", bind=to, to=to, senders=senders) == {"n1", "n3"}
+
+
+async def impaired(cluster: LocalCluster) -> None:
+    link, (to4, to6) = ("n1", "n2"), addresses(cluster, "n2")
+    await cluster.shape("key", [link], PacketFaults(loss=1.0))
+    for to in (to4, to6):
+        assert await heard(cluster, "n2", bind=to, to=to, senders=("n1", "n3")) == {"n3"}
+    back = addresses(cluster, "n1")[0]
+    assert await heard(cluster, "n1", bind=back, to=back, senders=("n2",)) == {"n2"}, "the other way is open"
+    assert await cluster.shaped() == {link: PacketCounts(lost=2)}
+    await cluster.shape("key", [link], PacketFaults(delay_ns=1))
+    assert await cluster.reach(*link, timeout_s=20), "the relay passes packets on"
+    await cluster.unshape("key")
+    assert not await cluster.shaped()
 
 
 async def reached(cluster: LocalCluster) -> set[Link]:

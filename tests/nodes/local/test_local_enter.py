@@ -38,6 +38,7 @@ CLUSTER = f"""
 import asyncio, sys
 from pathlib import Path
 from harness.api.machine import ClusterConfig
+from harness.api.network import PacketFaults
 from nodes.local import LocalCluster
 LocalCluster.enter()
 async def main():
@@ -46,6 +47,7 @@ async def main():
     for machine in cluster.machines.values():
         await machine.start("sleep", ["sh", "-c", "setsid sh -c 'sleep 61; :' {MARK} & sleep 60", "{MARK}"])
         await machine.run(["sh", "-c", "echo dirty > ~/file"])
+    await cluster.shape("key", [("n1", "n2"), ("clients", "n1")], PacketFaults(delay_ns=1_000_000))
     print("up", *await cluster.machines["n1"].alive(), flush=True)
     await asyncio.sleep(60)
 asyncio.run(main())
@@ -82,7 +84,9 @@ def until(condition: Callable[[], bool], reason: str, deadline_s: float = 20.0) 
 
 
 def children(pid: int) -> list[int]:
-    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+    return [
+        int(child) for path in Path(f"/proc/{pid}/task").glob("*/children") for child in _read(path).split()
+    ]
 
 
 def marked() -> list[int]:
@@ -214,12 +218,16 @@ def test_whoever_is_killed_nothing_is_left(victim: str, tmp_path: Path) -> None:
         (init,) = children(process.pid)
         (harness,) = children(init)
         until(lambda: len(marked()) == 7, "three processes of the harness and two on each machine run")
+        (relay,) = (
+            path for pid in children(harness) if "local.relay" in _read(path := Path(f"/proc/{pid}/cmdline"))
+        )
         if os.geteuid() == 0:
             assert len(loop_files(tmp_path)) == 2
         os.kill({"supervisor": process.pid, "init": init, "harness": harness}[victim], signal.SIGKILL)
         status = process.wait(20)
         assert status == (-signal.SIGKILL if victim == "supervisor" else 1), "an error of the supervisor"
         until(lambda: not marked(), "every process is gone")
+        until(lambda: not _read(relay), "the relay of impaired links is gone")
         until(lambda: not loop_files(tmp_path), "every loop device is free again")
     until(lambda: host() == before, "the host is as before")
 

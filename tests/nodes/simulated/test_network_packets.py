@@ -7,7 +7,7 @@ import statistics
 import pytest
 
 from harness.api.network import PacketCounts, PacketFaults
-from nodes.simulated.links import BASE_NS, SPREAD_NS, PacketLink, PacketNetwork
+from nodes.links import BASE_NS, SPREAD_NS, PacketLink, PacketNetwork
 from nodes.simulated.tape import Tape
 from nodes.switch import combine
 
@@ -16,7 +16,7 @@ MANY = 5000
 
 
 def link(faults: PacketFaults | None = None, *, seed: int = 1) -> PacketLink:
-    found = PacketNetwork(Tape(seed)).between("n1", "n2")
+    found = PacketNetwork(Tape(seed).stream).between("n1", "n2")
     found.set_faults("a", faults)
     return found
 
@@ -38,12 +38,12 @@ def test_a_fair_link_takes_a_least_time_and_seldom_much_more() -> None:
 
 def test_the_same_seed_gives_the_same_times_and_each_direction_has_its_own() -> None:
     assert times(link(seed=3)) == times(link(seed=3)) != times(link(seed=4))
-    links = PacketNetwork(Tape(1))
+    links = PacketNetwork(Tape(1).stream)
     assert times(links.between("n1", "n2")) != times(links.between("n2", "n1"))
 
 
 def test_a_link_draws_the_same_whatever_happens_on_others() -> None:
-    alone, among = PacketNetwork(Tape(1)), PacketNetwork(Tape(1))
+    alone, among = PacketNetwork(Tape(1).stream), PacketNetwork(Tape(1).stream)
     times(among.between("n1", "n3"))
     assert times(alone.between("n1", "n2")) == times(among.between("n1", "n2"))
 
@@ -118,7 +118,7 @@ def test_probes_are_treated_alike_and_not_counted() -> None:
 
 
 def test_a_clog_lets_go_in_order_once_nobody_keeps_it_any_more() -> None:
-    links, heard = PacketNetwork(Tape(1)), list[int]()
+    links, heard = PacketNetwork(Tape(1).stream), list[int]()
     for key in ("a", "b"):
         asyncio.run(links.clog(key, [("n1", "n2")]))
     one = links.between("n1", "n2")
@@ -132,7 +132,7 @@ def test_a_clog_lets_go_in_order_once_nobody_keeps_it_any_more() -> None:
 
 
 def test_only_links_that_are_cut_tell_what_they_dropped() -> None:
-    links = PacketNetwork(Tape(1))
+    links = PacketNetwork(Tape(1).stream)
     asyncio.run(links.cut("a", [("n1", "n2")]))
     links.between("n1", "n2").drop()
     assert asyncio.run(links.dropped()) == {("n1", "n2"): 1}

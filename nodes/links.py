@@ -1,4 +1,4 @@
-"""The packet layer of the simulated network: one link for each direction between two stations.
+"""What links do to packets, in the simulator and in the relay of local machines. A link is one direction.
 
 Every packet has a random latency. Faults are added under keys: a cut drops packets, a clog holds them until it
 ends, and `PacketFaults` delay, lose, duplicate, reorder and throttle them.
@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection, Mapping
 
 from harness.api.machine import Link as Direction
 from harness.api.network import PacketCounts, PacketFaults
-from nodes.simulated.tape import Tape
 from nodes.switch import combine
 
 _log = math.log
@@ -20,7 +19,7 @@ MS = 1_000_000
 
 BASE_NS = 100 * US
 SPREAD_NS = 100 * US
-"""A packet's latency is BASE_NS plus an exponentially distributed time with this mean."""
+"""A simulated packet's latency is BASE_NS plus an exponentially distributed time with this mean."""
 
 HELD_BACK_NS = 5 * MS
 """The largest extra delay of a reordered packet."""
@@ -29,13 +28,14 @@ HELD_BACK_NS = 5 * MS
 class PacketLink:
     """One direction between two stations. Faults affect probes too, but the counters ignore probes."""
 
-    def __init__(self, draws: random.Random) -> None:
+    def __init__(self, draws: random.Random, base_ns: int, spread_ns: int) -> None:
         self.shapes: dict[str, PacketFaults] = {}
         self.cuts: set[str] = set()
         self.clogs: set[str] = set()
         self.dropped = self.held = 0
         self.delayed = self.lost = self.duplicated = self.reordered = self.throttled = 0
         self._faults: PacketFaults | None = None
+        self._base_ns, self._spread_ns = base_ns, spread_ns
         self._free_ns = 0
         self._random = draws.random
         self._opening: list[Callable[[], object]] = []
@@ -60,7 +60,7 @@ class PacketLink:
 
     def arrivals(self, now_ns: int, size_bytes: int, *, probe: bool = False) -> tuple[int, ...]:
         """Return the zero, one or two arrival times of a packet sent now. Cuts and clogs apply on arrival."""
-        flight_ns = BASE_NS - int(_log(1 - self._random()) * SPREAD_NS)
+        flight_ns = self._base_ns - int(_log(1 - self._random()) * self._spread_ns)
         faults = self._faults
         if faults is None:
             return (now_ns + flight_ns,)
@@ -77,7 +77,7 @@ class PacketLink:
         first_ns = start_ns + flight_ns + self._late_ns(faults, counted=counted)
         if faults.duplicate and self._random() < faults.duplicate:
             self.duplicated += counted
-            flight_ns = BASE_NS - int(_log(1 - self._random()) * SPREAD_NS)
+            flight_ns = self._base_ns - int(_log(1 - self._random()) * self._spread_ns)
             return (first_ns, start_ns + flight_ns + faults.delay_ns)
         return (first_ns,)
 
@@ -110,18 +110,24 @@ class PacketLink:
 
 
 class PacketNetwork:
-    """All links of a network. `harness.api.network` documents the methods for faults."""
+    """All links of a network. `harness.api.network` documents the methods for faults.
 
-    def __init__(self, tape: Tape) -> None:
-        self._tape = tape
+    `stream` returns the random numbers that belong to a name.
+    """
+
+    def __init__(
+        self, stream: Callable[[str], random.Random], *, base_ns: int = BASE_NS, spread_ns: int = SPREAD_NS
+    ) -> None:
+        self._stream = stream
+        self._latency_ns = base_ns, spread_ns
         self._links: dict[Direction, PacketLink] = {}
 
     def between(self, source: str, target: str) -> PacketLink:
         """Return the link from `source` to `target`, creating it on first use."""
         link = self._links.get((source, target))
         if link is None:
-            draws = self._tape.stream(f"network {source} {target}")
-            link = self._links[source, target] = PacketLink(draws)
+            draws = self._stream(f"network {source} {target}")
+            link = self._links[source, target] = PacketLink(draws, *self._latency_ns)
         return link
 
     async def cut(self, key: str, links: Collection[Direction]) -> None:

@@ -87,10 +87,10 @@ class LogSender:
         else:
             core.snapshots.wanted = True  # the replica asks again soon
 
-    def send_entries(self, peer: str, *, current: bool) -> None:
-        """Send as many entries as the window allows. For `current`, see `Primary.is_current`."""
+    def send_entries(self, peer: str, upto: int, *, current: bool) -> None:
+        """Send the entries up to `upto`, as far as the window allows. For `current`, see `Primary.is_current`."""
         core, feed = self.core, self.feeds[peer]
-        limit = core.commit if core.settings.third_site(peer) else core.log.last
+        limit = min(upto, core.commit) if core.settings.third_site(peer) else upto
         if (
             feed.sent < core.log.base
         ):  # the next entry is compacted away: the replica must ask for the snapshot

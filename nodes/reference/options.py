@@ -14,6 +14,7 @@ NUMBERS = {
     "heartbeat_ms": "the time between the primary's heartbeats",
     "lease_ms": "how long a primary may acknowledge after it last heard from a majority",
     "election_ms": "how long a replica waits for a silent primary",
+    "ship_every_ms": "the time between the batches for asynchronous replicas; 0: send each write at once",
     "apply_delay_ms": "how long a replica waits before it makes a write readable",
     "flush_every_ms": "the time between a replica's flushes in semi_sync_memory",
     "give_up_after_ms": "how long an election in semi_sync_memory waits for the last primary; 0: forever",

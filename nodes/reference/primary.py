@@ -53,6 +53,7 @@ class Primary:
         self._heartbeat_ns = self._since_ns = now
         self._lease_lost_ns: int | None = None
         self.start = _open_epoch(core, term, now)
+        self._batch_end, self._batch_ns = self.start, now + core.settings.ship_every_ns
         self.protection = Protection(core, self.feeds, term, self.start, now)
 
     def write(self, request: int, command: Command, now: int) -> None:
@@ -131,11 +132,15 @@ class Primary:
     # Timers
 
     def wake_at(self) -> int:
+        if self._core.settings.ship_every_ns:
+            return min(self._heartbeat_ns, self._batch_ns)
         return self._heartbeat_ns
 
     def tick(self, now: int) -> RoleChange | None:
-        """Send heartbeats, admit members, and degrade or recover. Step down after too long without a lease."""
+        """Close a batch, send heartbeats, admit members, degrade or recover. Step down if the lease stays lost."""
         core = self._core
+        if core.settings.ship_every_ns and now >= self._batch_ns:
+            self._batch_end, self._batch_ns = core.log.last, now + core.settings.ship_every_ns
         if now < self._heartbeat_ns:
             return None
         self._heartbeat_ns = now + core.settings.heartbeat_ns
@@ -190,7 +195,21 @@ class Primary:
         if waits and held:
             self._commit(now, until)
         for peer in lagging:
-            self.sender.send_entries(peer, current=held and core.commit >= self.start)
+            self.sender.send_entries(peer, self._shippable(peer), current=held and core.commit >= self.start)
+
+    def _shippable(self, peer: str) -> int:
+        """Return the last entry that `peer` may get now.
+
+        A node with a new disk does not wait for batches. It can join only once it has caught up.
+        """
+        settings = self._core.settings
+        if (
+            settings.ship_every_ns
+            and settings.asynchronous(peer)
+            and self.protection.record.members.get(peer) == self.feeds[peer].identity
+        ):
+            return self._batch_end
+        return self._core.log.last
 
     def _commit(self, now: int, until: int) -> None:
         """Commit, apply and acknowledge the entries that have their copies. The answers expire at `until`."""

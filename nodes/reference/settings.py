@@ -65,6 +65,7 @@ class NodeSettings:
     heartbeat_ns: int = 100 * MS
     lease_ns: int = 600 * MS
     election_ns: int = 800 * MS
+    ship_every_ns: int = 0
     apply_delay_ns: int = 0
     flush_every_ns: int = 200 * MS
     give_up_after_ns: int = 0
@@ -96,11 +97,11 @@ class NodeSettings:
         set_(self, "data", tuple(member.name for member in self.members if not member.witness))
         set_(self, "witness", self.name not in self.data)
         set_(self, "leased", self.failover is not Failover.MANUAL)
-        self._check()
         if not self.sync_set and self.mode is Mode.SYNC:
             set_(self, "sync_set", self.data)
         if not self.sync_set and self.mode is Mode.HYBRID:
             set_(self, "sync_set", self.data[:2])
+        self._check()
 
     def _check(self) -> None:
         if self.name not in self.names:
@@ -115,12 +116,14 @@ class NodeSettings:
             )
         if unknown := set(self.sync_set) - set(self.data):
             raise ValueError(f"the sync set names {', '.join(sorted(unknown))}, which is not a data node")
-        if self.mode is Mode.HYBRID and len(self.sync_set or self.data[:2]) != 2:
+        if self.mode is Mode.HYBRID and len(self.sync_set) != 2:
             raise ValueError("hybrid needs a pair: exactly two nodes in the sync set")
         if self.mode in (Mode.ASYNC, Mode.QUORUM) and self.degrade_after_ns:
             raise ValueError(f"{self.mode} has no fewer copies to degrade to")
         if self.give_up_after_ns and (self.mode is not Mode.SEMI_SYNC_MEMORY or not self.leased):
             raise ValueError("only an election in semi_sync_memory can give up on the last primary")
+        if self.ship_every_ns and not any(map(self.asynchronous, self.data)):
+            raise ValueError("only the replicas of async and the third site of hybrid can get batches")
         witnesses = len(self.names) - len(self.data)
         if (self.failover is Failover.MIRROR) != (witnesses == 1 and len(self.data) == 2):
             raise ValueError("mirror failover needs two nodes and one witness; only mirror has a witness")
@@ -132,6 +135,10 @@ class NodeSettings:
     def third_site(self, name: str) -> bool:
         """Return whether `name` is outside hybrid's pair. Such a node is never ahead of the pair, nor elected."""
         return self.mode is Mode.HYBRID and name not in self.sync_set
+
+    def asynchronous(self, name: str) -> bool:
+        """Return whether no acknowledgement ever waits for the replica `name`."""
+        return self.mode is Mode.ASYNC or self.third_site(name)
 
     def leads(self, name: str, epoch: int) -> bool:
         """Return whether `name` is the only node that can be primary in `epoch`."""

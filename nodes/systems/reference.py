@@ -52,6 +52,7 @@ _RANGES = {
     "heartbeat_ms": (5, 10_000),
     "lease_ms": (20, 60_000),
     "election_ms": (30, 120_000),
+    "ship_every_ms": (0, 600_000),
     "apply_delay_ms": (0, 600_000),
     "flush_every_ms": (1, 600_000),
     "give_up_after_ms": (0, 86_400_000),
@@ -156,7 +157,8 @@ class ReferenceSystem:
             visibility=Visibility(settings.get("visibility", "on_ack")),
             failover=self._failover,
         )
-        return replace(contract, apply_delay_s=settings.get("apply_delay_ms", 0) / 1000)
+        late_ms = settings.get("ship_every_ms", 0) + settings.get("apply_delay_ms", 0)
+        return replace(contract, apply_delay_s=late_ms / 1000)
 
     async def setup(self, cluster: Cluster) -> None:
         """Note the nodes' addresses, and install the store where necessary."""
@@ -411,3 +413,5 @@ def _check(options: _OtherOptions, config: SystemConfig) -> None:
         raise SettingError("failover", "mirror needs three nodes: a pair and a witness")
     if config.mode in (Mode.ASYNC, Mode.QUORUM) and config.settings.get("degrade_after_ms"):
         raise SettingError("degrade_after_ms", f"{config.mode} has no fewer copies to degrade to")
+    if config.mode not in (Mode.ASYNC, Mode.HYBRID) and config.settings.get("ship_every_ms"):
+        raise SettingError("ship_every_ms", f"writes in {config.mode} would wait for the batches")

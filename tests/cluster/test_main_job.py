@@ -24,6 +24,8 @@ LOSING = {
     "07-memory-power-cut",
     "08-hybrid-third-site",
     "10-mirror-forced",
+    "11-async-long-batches",
+    "11-async-short-batches",
 }
 """The textbook cases that are there to show a loss."""
 CASES = size({"07-memory-power-cut", "08-hybrid-third-site"}, LOSING)

@@ -33,6 +33,7 @@ CLUSTERS = {
     "quorum, four nodes": {"mode": Mode.QUORUM, "count": 4},
     "quorum, small snapshots": {"mode": Mode.QUORUM, "snapshot_bytes": 2000, "retain_bytes": 500},
     "hybrid": {"mode": Mode.HYBRID},
+    "hybrid, batches": {"mode": Mode.HYBRID, "ship_every_ns": 700 * MS},
     "hybrid, degrading": {"mode": Mode.HYBRID, "degrade_after_ns": 300 * MS, "count": 4},
     "mirror": {
         "mode": Mode.SYNC,
@@ -442,3 +443,15 @@ def test_what_arrives_while_a_state_is_loaded_is_not_forgotten() -> None:
     world.run(1 * S)
     world.release_disk("n1")
     world.until(world.recovered)
+
+
+def test_a_new_disk_joins_under_load_while_the_others_wait_for_their_batch() -> None:
+    world = World(1, mode=Mode.ASYNC, ship_every_ns=60 * S)
+    world.bootstrap()
+    world.wipe("n3")
+    world.start("n3")
+    for _ in range(40):
+        world.write("n1")
+        world.run(50 * MS)
+    assert world.status("n3")["member"]
+    assert world.survivors("n3") and not world.survivors("n2")

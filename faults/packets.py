@@ -166,7 +166,7 @@ class Flaky(BaseFault):
                 answered, what, took_s = await done
                 if answered:
                     what += f" took {took_s * 1e3:.0f} ms"
-                    return (Proof(what=what, shown=took_s >= least_s, round_trip_s=took_s),)
+                    return (Proof(what=what, shown=took_s >= least_s),)
         finally:
             await together(cancel_and_wait(task) for task in sent)
         return ()

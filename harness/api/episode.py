@@ -67,8 +67,6 @@ class Proof(Struct, frozen=True, kw_only=True):
 
     what: str
     shown: bool
-    round_trip_s: float | None = None
-    """The time that a probe took over a link that the fault delays."""
     idle: bool = False
     node: str | None = None
     cut: tuple[tuple[str, str], ...] = ()

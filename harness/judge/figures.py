@@ -70,7 +70,7 @@ def measure(
             unanswered.append(operation.call_ns)
     called, returned = np.asarray(calls), np.asarray(returns)
 
-    def stretch(name: str | None, from_ns: int, until_ns: int, round_trip_s: float | None) -> Stretch:
+    def stretch(name: str, from_ns: int, until_ns: int) -> Stretch:
         tried = np.concatenate((called, np.asarray(unanswered)))
         answered = (called >= from_ns) & (returned <= until_ns)
         return Stretch(
@@ -80,7 +80,6 @@ def measure(
             acknowledged=int(answered.sum()),
             degraded=int(np.asarray(degraded)[answered].sum()),
             latency=_latency(returned[answered] - called[answered]),
-            round_trip_s=round_trip_s,
         )
 
     def waited(begin_ns: int, by_ns: int) -> bool:
@@ -106,18 +105,13 @@ def measure(
     )
 
 
-def _spans(
-    episodes: Sequence[Episode], state: RunState | None
-) -> Iterator[tuple[str | None, int, int, float | None]]:
-    """Yield name, start, end and round trip of the time before all faults, and of each name's last episode."""
-    named = {episode.name: episode for episode in episodes if episode.name and episode.bit}
-    if not named or state is None or state.started_ns is None or state.stopped_ns is None:
+def _spans(episodes: Sequence[Episode], state: RunState | None) -> Iterator[tuple[str, int, int]]:
+    """Yield the name, start and end of each name's last episode."""
+    if state is None or state.stopped_ns is None:
         return
-    yield None, state.started_ns, min(episode.from_ns for episode in episodes), state.round_trip_s
-    for name, episode in named.items():
+    for name, episode in {each.name: each for each in episodes if each.name and each.bit}.items():
         if episode.injected_ns is not None and episode.healing_ns is not None:
-            trip_s = next((proof.round_trip_s for proof in episode.injected if proof.round_trip_s), None)
-            yield name, episode.injected_ns, min(episode.healing_ns, state.stopped_ns), trip_s
+            yield name, episode.injected_ns, min(episode.healing_ns, state.stopped_ns)
 
 
 def _latency(spans_ns: "NDArray[np.int64]") -> Latency:

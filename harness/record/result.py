@@ -30,19 +30,17 @@ class Latency(Struct, frozen=True, kw_only=True):
 
 
 class Stretch(Struct, frozen=True, kw_only=True):
-    """The writes that clients called during a named episode, or before the first fault if `episode` is None.
+    """The writes that clients called during a named episode.
 
-    A write counts as `acknowledged` only if its answer came within the stretch. `round_trip_s` is the time that a
-    probe took: over a link that the episode delayed, or before the first fault from the clients to the primary.
+    A write counts as `acknowledged` only if its answer came within the stretch.
     """
 
-    episode: str | None
+    episode: str
     seconds: float
     called: int
     acknowledged: int
     degraded: int
     latency: Latency
-    round_trip_s: float | None
 
 
 class Outage(Struct, frozen=True, kw_only=True):

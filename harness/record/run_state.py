@@ -43,8 +43,6 @@ class RunState(Struct, kw_only=True):
     installed: tuple[str, ...] = ()
     version: str = ""
     server: ServerOrigin | None = None
-    round_trip_s: float | None = None
-    """The time of a probe from the clients to the first primary and back."""
     seconds: Mapping[str, float] = {}
 
 

@@ -18,7 +18,7 @@ from harness.api import (
     Versioned,
 )
 from harness.api.generators import by_turns, rate, time_limit
-from harness.api.machine import CLIENTS, LOG_CUT
+from harness.api.machine import LOG_CUT
 from harness.api.workload import MOST_ATTEMPTS, reserve
 from harness.draws import derive
 from harness.errors import NodeError
@@ -33,13 +33,11 @@ from harness.run.session import Session, own_session
 from harness.run.status import ANSWER_S, ask, primary_of, silences
 from harness.run.steering import Steering
 from harness.run.targets import SILENT_S, Targets
-from harness.scenario import assembly
 from harness.tasks import together
 
 LATE_S = 15.0
 """The clients run up to this much longer if a fault strikes late, for example on a busy host."""
 
-PROBES = 9
 DISCONNECT_S = 5.0
 DOWN_S = 60.0
 
@@ -91,9 +89,6 @@ async def _start(run: RunContext) -> None:
             if not deaths and not run.state.stranger:
                 why += await silences(system, run.nodes)
             raise NodeError(f"{system.name} did not come up: {why}; logs: {run.folder / LOGS}") from error
-    # A probe would change a simulated history.
-    if not run.simulated and not assembly.is_endpoints(run.scenario.machines):
-        run.state.round_trip_s = await _round_trip_s(run, primary)
     if isinstance(system, Versioned):
         try:
             run.state.version = await asyncio.wait_for(system.version(primary), run.scenario.ready_s)
@@ -104,17 +99,6 @@ async def _start(run: RunContext) -> None:
             run.state.server = await asyncio.wait_for(system.origin(primary), run.scenario.ready_s)
         except (NodeError, TimeoutError) as error:
             run.warn(f"the origin of the server on {primary} is unknown: {str(error) or 'timed out'}")
-
-
-async def _round_trip_s(run: RunContext, node: str) -> float | None:
-    """Return the time of the quickest probe from the clients to a node, or None if a probe gets no answer."""
-    times_ns = []
-    for _ in range(PROBES):
-        began_ns = run.clock.now_ns()
-        if not await run.cluster.reach(CLIENTS, node):
-            return None
-        times_ns.append(run.clock.now_ns() - began_ns)
-    return min(times_ns) / 1e9
 
 
 async def _first_write(run: RunContext, session: Session) -> str:

@@ -1,37 +1,47 @@
 """The textbook comparison of async, semi-sync and sync, filled with the values that a verification measured.
 
-Copies and losses come from the matrix. For the rest, each mode has a cell that runs undisturbed, then with a slow
-replica, and then with a dead one. Local machines can't delay packets, so a simulated system also runs on distant
-machines in simulation. A value without evidence is "not measured": the contract never fills a gap.
+Copies and losses come from the matrix. For the rest, each mode has one cell: its nodes are 2 ms apart, then 20 ms,
+and then one replica is slow, and at last dead. Without those delays the modes would differ by less than the noise.
+A value without evidence is "not measured": the contract never fills a gap.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from harness import defaults
 from harness.api.contract import Mode
 from harness.batch.suite import PlannedRun
 from harness.record.result import RunResult, Stretch
 from harness.record.summary import Comparison, MeasuredValue
 from harness.report.summary_text import milliseconds
-from harness.scenario import assembly
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Condition, FaultStep, Scenario
 from harness.text import plural
 from harness.verdict import Verdict
 from harness.verify.matrix import FAILOVER, Plan, seed_of
 
-MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
+MODES = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY, Mode.SEMI_SYNC, Mode.SYNC)
 
 FEWEST_WRITES = 5
 """A median needs this many acknowledged writes."""
 
-_REPLICA, _DISTANT = "slow-and-dead-replica", "distant-replicas"
-_SLOW = FaultStep(
-    fault="slow", target="replica", at_s=2, for_s=1.5, bind="slow", options={"share": 0.8, "period_s": 0.25}
+_CELL = "latency"
+# A plan with a condition keeps its order, so a slow injection can't make two measurements overlap.
+_NEAR = FaultStep(
+    fault="flaky",
+    target="all",
+    at_s=0,
+    for_s=0.7,
+    when=Condition.ACKNOWLEDGED,
+    bind="near",
+    options={"delay_ms": 1},
 )
-_DEAD = FaultStep(fault="kill", target="$slow", at_s=4, for_s=1.6, bind="dead")
-_DELAY = FaultStep(fault="flaky", target="primary", at_s=0.5, for_s=4, bind="delay", options={"delay_ms": 10})
+_FAR = FaultStep(fault="flaky", target="all", at_s=0.71, for_s=0.7, bind="far", options={"delay_ms": 10})
+_STILL_FAR = replace(_FAR, at_s=1.42, for_s=None, bind=None)
+_SLOW = FaultStep(
+    fault="slow", target="replica", at_s=1.43, for_s=1, bind="slow", options={"share": 0.8, "period_s": 0.25}
+)
+_DEAD = FaultStep(fault="kill", target="$slow", at_s=2.6, for_s=0.8, bind="dead")
 
 
 def cells(plan: Plan) -> Iterator[PlannedRun]:
@@ -39,25 +49,23 @@ def cells(plan: Plan) -> Iterator[PlannedRun]:
     modes = [mode for mode in MODES if not plan.modes or mode in plan.modes]
     if len(modes) < 2 or plan.faults or plan.cases or plan.scenarios:
         return
-    if assembly.can_simulate(plan.system):  # first: a simulation would take the CPU from a real measurement
-        yield from (_cell(plan, mode, _DISTANT, defaults.SIMULATOR, (_DELAY,)) for mode in modes)
-    yield from (_cell(plan, mode, _REPLICA, plan.machines[0], (_SLOW, _DEAD)) for mode in modes)
+    yield from (_cell(plan, mode) for mode in modes)
 
 
-def _cell(plan: Plan, mode: Mode, what: str, machines: str, faults: tuple[FaultStep, ...]) -> PlannedRun:
-    name = f"{mode}-{what}"
+def _cell(plan: Plan, mode: Mode) -> PlannedRun:
+    name = f"{mode}-{_CELL}"
     scenario = Scenario(
         name=name,
         description=f"Measures the latency of writes in mode {mode}, for the comparison of modes.",
         system=plan.system,
         mode=mode,
         nodes=plan.nodes,
-        machines=machines,
+        machines=plan.machines[0],
         clients=16,  # enough that a waiting write does not delay the next call
         rate=50.0,
-        time_limit_s=5.8,
-        seed=seed_of(plan.seed, what),  # all modes get the same simulated hardware
-        faults=faults,
+        time_limit_s=3.5,
+        seed=seed_of(plan.seed, _CELL),  # all modes get the same simulated hardware
+        faults=(_NEAR, _FAR, _STILL_FAR, _SLOW, _DEAD),
         expect={"loss": "none"} if plan.expect_no_loss else {},
     )
     return PlannedRun(name=name, cell=name, scenario=scenario)
@@ -102,9 +110,9 @@ class _ModeRuns(Struct, frozen=True):
             raise _Unmeasured("no cell of the failover column was judged")
         return found
 
-    def stretch(self, what: str, step: FaultStep | None) -> tuple[str, Stretch]:
-        """Return the name of a cell, and its writes during a step or before all steps."""
-        name = f"{self.mode}-{what}"
+    def stretch(self, step: FaultStep) -> tuple[str, Stretch]:
+        """Return the name of a cell, and its writes during a step."""
+        name = f"{self.mode}-{_CELL}"
         if (result := self.by_name.get(name)) is None:
             raise _Unmeasured("no such cell ran")
         if result.verdict is not Verdict.HOLDS:
@@ -113,7 +121,7 @@ class _ModeRuns(Struct, frozen=True):
             )
         if result.failovers:
             raise _Unmeasured("a failover disturbed the run", name)
-        found = next((each for each in result.stretches if each.episode == (step and step.bind)), None)
+        found = next((each for each in result.stretches if each.episode == step.bind), None)
         if found is None or found.called < FEWEST_WRITES:
             raise _Unmeasured("too few writes were called", name)
         return name, found
@@ -150,17 +158,8 @@ def _loss(runs: _ModeRuns) -> MeasuredValue:
     return MeasuredValue(plural(worst.lost, "write"), detail, cell.name)
 
 
-def _against_round_trip(name: str, stretch: Stretch, between: str) -> MeasuredValue:
-    if stretch.acknowledged < FEWEST_WRITES or stretch.latency.p50 is None:
-        raise _Unmeasured("too few writes were acknowledged", name)
-    detail = "the round trip was not measured"
-    if trip_s := stretch.round_trip_s:
-        detail = f"{stretch.latency.p50 / trip_s:.1f} × the round trip of {trip_s * 1e3:.2f} ms {between}"
-    return MeasuredValue(milliseconds(stretch.latency.p50), detail, name)
-
-
-def _disturbed(runs: _ModeRuns, step: FaultStep) -> MeasuredValue:
-    name, stretch = runs.stretch(_REPLICA, step)
+def _latency(runs: _ModeRuns, step: FaultStep) -> MeasuredValue:
+    name, stretch = runs.stretch(step)
     detail = f"{stretch.acknowledged} of {stretch.called} writes acknowledged in {stretch.seconds:.1f} s"
     if _blocked(stretch):
         return MeasuredValue("writes stall" if stretch.acknowledged else "writes block", detail, name)
@@ -181,7 +180,7 @@ def _best_for(runs: _ModeRuns) -> MeasuredValue:
             return MeasuredValue("no advice", "a cell of this mode is violated", cell.name)
     if any(result.lost for _, result in runs.failovers()):
         return MeasuredValue("data that you can afford to lose", "caches, metrics, copies at a distant site")
-    if _blocked(runs.stretch(_REPLICA, _DEAD)[1]):
+    if _blocked(runs.stretch(_DEAD)[1]):
         return MeasuredValue("data that matters more than uptime", "ledgers, payments")
     return MeasuredValue("data that must survive and stay writable", "most databases")
 
@@ -189,11 +188,9 @@ def _best_for(runs: _ModeRuns) -> MeasuredValue:
 _ROWS: Mapping[str, Callable[[_ModeRuns], MeasuredValue]] = {
     "Copies at the acknowledgement": _copies,
     "Loss at a failover": _loss,
-    "Median latency": lambda runs: _against_round_trip(*runs.stretch(_REPLICA, None), "to the primary"),
-    "With distant replicas (simulated)": lambda runs: _against_round_trip(
-        *runs.stretch(_DISTANT, _DELAY), "to a replica"
-    ),
-    "With a slow replica": lambda runs: _disturbed(runs, _SLOW),
-    "With a dead replica": lambda runs: _disturbed(runs, _DEAD),
+    "Latency at a round trip of 2 ms": lambda runs: _latency(runs, _NEAR),
+    "Latency at a round trip of 20 ms": lambda runs: _latency(runs, _FAR),
+    "At 20 ms, with a slow replica": lambda runs: _latency(runs, _SLOW),
+    "At 20 ms, with a dead replica": lambda runs: _latency(runs, _DEAD),
     "Best for": _best_for,
 }

@@ -67,10 +67,11 @@ def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path)
         assert (cell["permitted"] > 0) is (name in LOSING), f"{name}: {cell['permitted']} lost"
         assert cell["rpo"]["operations"] == cell["lost"]
     rows = {name: [value["text"] for value in row] for name, row in result["comparison"]["rows"].items()}
-    assert rows["Copies at the acknowledgement"] == ["1 of 3 disks", "2 of 3 disks", "3 of 3 disks"]
-    assert rows["Loss at a failover"][1:] == ["none", "none"]
-    latencies = result["comparison"]["rows"]["Median latency"]  # only a whole verification measures them
-    assert any("× the round trip" in value["detail"] for value in latencies) is LONG
+    fewest, *_, more, most = rows["Copies at the acknowledgement"]
+    assert (fewest, more, most) == ("1 of 3 disks", "2 of 3 disks", "3 of 3 disks")
+    assert set(rows["Loss at a failover"][1:]) == {"none"}
+    latencies = rows["Latency at a round trip of 20 ms"]  # only a whole verification measures them
+    assert all(text.endswith(" ms") for text in latencies) is LONG
 
 
 def test_the_harness_can_say_no(tmp_path: Path) -> None:

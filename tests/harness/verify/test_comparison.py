@@ -27,15 +27,20 @@ def texts(done):
     return {name: [value.text for value in row] for name, row in comparison.of(done, "sim").rows.items()}
 
 
+def milliseconds(row):
+    return [float(text.removesuffix(" ms")) for text in row]
+
+
 def test_the_simulated_store_behaves_as_the_textbook_says(done):
     rows, found = comparison.of(done, "sim").rows, texts(done)
-    assert found["Copies at the acknowledgement"] == ["1 of 3 disks", "2 of 3 disks", "3 of 3 disks"]
-    assert found["Loss at a failover"] == [f"{done[0][1].lost} writes", "none", "none"]
-    trips = [round(float(value.detail.split()[0])) for value in rows["With distant replicas (simulated)"]]
-    assert trips == [0, 1, 1]
-    *quick, waiting = (float(text.removesuffix(" ms")) for text in found["With a slow replica"])
-    assert waiting > 10 * max(quick)
-    assert [text == "writes block" for text in found["With a dead replica"]] == [False, False, True]
+    assert found["Copies at the acknowledgement"] == [f"{count} of 3 disks" for count in (1, 1, 2, 3)]
+    assert found["Loss at a failover"] == [f"{done[0][1].lost} writes", "none", "none", "none"]
+    near, far = (milliseconds(found[f"Latency at a round trip of {trip} ms"]) for trip in (2, 20))
+    assert [round((b - a) / 18) for a, b in zip(near, far, strict=True)] == [0, 1, 1, 1]
+    assert near[-1] >= near[0] + 2
+    *quick, slowed = milliseconds(found["At 20 ms, with a slow replica"])
+    assert slowed > 3 * max(quick)
+    assert [text == "writes block" for text in found["At 20 ms, with a dead replica"]] == [False] * 3 + [True]
     assert len(set(found["Best for"])) == 3
     for row in list(rows.values())[:-1]:
         assert [value.cell.partition("-")[0] for value in row] == list(comparison.MODES)
@@ -50,15 +55,15 @@ def test_the_values_follow_the_runs_and_not_the_name_of_the_mode(done):
 def test_a_run_that_is_missing_or_without_a_verdict_measures_nothing(done):
     doubtful = [(cell, replace(result, verdict=Verdict.INCONCLUSIVE, checks=())) for cell, result in done]
     assert {row[-1] for row in texts(doubtful).values()} == {"not measured"}
-    assert texts(done[:3])["With a dead replica"] == ["not measured"] * 3
+    assert texts(done[:4])["At 20 ms, with a dead replica"] == ["not measured"] * 4
     assert comparison.of(done[:1], "sim") is None
 
 
 def test_a_violated_mode_is_recommended_for_nothing(done):
     violated = [(cell, replace(result, verdict=Verdict.VIOLATED)) for cell, result in done]
-    assert texts(violated)["Best for"] == ["no advice"] * 3
+    assert texts(violated)["Best for"] == ["no advice"] * 4
 
 
 def test_only_a_plan_of_whole_modes_gets_more_cells():
     assert not [*comparison.cells(Plan(modes=(Mode.SYNC,))), *comparison.cells(Plan(faults=("kill",)))]
-    assert {cell.scenario.machines for cell in comparison.cells(Plan(system="redis"))} == {"local"}
+    assert {cell.scenario.machines for cell in comparison.cells(Plan())} == {"local"}

@@ -89,7 +89,7 @@ class Relay:
 
     def _answer(self) -> None:
         method, arguments = pickle.load(sys.stdin.buffer)
-        result = asyncio.run(getattr(self._network, method)(*arguments))
+        result = asyncio.run(method(self._network, *arguments))
         # A throttled link may be minutes behind. Its heal must not leave that backlog in place.
         waiting, self._waiting = sorted(self._waiting), []
         for entry in waiting:

@@ -11,7 +11,7 @@ import asyncio
 import pickle
 import socket
 import subprocess
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -20,6 +20,7 @@ from harness.api.machine import CLIENTS, Link
 from harness.api.network import PacketCounts, PacketFaults
 from harness.errors import HarnessError
 from harness.tasks import run_to_completion
+from nodes.links import PacketNetwork
 from nodes.linux.programs import feed, last_line, nft
 from nodes.local import network
 from nodes.local.network import BRIDGE, BridgeCable, BridgePort
@@ -60,39 +61,40 @@ class BridgeShaper(BridgeSwitch):
         return BridgeCable(self.ports[name], self.ports.values(), self._renew_rules)
 
     async def shape(self, key: str, links: Collection[Link], faults: PacketFaults) -> None:
-        await run_to_completion(self._impair("shape", key, list(links), faults))
+        await run_to_completion(self._impair(PacketNetwork.shape, key, list(links), faults))
 
     async def unshape(self, key: str) -> None:
-        await run_to_completion(self._impair("unshape", key))
+        await run_to_completion(self._impair(PacketNetwork.unshape, key))
 
     async def shaped(self) -> Mapping[Link, PacketCounts]:
-        return await run_to_completion(self._count("shaped"))
+        return await run_to_completion(self._count(PacketNetwork.shaped))
 
     async def clog(self, key: str, links: Collection[Link]) -> None:
-        await run_to_completion(self._impair("clog", key, list(links)))
+        await run_to_completion(self._impair(PacketNetwork.clog, key, list(links)))
 
     async def unclog(self, key: str) -> None:
-        await run_to_completion(self._impair("unclog", key))
+        await run_to_completion(self._impair(PacketNetwork.unclog, key))
 
     async def held(self) -> Mapping[Link, int]:
-        return await run_to_completion(self._count("held"))
+        return await run_to_completion(self._count(PacketNetwork.held))
 
-    async def _count(self, method: str) -> Mapping[Link, Any]:
+    async def _count(self, method: Callable[..., object]) -> Mapping[Link, Any]:
         async with self._calling:
             return await self._call(method) if self._relay else {}
 
-    async def _impair(self, method: str, *arguments: object) -> None:
+    async def _impair(self, method: Callable[..., object], *arguments: object) -> None:
         async with self._calling:
             if self._relay is None:
                 await self._start_relay()
             links = frozenset[Link]()  # a dead relay gets no frames
             try:
                 await self._call(method, *arguments)
-                links = frozenset({**await self._call("shaped"), **await self._call("held")})
+                shaped, held = await self._call(PacketNetwork.shaped), await self._call(PacketNetwork.held)
+                links = frozenset((*shaped, *held))
             finally:
                 await self._divert(links)
 
-    async def _call(self, method: str, *arguments: object) -> Any:
+    async def _call(self, method: Callable[..., object], *arguments: object) -> Any:
         return await asyncio.to_thread(self._exchange, (method, arguments))
 
     def _exchange(self, message: object) -> Any:

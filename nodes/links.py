@@ -36,7 +36,8 @@ class PacketLink:
         self.delayed = self.lost = self.duplicated = self.reordered = self.throttled = 0
         self._faults: PacketFaults | None = None
         self._base_ns, self._spread_ns = base_ns, spread_ns
-        self._free_ns = 0
+        self.free_ns = 0
+        """When a throttled link will have sent its backlog."""
         self._random = draws.random
         self._opening: list[Callable[[], object]] = []
 
@@ -67,10 +68,10 @@ class PacketLink:
         counted = not probe
         start_ns = now_ns
         if faults.bytes_per_s:
-            self.throttled += counted and self._free_ns > now_ns
-            start_ns = max(now_ns, self._free_ns)
+            self.throttled += counted and self.free_ns > now_ns
+            start_ns = max(now_ns, self.free_ns)
             start_ns += size_bytes * 1_000_000_000 // faults.bytes_per_s
-            self._free_ns = start_ns
+            self.free_ns = start_ns
         if faults.loss and self._random() < faults.loss:
             self.lost += counted
             return ()

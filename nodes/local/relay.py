@@ -90,14 +90,18 @@ class Relay:
     def _answer(self) -> None:
         method, arguments = pickle.load(sys.stdin.buffer)
         result = asyncio.run(method(self._network, *arguments))
-        # A throttled link may be minutes behind. Its heal must not leave that backlog in place.
-        waiting, self._waiting = sorted(self._waiting), []
-        for entry in waiting:
-            if entry[2].shapes:
-                self._waiting.append(entry)
-            else:
-                self._deliver(*entry[2:])
+        self._release_healed()
         _reply(result)
+
+    def _release_healed(self) -> None:
+        """Deliver the frames of healed links now. A throttled link may be minutes behind."""
+        waiting, self._waiting = sorted(self._waiting), []
+        for at_ns, order, link, data, probe in waiting:
+            if link.shapes:
+                self._waiting.append((at_ns, order, link, data, probe))
+            else:
+                link.free_ns = 0
+                self._deliver(link, data, probe)
 
 
 def _reply(result: object) -> None:

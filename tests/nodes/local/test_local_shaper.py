@@ -53,10 +53,11 @@ async def each_fault(cluster: LocalCluster) -> None:
     assert 10 < twice < 50 and set(await arrived(100 + twice)) == set(NUMBERS)
     assert (await send(PacketFaults(reorder=0.5))).reordered
     assert sorted(order := await arrived(100)) == NUMBERS != order
-    assert (await send(PacketFaults(bytes_per_s=1))).throttled == 99
-    assert not lines.seen
-    await cluster.unshape("key")
-    assert await arrived(100) == NUMBERS, "the heal ends the backlog"
+    for throttled in (99, 198):  # each time, only the first packet finds the link free
+        assert (await send(PacketFaults(bytes_per_s=1))).throttled == throttled
+        assert not lines.seen
+        await cluster.unshape("key")
+        assert await arrived(100) == NUMBERS, "the heal ends the backlog"
     await cluster.clog("key", [LINK])
     await send(PacketFaults())
     assert (await cluster.held(), lines.seen) == ({LINK: 100}, [])

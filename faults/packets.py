@@ -150,8 +150,8 @@ class Flaky(BaseFault):
         Several are sent at once, since some may be lost. Nothing if none is answered.
         """
         loop = asyncio.get_running_loop()
-        least_s = 2 * self._faults.delay_ns / 1e9
-        timeout_s = least_s + 2 * self._faults.jitter_ns / 1e9 + 1.0
+        least_ms = 2 * self._faults.delay_ns // _MS
+        timeout_s = 2 * self._faults.delay_ns / 1e9 + 2 * self._faults.jitter_ns / 1e9 + 1.0
 
         async def timed(pair: probes.Pair) -> tuple[bool, str, float]:
             begin = loop.time()
@@ -165,8 +165,8 @@ class Flaky(BaseFault):
             for done in asyncio.as_completed(sent):
                 answered, what, took_s = await done
                 if answered:
-                    what += f" took {took_s * 1e3:.0f} ms"
-                    return (Proof(what=what, shown=took_s >= least_s),)
+                    took_ms = round(took_s * 1e3)  # uvloop's clock has whole milliseconds
+                    return (Proof(what=f"{what} took {took_ms} ms", shown=took_ms >= least_ms),)
         finally:
             await together(cancel_and_wait(task) for task in sent)
         return ()

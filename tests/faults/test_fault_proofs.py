@@ -1,6 +1,9 @@
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
+from typing import Any
+from unittest import mock
 
 import pytest
 from fake_world import FakeWorld
@@ -8,6 +11,7 @@ from fake_world import FakeWorld
 from faults import network, operator, probes, process
 from faults.network import Partition
 from faults.operator import Promote
+from faults.packets import Flaky
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Slow
 from harness.api.episode import Proof, idle
@@ -430,3 +434,24 @@ def test_a_node_that_never_answers_is_not_waited_for_for_ever(monkeypatch: pytes
             await Promote({}).inject(world, ("n2",))
 
     run(scenario)
+
+
+@pytest.mark.parametrize(("answered_s", "shown"), [(1000.02, True), (1000.019, False)])
+def test_a_delay_is_proved_on_a_clock_of_whole_milliseconds(answered_s: float, shown: bool) -> None:
+    """The clock of uvloop is such a clock, and 1000.02 - 1000 is less than 0.02."""
+
+    async def inject() -> tuple[Proof, ...]:
+        loop: Any = asyncio.get_running_loop()
+        loop.time = lambda: 1000.0
+
+        async def reach(*pair: str, timeout_s: float) -> bool:
+            loop.time = lambda: answered_s
+            return True
+
+        nothing = mock.AsyncMock()
+        cluster = SimpleNamespace(
+            machines=("n1", "n2"), reach=reach, shape=nothing, unshape=nothing, shaped=nothing
+        )
+        return await Flaky({"delay_ms": 10}).inject(SimpleNamespace(cluster=cluster), ("n1",))
+
+    assert [proof.shown for proof in asyncio.run(inject())] == [shown]

@@ -134,14 +134,14 @@ class DefaultMatrix(Struct, frozen=True, kw_only=True):
     """
 
     failures: tuple[str, ...] = ()
-    time_limit_s: float
+    time_limit_s: float | None = None
     modes: tuple[Mode, ...] = ()
     why: str = ""
 
 
 @runtime_checkable
 class ChoosesMatrix(Protocol):
-    """A kind of machines on which the whole matrix would take too long."""
+    """A kind of machines on which the whole matrix would take too long, or could never pass."""
 
     def default_matrix(self) -> DefaultMatrix:
         """Return the part that runs by default on this host."""

@@ -46,9 +46,9 @@ _DEAD = FaultStep(fault="kill", target="$slow", at_s=2.6, for_s=0.8, bind="dead"
 
 
 def cells(plan: Plan) -> Iterator[PlannedRun]:
-    """Yield the cells that only the comparison needs. A plan that names faults, cases or scenarios has none."""
+    """Yield the cells that only the comparison needs. A plan that names columns, cases or scenarios has none."""
     modes = [mode for mode in MODES if not plan.modes or mode in plan.modes]
-    if len(modes) < 2 or plan.faults or plan.cases or plan.scenarios:
+    if len(modes) < 2 or not plan.by_default or plan.cases or plan.scenarios:
         return
     yield from (_cell(plan, mode) for mode in modes)
 

@@ -51,8 +51,7 @@ class Verification(ListedRuns):
         modes = tuple(dict.fromkeys(cell.scenario.mode for cell in cells if not cell.skipped))
         cells = [*map(self._changed, _own(plan)), *cells, *map(self._changed, _cases(plan))]
         runs = [_on(kind, cell, plan) for cell in cells for kind in plan.machines]
-        if plan.by_default and not (plan.cases or plan.scenarios):
-            runs += map(self._changed, comparison.cells(replace(plan, modes=modes)) if modes else ())
+        runs += map(self._changed, comparison.cells(replace(plan, modes=modes)) if modes else ())
         if self._refusals and all(run.skipped for run in runs):
             raise self._refusals[0]
         if not runs:

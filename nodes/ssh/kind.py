@@ -4,17 +4,32 @@ from collections.abc import Mapping
 
 from harness.api.hosts import Hosts
 from harness.api.machine import Cluster, ClusterConfig
+from harness.api.planning import DefaultMatrix
 from harness.errors import UsageError
+
+_FAILURES = (
+    *("none", "primary-restarts", "all-lose-power", "primary-lost", "primary-cut-off"),
+    *("replicas-down", "replica-lags", "primary-paused", "logs-diverge"),
+)
 
 
 class SshMachines:
-    """The user's hosts, over SSH (`MachineKind`, `OnHosts`, `CleansUp`). It imports paramiko only when needed."""
+    """The user's hosts, over SSH (`MachineKind`, `OnHosts`, `CleansUp`, `ChoosesMatrix`).
+
+    It imports paramiko only when needed.
+    """
 
     def __init__(self, hosts: Hosts | None = None) -> None:
         self._hosts = hosts
 
     def on_hosts(self, hosts: Hosts) -> "SshMachines":
         return SshMachines(hosts)
+
+    def default_matrix(self) -> DefaultMatrix:
+        why = (
+            "Acked does not make the disks of your hosts fail, so it leaves out the failures that need that."
+        )
+        return DefaultMatrix(failures=_FAILURES, why=why)
 
     def enter(self) -> None:
         """Do nothing: this process needs no preparation."""

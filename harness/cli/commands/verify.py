@@ -20,6 +20,7 @@ from harness.cli.batches import SuiteDefaults
 from harness.errors import PluginError, UsageError
 from harness.scenario import scenario_file
 from harness.verify import matrix
+from harness.verify.failures import FAILURES
 from harness.verify.matrix import Plan
 from harness.verify.verification import Verification
 
@@ -85,7 +86,7 @@ def _plan(
 
 
 def _narrowed(plan: Plan) -> tuple[Plan, Sequence[str]]:
-    """Let a slow kind of machines choose what the user has left open."""
+    """Let the kind of machines choose what the user has left open. That leaves out the cells for latency."""
     try:
         kinds = [plugins.load("acked.machines", name) for name in plan.machines]
     except UsageError:  # `Verification` reports it, with the option's name
@@ -94,11 +95,12 @@ def _narrowed(plan: Plan) -> tuple[Plan, Sequence[str]]:
     if kind is None or not (plan.by_default or plan.failures or plan.faults):
         return plan, ()
     default = kind.default_matrix()
+    fewer = (default.failures and plan.by_default and not plan.full) or (default.modes and not plan.modes)
     if plan.by_default and not plan.full:
-        plan = replace(plan, failures=default.failures)
-    modes = plan.modes or default.modes
-    chosen = {"modes": modes, "failures": plan.failures, "faults": plan.faults}
+        plan = replace(plan, failures=default.failures or tuple(FAILURES))
+    plan = replace(
+        plan, modes=plan.modes or default.modes, time_limit_s=default.time_limit_s or plan.time_limit_s
+    )
+    chosen = {"modes": plan.modes, "failures": plan.failures, "faults": plan.faults}
     outline = [f"  {what}: {', '.join(names)}" for what, names in chosen.items() if names]
-    if default.why and (modes != plan.modes or plan.failures == default.failures):
-        outline.append(default.why)
-    return replace(plan, modes=modes, time_limit_s=default.time_limit_s), outline
+    return plan, [*outline, default.why] if fewer else outline

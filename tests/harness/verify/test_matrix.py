@@ -6,6 +6,7 @@ import pytest
 from fake_batch import batch
 from msgspec.structs import replace
 
+from harness import plugins
 from harness.api.contract import Mode
 from harness.batch.suite import PlannedRun
 from harness.errors import UsageError
@@ -185,6 +186,11 @@ def test_a_failure_that_needs_more_nodes_with_data_is_not_offered_and_is_no_skip
     assert [line.partition(": it takes ")[0] for line in not_offered(suite)] == lacking.split()
     assert {run.fault for run in suite.runs if not run.skipped} == FAILURES.keys() - lacking.split()
     assert not any(run.skipped for run in suite.runs)
+
+
+def test_on_hosts_the_default_leaves_out_the_failures_that_need_a_faulty_disk() -> None:
+    default = plugins.load("acked.machines", "ssh").default_matrix()
+    assert set(FAILURES) ^ set(default.failures) == {"flush-pending", "flush-fails", "disk-fills"}
 
 
 def test_a_system_is_offered_only_its_own_modes_and_cases() -> None:

@@ -109,6 +109,7 @@ def _primary_lost(pace: Pace, at_s: float = 0, primary: str = "last-primary") ->
             at_s=_after_loss_s(at_s) + 2 * BEAT_S,
             when=Condition.REPLICAS_RECOVERED,
             wait_s=pace.start_s,
+            optional=True,
         )
 
 
@@ -129,7 +130,8 @@ def _replicas_down(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _replica_lags(pace: Pace) -> Iterator[FaultStep]:
-    target = "spare" if pace.contract.members and pace.contract.spare else "replica"
+    members = pace.contract.members  # without one of them the primary would block, and no replica would lag
+    target = next((node for node in pace.contract.nodes if members and node not in members), "replica")
     yield FaultStep(fault="partition", target=target, at_s=0, for_s=_after_loss_s(LAG_S), options=_ISOLATED)
     yield from _primary_lost(pace, LAG_S)
 
@@ -159,11 +161,12 @@ def _primary_paused(pace: Pace) -> Iterator[FaultStep]:
 
 def _logs_diverge(pace: Pace) -> Iterator[FaultStep]:
     options = {"shape": "primary-isolated"}
-    for_s, until = (pace.beyond_s, None) if pace.manual else (2 * LAG_S, Condition.NEW_PRIMARY)
-    yield FaultStep(fault="partition", target="primary", at_s=0, for_s=for_s, until=until, options=options)
-    if not pace.manual:
-        when = Condition.NEW_PRIMARY
-        yield FaultStep(fault="kill", target="primary", at_s=LAG_S, for_s=BRIEF_S, when=when, optional=True)
+    leads = Condition.NEW_PRIMARY
+    until = None if pace.manual else leads
+    yield FaultStep(
+        fault="partition", target="primary", at_s=0, for_s=2 * LAG_S, until=until, options=options
+    )
+    yield FaultStep(fault="kill", target="primary", at_s=LAG_S, for_s=BRIEF_S, when=leads, optional=True)
 
 
 def _flush_fails(pace: Pace) -> Iterator[FaultStep]:

@@ -109,6 +109,18 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
     return None
 
 
+def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
+    """Yield what a reader of a cell must know: which timers Acked has changed, and who replaces the primary."""
+    if column.variant:
+        return
+    yield from timers.describe(cluster)
+    if assembly.contract(assembly.system(cluster)).failover is Failover.MANUAL:
+        yield (
+            "This system does not replace its primary. Acked's operator does so only once the primary is lost, "
+            "so a primary that is paused or cut off gets no successor."
+        )
+
+
 def scenario(cluster: Scenario, column: MatrixColumn, seed: int) -> Scenario:
     """Return the scenario of a cell. `cluster` gives all but the faults, and its time limit sets their pace."""
     seed = seed_of(seed, column.title)

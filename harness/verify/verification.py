@@ -21,7 +21,7 @@ from harness.scenario import scenario_file
 from harness.scenario.overrides import Override
 from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import Scenario
-from harness.verify import answer, comparison, matrix, timers
+from harness.verify import answer, comparison, matrix
 from harness.verify.failures import FAILURES
 from harness.verify.matrix import MatrixColumn, Plan
 
@@ -46,7 +46,7 @@ class Verification(ListedRuns):
         self._plan, self._changes, columns = plan, changes, matrix.columns(plan)
         self._refusals: list[ScenarioError] = []
         self._not_offered: dict[str, str] = {}
-        self._timers: dict[str, None] = {}
+        self._notes: dict[str, None] = {}
         cells = [cell for mode in plan.modes or Mode if columns for cell in self._row(mode, columns)]
         modes = tuple(dict.fromkeys(cell.scenario.mode for cell in cells if not cell.skipped))
         cells = [*map(self._changed, _own(plan)), *cells, *map(self._changed, _cases(plan))]
@@ -76,7 +76,7 @@ class Verification(ListedRuns):
             answer=answer.of(self.runs, result.cells),
             sections=(
                 Section("Modes without a failover", () if plan.expect_no_loss else lines),
-                Section("Timers", tuple(self._timers)),
+                Section("Timers and the operator", tuple(self._notes)),
                 Section("Not offered", tuple(f"{name}: {why}" for name, why in self._not_offered.items())),
             ),
         )
@@ -111,7 +111,7 @@ class Verification(ListedRuns):
                 self._not_offered[column.name] = why
             else:
                 yield replace(cell, scenario=matrix.scenario(row.scenario, column, plan.seed))
-                self._timers |= dict.fromkeys(() if column.variant else timers.describe(row.scenario))
+                self._notes |= dict.fromkeys(matrix.notes(row.scenario, column))
 
     def _changed(self, run: PlannedRun) -> PlannedRun:
         """Apply the user's changes. A run that the system refuses is skipped."""
@@ -119,8 +119,12 @@ class Verification(ListedRuns):
             text = scenario_file.dump(run.scenario)
             return replace(run, scenario=scenario_file.parse(text, run.scenario.name, self._changes))
         except ScenarioError as error:
-            self._refusals.append(error)
-            return replace(run, skipped=str(error))
+            place = f"{run.scenario.name}:"  # lines of a text that the user has never seen
+            problems = [
+                replace(each, where="") if each.where.startswith(place) else each for each in error.problems
+            ]
+            self._refusals.append(ScenarioError(problems))
+            return replace(run, skipped=str(self._refusals[-1]))
 
 
 def _require_plugins(plan: Plan) -> None:

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture(scope="module")
 def done(tmp_path_factory):
     plan = Plan(modes=comparison.MODES, machines=("sim",))
-    cells = [cell for cell in verification.plan_runs(plan) if cell.variant == "all-cut-off"]
+    cells = [cell for cell in verification.Verification(plan).runs if cell.fault == "primary-cut-off"]
     return [
         (cell, running.perform(Recording(tmp_path_factory.mktemp("run"), replace(cell.scenario, rate=40.0))))
         for cell in (*cells, *comparison.cells(plan))

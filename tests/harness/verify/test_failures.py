@@ -188,7 +188,7 @@ def test_the_operator_waits_while_a_replica_with_a_disk_does_not_answer(tmp_path
     away = FaultStep(fault=fault, target="n3", at_s=promotion.at_s - 0.1, for_s=0.2)
     faults = (*loss, away, replace(promotion, wait_s=2))
     absence, promoted = steps(running.perform(Recording(tmp_path, replace(scenario, faults=faults))))[-2:]
-    assert "waited in vain for replicas-recovered" in f"{promoted.detail} {promoted.error}"
+    assert "waited in vain for replicas-recovered" in promoted.error and not promoted.targets
     assert absence.healing_ns - absence.injected_ns > 2 * SECOND
 
 

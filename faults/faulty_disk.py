@@ -18,6 +18,7 @@ from harness.api import (
     Draws,
     Effect,
     FaultyDisk,
+    MisplacesWrites,
     NodeError,
     Options,
     PowerControl,
@@ -90,9 +91,8 @@ class BrokenDisk(BaseFault):
         if isinstance(disk, CountsUse):
             self._use[name] = await disk.disk_use(self.fault)
         await disk.break_disk(self.key, self.fault, amount=self._amount)
-        if self._shown_by is None or await _is_off(world, name):
+        if self._shown_by is None or (probe := await _probe(world, name)) is None:
             return ()
-        probe = await disk.probe_disk()
         if self._shown_by(probe):
             self._seen.add(name)
         return (Proof(what=f"{name}: {_describe(probe)}", shown=name in self._seen),)
@@ -126,10 +126,12 @@ class BrokenDisk(BaseFault):
 
     async def _mend(self, world: World, name: str) -> tuple[Proof, ...]:
         alone = await self._withdraw(world, name)
+        unseen = Proof(what=f"{name} has no power; its disk was not looked at", shown=True)
         if await _is_off(world, name) and name not in self._repairing:
-            return (Proof(what=f"{name} has no power; its disk was not looked at", shown=True),)
+            return (unseen,)
         repairs = await self._repair(world, name) if alone else ()
-        probe = await able(world.machine(name), FaultyDisk).probe_disk()
+        if (probe := await _probe(world, name)) is None:
+            return (*repairs, unseen)
         sound = not probe.error and not (self._shown_by is not None and self._shown_by(probe))
         proof = Proof(what=f"{name}: {_describe(probe)}", shown=sound)
         if not alone:
@@ -207,7 +209,7 @@ class _SlowOptions(Options, frozen=True):
 
 
 class SlowDisk(BrokenDisk):
-    """Makes each flush take longer."""
+    """Makes each flush take longer. A power cut meanwhile destroys what the flush covers."""
 
     fault = DiskFault.SLOW
     effects = (Effect.SLOWED,)
@@ -245,6 +247,7 @@ class LyingFlush(DamagingFault):
 class LostWrite(DamagingFault):
     """Keeps the next write readable, but never makes it durable."""
 
+    needs = (MisplacesWrites,)
     fault = DiskFault.LOST_WRITE
     effects = (Effect.FLUSHES_LIED, Effect.DISK_DAMAGED)
     in_search = Drawn(place=17, covered=False)
@@ -254,6 +257,7 @@ class LostWrite(DamagingFault):
 class MisdirectedWrite(DamagingFault):
     """Stores the next write at a wrong offset of its file."""
 
+    needs = (MisplacesWrites,)
     fault = DiskFault.MISDIRECTED_WRITE
     effects = (Effect.FLUSHES_LIED, Effect.DISK_DAMAGED)
     in_search = Drawn(place=18, covered=False)
@@ -290,6 +294,18 @@ async def _stays(world: World, name: str) -> bool:
         else:
             return True
     return False
+
+
+async def _probe(world: World, name: str) -> DiskProbe | None:
+    """Probe a node's disk. Return None if the machine has no power, or loses it meanwhile."""
+    if await _is_off(world, name):
+        return None
+    try:
+        return await able(world.machine(name), FaultyDisk).probe_disk()
+    except NodeError:
+        if await _is_off(world, name):
+            return None
+        raise
 
 
 def _describe(probe: DiskProbe) -> str:

@@ -37,7 +37,7 @@ class DiskFault(enum.StrEnum):
     FULL = "full"
     """There is room for no more than `amount` bytes."""
     SLOW = "slow"
-    """Each flush takes `amount` nanoseconds longer."""
+    """Each flush takes `amount` nanoseconds longer. Its data is not durable before it ends."""
     LOST_WRITE = "lost write"
     """The next write is readable until the power fails, but never becomes durable."""
     MISDIRECTED_WRITE = "misdirected write"
@@ -60,7 +60,10 @@ class DiskProbe(Struct, frozen=True, kw_only=True):
 
 @runtime_checkable
 class FaultyDisk(Protocol):
-    """A machine whose disk supports each `DiskFault`."""
+    """A machine whose disk supports each `DiskFault`, apart from those of `MisplacesWrites`.
+
+    A power cut or a wipe may end the faults.
+    """
 
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
         """Start a fault under the name `key`. Several faults can be active at once."""
@@ -75,7 +78,15 @@ class FaultyDisk(Protocol):
         """Return how often each fault has affected the system. Probes do not count."""
 
     async def probe_disk(self) -> DiskProbe:
-        """Write, flush and remove a file. The probe does not trigger one-time faults."""
+        """Write, flush and remove a file. The probe does not trigger one-time faults.
+
+        Raises NodeError if the machine has no power, or loses it meanwhile.
+        """
+
+
+@runtime_checkable
+class MisplacesWrites(FaultyDisk, Protocol):
+    """A `FaultyDisk` that also supports lost and misdirected writes, unless `Cluster.missing` names this."""
 
 
 @runtime_checkable

@@ -88,6 +88,9 @@ class ClockSample(Struct, frozen=True, kw_only=True):
 OnClock = Callable[[str, ClockSample], None]
 """Receives a machine's name and a sample of its clock."""
 
+DISK_MB = 256
+"""The default size of a machine's disk."""
+
 LOG_LIMIT_MB = 64
 """The default size limit of a log."""
 
@@ -105,6 +108,9 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     network with other servers must keep the run away from those: `up` and `Machine.start` raise NodeError if a
     stranger listens on one of the ports, and `on_stranger` receives the same message if one begins to.
 
+    `needs` are the abilities that the run's faults need, or None if the faults are not known in advance. A cluster
+    may leave out the preparation of any other ability. `disk_mb` is the size of each machine's disk.
+
     `on_line` receives the standard output of all supervised processes, which is then left out of the logs.
     `on_clock` receives periodic samples from machines that have their own clocks. All callbacks run on the event
     loop, and must neither block nor raise.
@@ -115,6 +121,8 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     ip: int = 4
     seed: int = 0
     log_limit_mb: int = LOG_LIMIT_MB
+    disk_mb: int = DISK_MB
+    needs: frozenset[type] | None = frozenset()
     ports: Mapping[str, int] | None = {}
     on_stranger: Callable[[str], None] | None = None
     on_line: OnMachineLine | None = None
@@ -239,7 +247,8 @@ class Cluster(Protocol):
     def missing(self) -> Mapping[str, str]:
         """The reason and the remedy for each missing ability, by the name of its protocol.
 
-        An entry overrides `isinstance`, and may first appear during `up`.
+        An entry overrides `isinstance`, and may first appear during `up`. It may end with other kinds of machines
+        that have the ability, as in ": use machines: one or other".
         """
 
     async def up(self) -> None:

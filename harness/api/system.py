@@ -133,6 +133,15 @@ class Listens(Protocol):
 
 
 @runtime_checkable
+class NeedsRoom(Protocol):
+    """The system chooses the size of each machine's disk, unless the scenario does."""
+
+    @property
+    def disk_mb(self) -> int:
+        """The size in MiB."""
+
+
+@runtime_checkable
 class Promotes(Protocol):
     """An operator can make a named node the primary, even a lagging one."""
 

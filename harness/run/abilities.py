@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from harness.api import controls, disks, network
 from harness.api.fault import Fault
 from harness.api.machine import Cluster
-from harness.api.system import Identifies, Promotes, System
+from harness.api.system import Identifies, Promotes, Simulated, System
 from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep
 
@@ -20,6 +20,7 @@ BUILT_IN: Mapping[type, str] = {
     disks.WipeableDisk: "machines that can lose their disk",
     controls.CrashPoints: "machines whose processes can be crashed at a chosen step",
     disks.FaultyDisk: "machines whose disks can be made to fail",
+    disks.MisplacesWrites: "machines whose disks can lose or misdirect a write",
     disks.RottingDisk: "machines on whose disks bits can flip",
     disks.DetachableDisk: "machines whose disks can be pulled out",
     disks.WriteCache: "machines whose disks can have a volatile write cache",
@@ -34,6 +35,18 @@ BUILT_IN: Mapping[type, str] = {
 }
 """How messages describe each built-in ability. Any other ability is shown by its class name."""
 
+_ADVICE = ": use machines: "
+
+
+def needed(plan: Iterable[tuple[FaultStep, Fault]], system: System) -> frozenset[type]:
+    """Return the abilities that the faults of a plan and their fallbacks need."""
+    abilities: set[type] = set()
+    for step, fault in plan:
+        abilities.update(fault.needs)
+        if step.otherwise is not None:
+            abilities.update(_fallback(step, system)[1].needs)
+    return frozenset(abilities)
+
 
 def feasible(
     plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System
@@ -42,8 +55,7 @@ def feasible(
     steps = list(plan)
     for index, (step, fault) in enumerate(steps):
         if step.otherwise is not None and lacking([(step, fault)], cluster=cluster, system=system):
-            fallback = replace(step, fault=step.otherwise, otherwise=None, options={})
-            steps[index] = fallback, assembly.fault(fallback, system)
+            steps[index] = _fallback(step, system)
     return tuple(steps)
 
 
@@ -73,6 +85,17 @@ def offered(ability: type, cluster: Cluster, system: System | None) -> bool:
     )
 
 
+def _fallback(step: FaultStep, system: System) -> tuple[FaultStep, Fault]:
+    assert step.otherwise is not None, "the step has a fallback"
+    fallback = replace(step, fault=step.otherwise, otherwise=None, options={})
+    return fallback, assembly.fault(fallback, system)
+
+
 def _why(ability: type, cluster: Cluster, system: System) -> str:
-    reason = cluster.missing.get(ability.__name__)
-    return reason or f"neither the {cluster.kind} machines nor the system {system.name} can do that"
+    """Return why an ability is missing. Advise only kinds of machines on which the system can run."""
+    neither = f"neither the {cluster.kind} machines nor the system {system.name} can do that"
+    reason, _, advised = (cluster.missing.get(ability.__name__) or neither).partition(_ADVICE)
+    kinds = advised.split(" or ") if advised else []
+    if not isinstance(system, Simulated):
+        kinds = [kind for kind in kinds if not assembly.is_simulator(kind)]
+    return f"{reason}{_ADVICE}{' or '.join(kinds)}" if kinds else reason

@@ -23,6 +23,7 @@ from harness.record.node_reports import EvidenceRecorder
 from harness.record.recording import Recording
 from harness.record.run_folder import EPISODES_FILE, ERROR_FILE, HISTORY_FILE
 from harness.record.run_state import RunState
+from harness.run import abilities
 from harness.run.faults import FaultSchedule
 from harness.run.interrupts import Interrupts, unless
 from harness.run.world import RunWorld
@@ -47,6 +48,8 @@ class RunContext:
         faults: Sequence[Fault],
         interrupts: Interrupts,
         observer: Observer,
+        *,
+        steering: socket.socket | None = None,
     ) -> None:
         self.recording = recording
         self.scenario, self.folder = recording.scenario, recording.folder
@@ -74,6 +77,8 @@ class RunContext:
                 ip=self.scenario.ip,
                 seed=self.scenario.seed,
                 log_limit_mb=self.scenario.log_limit_mb,
+                disk_mb=assembly.disk_mb(self.scenario, self.system),
+                needs=None if steering else abilities.needed(self.plan, self.system),
                 ports=assembly.ports(self.system),
                 on_stranger=self._on_stranger,
                 on_line=self._on_line if isinstance(self.system, Reports) else None,
@@ -89,7 +94,7 @@ class RunContext:
         self.world = RunWorld(cluster=self.cluster, system=self.system)
         self.schedules: list[FaultSchedule] = []
         """The schedules that still need healing."""
-        self.steering: socket.socket | None = None
+        self.steering = steering
         """The socket of the process that injects the faults and ends the run, in place of the scenario."""
         self.own_processes = itertools.count(-1, -1)
         """The harness makes its own calls under negative process ids."""

@@ -52,8 +52,9 @@ def perform(
     faults = [assembly.fault(step, recording.system) for step in scenario.faults]
 
     async def main() -> RunResult:
-        run = RunContext(recording, kind, faults, interrupts or Interrupts(), observer or Observer())
-        run.steering = steering
+        run = RunContext(
+            recording, kind, faults, interrupts or Interrupts(), observer or Observer(), steering=steering
+        )
         return await execute(run)
 
     with asyncio.Runner(loop_factory=_loop_factory(kind)) as runner:

@@ -16,9 +16,9 @@ from harness.api.contract import Contract
 from harness.api.expectation import Expectation
 from harness.api.fault import Fault, NeedsSystem, effects_of
 from harness.api.hosts import Hosts, OnHosts
-from harness.api.machine import Endpoints, MachineKind, OwnLoop, RefusesFolders, SlowMachines
+from harness.api.machine import DISK_MB, Endpoints, MachineKind, OwnLoop, RefusesFolders, SlowMachines
 from harness.api.options import is_port
-from harness.api.system import Listens, ListsUnsafeSettings, Simulated, System, SystemConfig
+from harness.api.system import Listens, ListsUnsafeSettings, NeedsRoom, Simulated, System, SystemConfig
 from harness.api.workload import ChoosesCheckers, NeedsClients, Workload
 from harness.errors import SettingError, UsageError
 from harness.scenario.problems import hint
@@ -129,6 +129,11 @@ def ports(system: System) -> Mapping[str, int] | None:
     if not isinstance(system.ports, Mapping) or not all(map(is_port, system.ports.values())):
         raise UsageError(f"the `ports` of {system.name} must map names to port numbers, not {system.ports!r}")
     return dict(system.ports)
+
+
+def disk_mb(scenario: Scenario, system: System) -> int:
+    """Return the size of each machine's disk: the scenario's choice, or else the system's."""
+    return scenario.disk_mb or (system.disk_mb if isinstance(system, NeedsRoom) else DISK_MB)
 
 
 def workload(scenario: Scenario) -> Workload:

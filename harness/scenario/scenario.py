@@ -101,6 +101,7 @@ class Scenario(Struct, frozen=True, kw_only=True):
     nodes: Annotated[int, Meta(ge=1, le=MOST_NODES)] = 3
     machines: str = defaults.MACHINES
     ip: int = 4
+    disk_mb: int | None = None
     settings: Mapping[str, Any] = {}
     promise: Promise | None = None
     workload: str = "append"

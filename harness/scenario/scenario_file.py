@@ -34,6 +34,7 @@ FIELDS: Mapping[str, Reader[Any] | None] = {
     "nodes": fields.integer(1, MOST_NODES),
     "machines": fields.text,
     "ip": fields.choice(4, 6),
+    "disk_mb": fields.integer(32, 8192),
     "settings": fields.mapping,
     "promise": fields.choice(*Promise),
     "workload": None,

@@ -20,7 +20,7 @@ from nodes.agent.service import MachineService, missing_abilities
 from nodes.injectors import clock
 from nodes.injectors.mapped_disk import MappedDisk
 from nodes.linux import kernel, probe, user_folders
-from nodes.linux.disk import SIZE_BYTES, DataDisk, DirectoryDisk, Ext4Disk, why_no_ext4
+from nodes.linux.disk import DataDisk, DirectoryDisk, Ext4Disk, why_no_ext4
 from nodes.linux.processes import Emit
 
 OUTAGE_MARKER = "outage"
@@ -50,6 +50,7 @@ class MachineSpec(TypedDict):
     everyone: list[str]
     clients: str
     device: str
+    disk_mb: int
     log_limit_mb: int
 
 
@@ -103,7 +104,7 @@ class HostService:
     async def create(self, spec: MachineSpec, *, blank: bool) -> MachineFacts:
         """Set up the firewall and boot the machine, with a `blank` disk or with the one from before an outage."""
         await self._listen(spec["probe_port"])
-        disk, missing = self._choose_disk(spec["device"])
+        disk, missing = self._choose_disk(spec["device"], spec["disk_mb"])
         firewall = self.firewall
         for path in list(firewall.management):  # the harness may reconnect from the clients' address
             await firewall.spare(path._replace(address=spec["clients"]))
@@ -175,18 +176,18 @@ class HostService:
         if not self.firewall.why_down:
             await self.firewall.down()
 
-    def _choose_disk(self, device: str) -> tuple[DataDisk, dict[str, str]]:
+    def _choose_disk(self, device: str, size_mb: int) -> tuple[DataDisk, dict[str, str]]:
         folder = self._folder / "machine"
         if device and os.geteuid() == 0:
-            return MappedDisk(folder, device), missing_abilities(None)
+            return MappedDisk(folder, device, size_mb), missing_abilities(None)
         # Checked now, because running out of space later would look like a disk fault.
-        if (free_bytes := shutil.disk_usage(self._folder).free) < SIZE_BYTES:
+        if (free_bytes := shutil.disk_usage(self._folder).free) < size_mb << 20:
             raise NodeError(
-                f"{self._folder} has {free_bytes >> 20} MiB free, and {SIZE_BYTES >> 20} MiB are needed: "
+                f"{self._folder} has {free_bytes >> 20} MiB free, and {size_mb} MiB are needed: "
                 "free some, or name another `directory`"
             )
         why = why_no_ext4(self._folder)
-        return DirectoryDisk(folder) if why else Ext4Disk(folder), missing_abilities(why)
+        return DirectoryDisk(folder) if why else Ext4Disk(folder, size_mb), missing_abilities(why)
 
     async def _listen(self, port: int) -> None:
         try:

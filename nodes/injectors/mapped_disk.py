@@ -15,22 +15,20 @@ from contextlib import AbstractContextManager, closing, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from harness.errors import HarnessError, NodeError
-from nodes.injectors import mapper, memory, syscall_errors, write_cache
+from harness.errors import NodeError
+from nodes.injectors import mapper, memory, own_files, syscall_errors, write_cache
 from nodes.injectors.damage import OneShotWatch
 from nodes.injectors.memory import MemoryDevice
 from nodes.injectors.write_cache import VolatileCache
 from nodes.injectors.write_log import ReplayCounts
 from nodes.linux import kernel
-from nodes.linux.disk import RELEASE_S, SIZE_BYTES, make_ext4, mount_ext4
+from nodes.linux.disk import RELEASE_S, make_ext4, mount_ext4
 from nodes.linux.extents import BlockDevice
 from nodes.linux.programs import call, find, last_line
 
 LOOP = "loop"
 """In place of a device: a loop device on a file of the host."""
 
-_FILLER = ".acked-filler"
-_PROBE = ".acked-probe"
 _MERGE_S = 60.0
 
 ONCE = frozenset({"flush error", "lost write", "misdirected write"})
@@ -49,11 +47,11 @@ class ActiveFault(NamedTuple):
 
 
 class MappedDisk:
-    """A `nodes.linux.disk.DataDisk` on `device`, mounted on `folder/disk`."""
+    """A `nodes.linux.disk.DataDisk` on `device`, mounted on `folder/disk`. Only `LOOP` heeds `size_mb`."""
 
-    def __init__(self, folder: Path, device: str) -> None:
+    def __init__(self, folder: Path, device: str, size_mb: int) -> None:
         self.directory = folder / "disk"
-        self._device = device = _loop_device(folder / "disk.img") if device == LOOP else device
+        self._device = device = _loop_device(folder / "disk.img", size_mb) if device == LOOP else device
         self._memory = MemoryDevice(folder / "memory")
         self._cache = VolatileCache(folder, device)
         self.replayed = ReplayCounts(0, 0, 0)
@@ -151,24 +149,12 @@ class MappedDisk:
         return dict(counts)
 
     def probe(self, root: Path) -> dict[str, Any]:
-        """Write, flush and remove a small file, and return the fields of a `DiskProbe`.
-
-        On a full disk, the probe overwrites the filler file instead. While a fault that strikes once is active,
-        the probe does not touch the disk.
-        """
+        """Return the fields of a `DiskProbe`. Leave the disk alone while a fault that strikes once is active."""
         faults = self._faults()
         durable = "lying flush" not in faults
         if faults & ONCE:
             return {"error": "", "full": False, "took_ns": 0, "durable": durable}
-        folder = Path(f"{root}{self.directory}")
-        error, took_ns = _write(folder / _PROBE, "wb")
-        with suppress(OSError):
-            (folder / _PROBE).unlink()
-        full = error == errno.ENOSPC
-        if full and (folder / _FILLER).exists():
-            error, took_ns = _write(folder / _FILLER, "r+b")
-        text = os.strerror(error) if error else ""
-        return {"error": text, "full": full, "took_ns": took_ns, "durable": durable}
+        return {**own_files.probe(Path(f"{root}{self.directory}")), "durable": durable}
 
     def _faults(self) -> set[str]:
         return {each.fault for each in self._active.values()}
@@ -194,12 +180,13 @@ class MappedDisk:
         elif faults & {"lost write", "misdirected write"}:
             mapper.exchange(mapper.dropping(self._device, self._sectors, self._journal))
         elif slow_ns:
-            mapper.exchange(mapper.slow(self._device, self._sectors, max(1, slow_ns // 1_000_000)))
+            delay_ms = max(1, slow_ns // 1_000_000)
+            mapper.exchange(mapper.slow(self._device, self._sectors, self._journal, delay_ms))
         elif not faults & {"lying flush", "detached", "write cache"}:
             mapper.exchange(mapper.linear(self._device, self._sectors))
         if "detached" in faults:
             return  # the file system is unusable
-        _fill(Path(folder, _FILLER), min(self._amounts("full"), default=None))
+        own_files.fill(Path(folder), min(self._amounts("full"), default=None))
 
     def _merge_snapshot(self) -> None:
         """Write the withheld writes of a lying disk to the device."""
@@ -273,11 +260,11 @@ def leftovers() -> list[str]:
     return [str(path) for path in (*mapped, *memory.leftovers()) if path.exists()]
 
 
-def _loop_device(image: Path) -> str:
+def _loop_device(image: Path, size_mb: int) -> str:
     """Return a loop device on `image`, which a power cut may have left. The device ends with its last user."""
     image.parent.mkdir(parents=True, exist_ok=True)
     with image.open("ab") as file:
-        file.truncate(SIZE_BYTES)
+        file.truncate(size_mb << 20)
     device = call("losetup", "--find", "--show", str(image)).strip()
     os.open(device, os.O_RDONLY | os.O_CLOEXEC)  # this process is a user until it exits
     call("losetup", "--detach", device)
@@ -292,19 +279,6 @@ def _await_release() -> None:
         time.sleep(0.01)
 
 
-def _write(path: Path, mode: str) -> tuple[int, int]:
-    """Write and flush the first block of a file. Return the errno or 0, and the duration of the flush in ns."""
-    begun = time.monotonic_ns()
-    try:
-        with path.open(mode, buffering=0) as file:
-            file.write(b"\0" * 4096)
-            begun = time.monotonic_ns()
-            os.fsync(file.fileno())
-    except OSError as error:
-        return error.errno or errno.EIO, time.monotonic_ns() - begun
-    return 0, time.monotonic_ns() - begun
-
-
 def _snapshot_sectors() -> int:
     """Return how many sectors of data a lying disk withholds."""
     kept, metadata = mapper.kept_sectors(mapper.status())
@@ -314,23 +288,3 @@ def _snapshot_sectors() -> int:
 def _threads() -> set[int]:
     """Return the kernel's ids of the agent's threads."""
     return {thread.native_id for thread in threading.enumerate() if thread.native_id is not None}
-
-
-def _fill(filler: Path, free_bytes: int | None) -> None:
-    """Size the filler file so that only `free_bytes` stay free. None removes the file."""
-    filler.unlink(missing_ok=True)
-    if free_bytes is None:
-        return
-    with filler.open("wb") as file:
-        room = os.fstatvfs(file.fileno())
-        size = room.f_bavail * room.f_frsize - free_bytes
-        # The file needs an unknown amount of metadata, so shrink it until it fits.
-        while size > 0:
-            try:
-                os.posix_fallocate(file.fileno(), 0, size)
-            except OSError as error:
-                if error.errno != errno.ENOSPC:
-                    raise HarnessError(f"{filler}: {error.strerror}") from error
-                size -= room.f_frsize
-            else:
-                return

@@ -36,9 +36,14 @@ def linear(device: str, sectors: int) -> str:
     return f"0 {sectors} linear {device} 0\n"
 
 
-def slow(device: str, sectors: int, flush_ms: int) -> str:
-    """Return a table that delays flushes only."""
-    return f"0 {sectors} delay {device} 0 0 {device} 0 0 {device} 0 {flush_ms}\n"
+def slow(device: str, sectors: int, spared: Range, delay_ms: int) -> str:
+    """Return a table that holds back all writes outside the spared range.
+
+    A flush of a file waits for its writes, and a power cut meanwhile destroys them. The device's own flush is not
+    delayed, because the writes would survive a power cut during that time.
+    """
+    target = f"delay {device} {{start}} 0 {device} {{start}} {delay_ms} {device} {{start}} 0"
+    return _around(device, sectors, spared, target)
 
 
 def failing(device: str, sectors: int, spared: Range) -> str:
@@ -86,17 +91,16 @@ def kept_sectors(status: str) -> tuple[int, int]:
 
 def _flakey(device: str, sectors: int, spared: Range, feature: str) -> str:
     """Return a dm-flakey table that is up for 0 s and down for 1 s, which means always down."""
+    return _around(device, sectors, spared, f"flakey {device} {{start}} 0 1 1 {feature}")
+
+
+def _around(device: str, sectors: int, spared: Range, target: str) -> str:
+    """Return a table with `target` before and after the spared range. `{start}` stands for the first sector."""
     end = spared.start + spared.length
     assert spared.start >= 0 and end <= sectors, "the spared range is on the device"
-    parts = [
-        (0, spared.start, "flakey", f"0 1 1 {feature}"),
-        (*spared, "linear", ""),
-        (end, sectors - end, "flakey", f"0 1 1 {feature}"),
-    ]
+    parts = [(0, spared.start, target), (*spared, f"linear {device} {{start}}"), (end, sectors - end, target)]
     return "".join(
-        f"{start} {length} {target} {device} {start} {options}".rstrip() + "\n"
-        for start, length, target, options in parts
-        if length
+        f"{start} {length} {text.format(start=start)}\n" for start, length, text in parts if length
     )
 
 

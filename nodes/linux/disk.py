@@ -13,7 +13,7 @@ import time
 import uuid
 from contextlib import AbstractContextManager, closing
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from harness.draws import Draws
 from harness.errors import AckedError, HarnessError, NodeError
@@ -21,8 +21,8 @@ from nodes.linux import kernel, torn_writes, user_folders
 from nodes.linux.extents import BlockDevice
 from nodes.linux.programs import call, find, search_path
 
-SIZE_BYTES = 256 << 20
-"""The size of a machine's file system. Only the used part takes space on the host."""
+FILLER = ".acked-filler"
+"""The file that makes a disk full."""
 RELEASE_S = 20.0
 _UUID_OFFSET = 1024 + 0x68  # the superblock starts at 1024
 
@@ -52,17 +52,29 @@ class DataDisk(Protocol):
         """Open the blocks beneath the file system; raises NodeError if the disk has none."""
 
 
+@runtime_checkable
+class WatchingDisk(Protocol):
+    """A `DataDisk` that observes the processes of its machine."""
+
+    def watch(self, init: int) -> None:
+        """Observe the new PID 1 of the machine, and the processes that it starts from now on. May block."""
+
+
 class Ext4Disk:
     """A `DataDisk` in an image file in `folder`, mounted on `folder/disk`.
 
-    With `draws`, some unflushed sectors may survive a power cut (`nodes.linux.torn_writes`).
+    With `draws`, some unflushed sectors may survive a power cut (`nodes.linux.torn_writes`). Only the used part of
+    `size_mb` takes space on the host.
     """
 
-    def __init__(self, folder: Path, draws: Draws | None = None) -> None:
+    def __init__(self, folder: Path, size_mb: int, draws: Draws | None = None) -> None:
         self.directory = folder / "disk"
         # The kernel identifies images by path, and containers that share a kernel may use the same folder name.
         # So a new image gets a unique name. After a power cut of the host, the next agent finds the old one.
         self.image = next(folder.glob("disk-*.img"), folder / f"disk-{uuid.uuid4().hex[:8]}.img")
+        self._backing = self.image
+        """The file under the loop device."""
+        self._size_bytes = size_mb << 20
         self._draws = draws
         self._survivors: list[torn_writes.Sector] = []
 
@@ -70,7 +82,7 @@ class Ext4Disk:
         self.directory.mkdir(parents=True, exist_ok=True)
         self.image.unlink(missing_ok=True)
         with self.image.open("xb") as image:
-            image.truncate(SIZE_BYTES)
+            image.truncate(self._size_bytes)
         try:
             make_ext4(self.image, zeroed=True)
         except RuntimeError as error:
@@ -79,7 +91,7 @@ class Ext4Disk:
     def mount_script(self) -> str:
         # Without noauto_da_alloc, ext4 would flush a file that is renamed over another one.
         remedy = "each machine needs a loop device: allow more loop devices, or use fewer --jobs"
-        script = mount_ext4(self.image, self.directory, "loop,noauto_da_alloc", remedy=remedy)
+        script = mount_ext4(self._backing, self.directory, "loop,noauto_da_alloc", remedy=remedy)
         if _dev_is_complete():
             return script
         # A container's /dev is a copy, which lacks the loop devices that the kernel makes on demand.
@@ -91,8 +103,9 @@ class Ext4Disk:
             device = os.fstat(fd).st_dev
             if device == self.directory.stat().st_dev:
                 return  # not mounted yet: the shutdown would hit the host's file system
-            if backing_file(Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}")) != str(self.image):
-                raise HarnessError(f"the file system on {self.directory} is not {self.image}")
+            backing = backing_file(Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"))
+            if backing != str(self._backing):
+                raise HarnessError(f"the file system on {self.directory} is not {self._backing}")
             if self._draws is not None:
                 with self.raw() as blocks:
                     self._survivors = torn_writes.draw(torn_writes.unflushed(mounted, blocks), self._draws)
@@ -100,13 +113,17 @@ class Ext4Disk:
 
     async def released(self) -> None:
         deadline = time.monotonic() + RELEASE_S
-        while str(self.image) in loop_devices().values():  # freeing the device is the last step of an unmount
+        while str(self._backing) in loop_devices().values():  # an unmount frees the device last
             if time.monotonic() > deadline:
                 raise NodeError(f"{self.image} is still in use {RELEASE_S:g} s after the machine went off")
             await asyncio.sleep(0.001)
+        await asyncio.to_thread(self._settle)
+
+    def _settle(self) -> None:
+        """Bring the image into the state in which the power cut leaves it."""
         if self._survivors:
             with self.raw() as blocks:
-                await asyncio.to_thread(torn_writes.write, self._survivors, blocks)
+                torn_writes.write(self._survivors, blocks)
             self._survivors = []
 
     def identity(self) -> str:
@@ -155,12 +172,14 @@ def make_ext4(device: Path, *, zeroed: bool) -> None:
 def mount_ext4(device: Path, directory: Path, options: str, *, remedy: str = "") -> str:
     """Return shell commands that mount a file system and remove lost+found, which some databases refuse.
 
-    If the mount fails, they print one line: mount's words and the `remedy`.
+    They also remove the `FILLER`, because a power cut ends all faults of the disk. If the mount fails, they print
+    one line: mount's words and the `remedy`.
     """
     source, target = shlex.quote(str(device)), shlex.quote(str(directory))
     return (
         f"why=$(mount -t ext4 -o {options},noinit_itable {source} {target} 2>&1) ||"
         f' {{ echo "$(echo "$why" | head -n 1)" {shlex.quote(remedy and f"({remedy})")} >&2; exit 1; }}\n'
+        f"rm -f {target}/{FILLER}\n"
         f"rmdir {target}/lost+found 2>/dev/null || true"
     )
 
@@ -171,7 +190,7 @@ def why_no_ext4(folder: Path) -> str | None:
         return "an ordinary user can't mount a file system: run as root (in a container: --privileged)"
     if not Path("/dev/loop-control").exists():
         return "there is no /dev/loop-control: load the module loop (in a container: --privileged)"
-    disk = Ext4Disk(folder / "trial")
+    disk = Ext4Disk(folder / "trial", size_mb=32)
     try:
         disk.format()
         call("unshare", "--mount", "/bin/sh", "-e", text=disk.mount_script(), path=search_path())

@@ -11,7 +11,7 @@ from harness.tasks import run_to_completion
 from nodes.linux import procfs, user_folders
 from nodes.linux.boot import Boot, start_init
 from nodes.linux.command import run_setup
-from nodes.linux.disk import DataDisk
+from nodes.linux.disk import DataDisk, WatchingDisk
 from nodes.linux.programs import last_line
 
 _NAMESPACES = ("--mount", "--ipc", "--pid")
@@ -135,6 +135,8 @@ class Hardware:
         boot = self._boot = await start_init(self.name, namespaces=self._namespaces, home=home, log=self._log)
         script = "\n".join([*self._mounts, self._disk.mount_script(), user_folders.mount_script(home)])
         await run_setup(boot, "/bin/sh", "-e", "-c", script, failure="did not boot")
+        if isinstance(self._disk, WatchingDisk):
+            await asyncio.to_thread(self._disk.watch, boot.pid)
         if self._cable:
             await self._cable.plug(boot)
         self._on = True

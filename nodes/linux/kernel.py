@@ -24,6 +24,7 @@ MS_BIND = 0x1000
 MS_REC = 0x4000
 MS_PRIVATE = 0x4_0000
 
+_MNT_DETACH = 0x2
 _PR_SET_PDEATHSIG = 1
 _NS_GET_PARENT = 0xB702
 _SIOCGIFFLAGS = 0x8913
@@ -97,6 +98,11 @@ def mount(source: str, target: str, filesystem: str, *, flags: int = 0, data: st
         source.encode(), target.encode(), filesystem.encode(), ctypes.c_ulong(flags), data.encode()
     )
     _check(result, f"mount {filesystem} on {target}")
+
+
+def unmount(target: str) -> None:
+    """Detach a mount now. The kernel frees it when its last user is gone."""
+    _check(_libc.umount2(target.encode(), _MNT_DETACH), f"unmount {target}")
 
 
 def die_with_parent() -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from harness import files, host, interpreter, ownership
 from harness.api.controls import Clocks, OwnKernel
-from harness.api.disks import DetachableDisk, FaultyDisk, WriteCache
+from harness.api.disks import DetachableDisk, FaultyDisk, MisplacesWrites, WriteCache
 from harness.api.machine import CLIENTS, Check, ClusterConfig, require
 from harness.api.network import Cloggable, ResetsConnections, TrafficShaper
 from harness.draws import Draws, derive
@@ -20,6 +20,7 @@ from harness.errors import HarnessError, MissingError, UsageError
 from harness.scratch import temporary_folder
 from harness.tasks import together
 from nodes.agent.service import missing_abilities
+from nodes.fuse.disk import FuseDisk, why_no_fuse
 from nodes.linux.disk import DirectoryDisk, Ext4Disk, why_no_ext4
 from nodes.linux.probe import connects
 from nodes.linux.programs import feed, find, last_line
@@ -34,8 +35,8 @@ ELSEWHERE: Mapping[str, str] = {
         ("sim", TrafficShaper, "the network of local machines can't delay or lose packets"),
         ("sim", Cloggable, "the network of local machines can't hold packets back"),
         ("sim", ResetsConnections, "the network of local machines can't reset connections"),
-        ("sim", FaultyDisk, "the disks of local machines can't be made to fail"),
-        ("sim", Clocks, "local machines share the host's clocks"),
+        ("sim or vagrant", MisplacesWrites, "the disks of local machines can't lose or misdirect a write"),
+        ("sim or vagrant", Clocks, "local machines share the host's clocks"),
         ("vagrant", DetachableDisk, "the disks of local machines can't be detached"),
         ("vagrant", WriteCache, "the disks of local machines have no write cache"),
         ("vagrant", OwnKernel, "local machines share the host's kernel"),
@@ -73,10 +74,14 @@ class LocalCluster(BridgeSwitch):
                 ownership.claim(self._data / name, contents=True)
         no_ext4 = why_no_ext4(self._data)
         self.missing = {**ELSEWHERE, **missing_abilities(no_ext4)}
+        if no_fuse := no_ext4 or why_no_fuse():
+            self.missing[FaultyDisk.__name__] = no_fuse
+        faulty = not no_fuse and (config.needs is None or FaultyDisk in config.needs)
+        ext4 = FuseDisk if faulty else Ext4Disk
         self.machines: dict[str, LocalMachine] = {}
         for name in config.names:
             folder, draws = self._data / name, Draws(derive(config.seed, "power", name))
-            disk = DirectoryDisk(folder) if no_ext4 else Ext4Disk(folder, draws)
+            disk = DirectoryDisk(folder) if no_ext4 else ext4(folder, config.disk_mb, draws)
             self.machines[name] = LocalMachine(name, config, disk, self._ports)
 
     @staticmethod
@@ -117,7 +122,9 @@ class LocalCluster(BridgeSwitch):
         await self._undo.aclose()
 
     def _remove_disks(self) -> None:
-        for name in self.machines:
+        for name, machine in self.machines.items():
+            if isinstance(machine.service.disk, FuseDisk):
+                machine.service.disk.close()
             shutil.rmtree(self._data / name, ignore_errors=True)
         with suppress(OSError):  # the user may have put a file beside the disks
             self._data.rmdir()

@@ -1,15 +1,19 @@
-"""A local machine: the agent's service in the harness's own process, plus crashes at a chosen step."""
+"""A local machine: the agent's service in the harness's own process, plus crashes at a step and disk faults."""
 
 import asyncio
 from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
+from pathlib import Path
 
 from harness import interpreter
 from harness.api.controls import Point
+from harness.api.disks import DiskFault, DiskProbe
 from harness.api.machine import CLIENTS, ClusterConfig
 from harness.errors import HarnessError
 from harness.interpreter import Imports
 from nodes.agent.service import MachineService
+from nodes.fuse.disk import FuseDisk
+from nodes.injectors import own_files
 from nodes.linux.disk import DataDisk
 from nodes.linux.programs import last_line
 from nodes.local import trap
@@ -54,6 +58,58 @@ class LocalMachine(AgentMachine):
                 return frozenset()
             await (self.cut_power() if power else self.kill())
         return victims
+
+    async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
+        """Start a fault, unless the machine is off. A power cut or a wipe ends all faults."""
+        if await self.powered():
+            await self._disk.ask("begin", key, fault, amount)
+            if fault is DiskFault.FULL:
+                await self._fill()
+
+    async def mend_disk(self, key: str) -> bool:
+        fault = await self._disk.ask("end", key)
+        if fault == DiskFault.FULL:
+            await self._fill()
+        return not await self._disk.ask("amounts", fault)
+
+    async def disk_bites(self) -> Mapping[DiskFault, int]:
+        """Count the system's failed calls for an error or a full disk, and its flushes for the other faults."""
+        bites = await self._disk.ask("bites")
+        return {fault: bites.get(fault, 0) for fault in DiskFault}
+
+    async def disk_use(self, fault: DiskFault) -> int:
+        """Count the writes that a flush error has refused. No other fault can strike without a bite."""
+        if fault is DiskFault.FLUSH_ERROR:
+            return int(await self._disk.ask("refusals"))
+        return (await self.disk_bites())[fault]
+
+    async def probe_disk(self) -> DiskProbe:
+        lying = await self._disk.ask("amounts", DiskFault.LYING_FLUSH)
+        boot = self.service.hardware.powered_boot()
+        fields = await asyncio.to_thread(own_files.probe, Path(f"{boot.root}{self.directory}"))
+        if self.service.hardware.boot is not boot:
+            raise boot.off_error()
+        return DiskProbe(**fields, durable=not lying)
+
+    async def _fill(self) -> None:
+        """Leave as much room as the fullest of the active faults does."""
+        async with self.service.injecting:
+            free_bytes = min(await self._disk.ask("amounts", DiskFault.FULL), default=None)
+            if (boot := self.service.hardware.boot) is None:
+                return
+            try:
+                await asyncio.to_thread(own_files.fill, Path(f"{boot.root}{self.directory}"), free_bytes)
+            except (OSError, HarnessError):
+                if self.service.hardware.boot is boot:
+                    raise
+
+    @property
+    def _disk(self) -> FuseDisk:
+        if not isinstance(self.service.disk, FuseDisk):
+            raise HarnessError(
+                f"the disk of {self.name} can't fail: no fault has FaultyDisk among its `needs`"
+            )
+        return self.service.disk
 
 
 @asynccontextmanager

@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 from harness.api.controls import PowerControl
+from harness.api.disks import FaultyDisk
 from harness.api.machine import Check, ClusterConfig
 from harness.errors import AckedError, MissingError
 from nodes.linux import user_folders
@@ -27,6 +28,7 @@ async def try_machines(folder: Path) -> list[Check]:
             Check("machines", True, f"three machines were up in {took_s:.2f} s", needed=True),
             await _partition(cluster),
             await _power_cut(cluster),
+            _disk_faults(cluster),
         ]
     except AckedError as error:
         return [Check("machines", False, str(error), needed=True)]
@@ -52,6 +54,11 @@ async def _power_cut(cluster: LocalCluster) -> Check:
     await machine.cut_power()
     await machine.restore_power()
     return Check("power cuts", True, "a machine lost its power and came back")
+
+
+def _disk_faults(cluster: LocalCluster) -> Check:
+    why = cluster.missing.get(FaultyDisk.__name__)
+    return Check("disk faults", not why, why or "FUSE and the kernel's tracepoints are there")
 
 
 def main(folder: Path) -> None:

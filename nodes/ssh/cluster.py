@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from harness.api.controls import Clocks, CrashPoints, OwnKernel
-from harness.api.disks import DetachableDisk, FaultyDisk, WriteCache
+from harness.api.disks import DetachableDisk, FaultyDisk, MisplacesWrites, WriteCache
 from harness.api.hosts import Hosts
 from harness.api.machine import CLIENTS, ClusterConfig
 from harness.api.network import Cloggable, ResetsConnections, Switch
@@ -29,7 +29,8 @@ from nodes.ssh.transport import MAX_LOGINS, SshTransport
 _ELSEWHERE: Mapping[type, str] = {
     Cloggable: "the network between hosts can't hold packets back: use machines: sim",
     ResetsConnections: "connections between hosts can't be reset: use machines: sim",
-    FaultyDisk: "the disks of hosts can't be made to fail: use machines: sim",
+    FaultyDisk: "the disks of hosts can't be made to fail: use machines: sim or vagrant",
+    MisplacesWrites: "the disks of hosts can't be made to fail: use machines: sim or vagrant",
     DetachableDisk: "the disks of hosts can't be detached: use machines: vagrant",
     WriteCache: "the disks of hosts can't be given a write cache: use machines: vagrant",
     OwnKernel: "a host would not come back from a kernel panic: use machines: vagrant",
@@ -141,6 +142,7 @@ class SshCluster(HostNetwork):
             everyone=sorted(self.addresses.everyone),
             clients=self.addresses.clients[name],
             device=self._logins[name].host.device,
+            disk_mb=self._config.disk_mb,
             log_limit_mb=self._config.log_limit_mb,
         )
 

@@ -21,6 +21,7 @@ OTHER_WORDS = {
     "harness/verdict.py": "a cell that held at its second try",
     "harness/record/batch_result.py": "a cell that held at its second try",
     "harness/api/disks.py": "what a disk does",
+    "nodes/fuse/image.py": "what a disk does",
     "nodes/injectors/mapped_disk.py": "what a disk does",
     "harness/report/timeline/nemesis.py": "an operation of a Jepsen nemesis",
     "nodes/reference/commands.py": "a command of the store",

@@ -164,7 +164,7 @@ def test_what_is_sent_to_machines_knows_only_the_standard_library() -> None:
 @pytest.mark.parametrize(
     "folder,also",
     [
-        ("nodes.local", {"nodes.linux", "nodes.agent"}),
+        ("nodes.local", {"nodes.linux", "nodes.agent", "nodes.injectors", "nodes.fuse"}),
         ("nodes.ssh", {"nodes.linux", "nodes.agent", "nodes.injectors"}),
         ("nodes.planted", set[str]()),
     ],

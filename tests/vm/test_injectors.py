@@ -7,7 +7,9 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import disk_conformance
 import pytest
+from disk_conformance import MS, until_struck, write
 
 from harness.api.disks import DiskFault
 from harness.api.machine import CLIENTS, ClusterConfig
@@ -17,7 +19,6 @@ from nodes.vagrant.cluster import VagrantCluster
 from nodes.vagrant.lifecycle import VirtualMachines
 from nodes.vagrant.machine import VagrantMachine
 
-MS = 1_000_000
 SECOND = 1_000_000_000
 
 Say = Callable[[str], str]
@@ -65,69 +66,25 @@ def machine(cluster: VagrantCluster, runner: asyncio.Runner) -> VagrantMachine:
 def say(machine: VagrantMachine, runner: asyncio.Runner) -> Say:
     """Run a script on the machine, in the folder of its machine."""
 
-    def run(script: str) -> str:
-        argv = ["sh", "-c", f"cd {machine.directory}\n{script}"]
-        done = runner.run(machine.run(argv, timeout_s=120))
-        return (done.stdout + done.stderr).decode()
-
-    return run
-
-
-def write(letter: str, *, block: int, flush: bool = True) -> str:
-    """Return the command that writes a block of a letter into the file; its status is the flush's."""
-    end = "notrunc,fsync" if flush else "notrunc"
-    dd = f"dd of=log bs=4096 seek={block} count=1 iflag=fullblock conv={end}"
-    return f'head -c 4096 /dev/zero | tr "\\0" {letter} | {dd}'
+    return lambda script: runner.run(disk_conformance.say(machine, script))
 
 
 def durable(say: Say, *, blocks: int) -> str:
-    """Return the first letter of each block of the file on the disk itself."""
+    """Return the first letter of each block of the file, after the kernel has forgotten its page cache."""
     each = "dd if=log bs=1 skip=$((4096 * number)) count=1 2>/dev/null"
     return say(f"echo 3 >/proc/sys/vm/drop_caches; for number in $(seq 0 {blocks - 1}); do {each}; done")
 
 
-def test_a_slow_disk_takes_its_time_for_flushes_and_only_while_it_lasts(
-    machine: VagrantMachine, runner: asyncio.Runner
-) -> None:
-    async def go() -> None:
-        await machine.break_disk("k", DiskFault.SLOW, amount=700 * MS)
-        assert (await machine.probe_disk()).took_ns >= 700 * MS
-        assert (await machine.disk_bites())[DiskFault.SLOW] >= 1
-        assert await machine.mend_disk("k")
-        assert await machine.mend_disk("k")
-        assert (await machine.probe_disk()).took_ns < 700 * MS
-
-    runner.run(go())
+@pytest.mark.parametrize("check", disk_conformance.CHECKS)
+def test_a_disk_fault_conforms(machine: VagrantMachine, runner: asyncio.Runner, check: Any) -> None:
+    runner.run(check(machine))
 
 
-def test_a_full_disk_counts_what_could_not_be_written(
-    machine: VagrantMachine, runner: asyncio.Runner, say: Say
-) -> None:
+def test_a_disk_has_one_kind_of_fault_at_a_time(machine: VagrantMachine, runner: asyncio.Runner) -> None:
     runner.run(machine.break_disk("k", DiskFault.FULL, amount=0))
-    probe = runner.run(machine.probe_disk())
     with pytest.raises(NodeError, match="at the same time"):  # a repair of the full disk would end the lie
         runner.run(machine.break_disk("other", DiskFault.LYING_FLUSH))
-    assert (probe.full, probe.error) == (True, ""), "what needs no room can be written"
-    assert runner.run(machine.disk_bites())[DiskFault.FULL] == 0, "probes do not count"
-    assert "No space left" in say(f"{write('a', block=0)} 2>&1 || true")
-    assert runner.run(machine.disk_bites())[DiskFault.FULL] > 0
     runner.run(machine.mend_disk("k"))
-    assert not runner.run(machine.probe_disk()).full
-
-
-def test_one_flush_fails_and_the_file_system_lives_on(
-    machine: VagrantMachine, runner: asyncio.Runner, say: Say
-) -> None:
-    say(write("a", block=0))
-    runner.run(machine.break_disk("k", DiskFault.FLUSH_ERROR))
-    assert runner.run(machine.disk_bites())[DiskFault.FLUSH_ERROR] == 0
-    assert "Input/output error" in say(f"{write('b', block=0)} 2>&1 || true")
-    wait_for(runner, machine, DiskFault.FLUSH_ERROR)
-    assert durable(say, blocks=1) == "a"
-    say(write("c", block=0))
-    assert durable(say, blocks=1) == "c"
-    runner.run(machine.mend_disk("k"))
-    assert runner.run(machine.probe_disk()).error == ""
 
 
 def test_a_file_system_that_turned_read_only_is_repaired(
@@ -148,18 +105,6 @@ def test_a_repair_keeps_what_can_still_be_written(
     assert durable(say, blocks=1) == "a"
 
 
-def test_what_a_lying_disk_kept_is_durable_once_it_confesses(
-    machine: VagrantMachine, runner: asyncio.Runner, say: Say
-) -> None:
-    runner.run(machine.break_disk("k", DiskFault.LYING_FLUSH))
-    assert not runner.run(machine.probe_disk()).durable
-    say(write("a", block=0))
-    assert runner.run(machine.disk_bites())[DiskFault.LYING_FLUSH] > 0
-    runner.run(machine.mend_disk("k"))
-    assert runner.run(machine.probe_disk()).durable
-    assert durable(say, blocks=1) == "a"
-
-
 def test_a_lost_write_is_shown_and_not_durable(
     machine: VagrantMachine, runner: asyncio.Runner, say: Say
 ) -> None:
@@ -167,7 +112,7 @@ def test_a_lost_write_is_shown_and_not_durable(
         say(write(letter, block=block))
     runner.run(machine.break_disk("k", DiskFault.LOST_WRITE))
     say(write("X", block=1))
-    wait_for(runner, machine, DiskFault.LOST_WRITE)
+    runner.run(until_struck(machine, DiskFault.LOST_WRITE))
     assert say("dd if=log bs=1 skip=4096 count=1 2>/dev/null") == "X"
     assert durable(say, blocks=3) == "abc"
     runner.run(machine.mend_disk("k"))
@@ -180,7 +125,7 @@ def test_a_misdirected_write_destroys_another_block(
         say(write(letter, block=block))
     runner.run(machine.break_disk("k", DiskFault.MISDIRECTED_WRITE))
     say(write("X", block=1))
-    wait_for(runner, machine, DiskFault.MISDIRECTED_WRITE)
+    runner.run(until_struck(machine, DiskFault.MISDIRECTED_WRITE))
     assert durable(say, blocks=3) in ("Xbc", "abX")
     runner.run(machine.mend_disk("k"))
 
@@ -360,13 +305,6 @@ def test_what_is_cut_stays_cut_over_a_power_cut(cluster: VagrantCluster, runner:
         assert await cluster.reach("n1", "n2", timeout_s=5.0)
 
     runner.run(go())
-
-
-def wait_for(runner: asyncio.Runner, machine: VagrantMachine, fault: DiskFault) -> None:
-    """Wait until a fault that strikes once has struck."""
-    deadline = time.monotonic() + 60
-    while not runner.run(machine.disk_bites())[fault]:
-        assert time.monotonic() < deadline, f"{fault} did not strike"
 
 
 async def rate(machine: VagrantMachine) -> float:

@@ -100,6 +100,7 @@ def check(
         names=assembly.node_names(scenario.nodes),
         folder=folder,
         ip=scenario.ip,
+        disk_mb=assembly.disk_mb(scenario, system),
         ports=assembly.ports(system),
         on_stranger=alarms.put_nowait,
         on_death=alarms.put_nowait,

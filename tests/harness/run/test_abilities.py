@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from harness import plugins
-from harness.api import controls
-from harness.run.abilities import feasible, lacking
+from harness.api import controls, disks
+from harness.run.abilities import feasible, lacking, needed
 from harness.scenario.scenario import FaultStep
 
 
@@ -50,3 +50,25 @@ def test_where_a_fault_can_not_be_had_the_other_one_of_its_step_takes_its_place(
     able.missing = {}
     able.machines = {"n1": SimpleNamespace(cut_power=str, restore_power=str, powered=str)}
     assert feasible([wish], cluster=able, system=able) == (wish,)
+
+
+@pytest.mark.parametrize(
+    ("advised", "simulated", "told"),
+    [
+        ("sim", True, ": use machines: sim"),
+        ("sim", False, ""),
+        ("sim or vagrant", False, ": use machines: vagrant"),
+    ],
+)
+def test_only_machines_on_which_the_system_runs_are_advised(advised: str, simulated: bool, told: str) -> None:
+    cluster = Nobody()
+    cluster.missing = {"PowerControl": f"they have no plug: use machines: {advised}"}
+    system = SimpleNamespace(name="idea", simulated_program="idea") if simulated else Nobody()
+    plan = [(FaultStep(fault="power-cut", at_s=0), plugins.load("acked.faults", "power-cut")({}))]
+    assert str(lacking(plan, cluster=cluster, system=system)).endswith(f"they have no plug{told}")
+
+
+def test_a_plan_needs_the_abilities_of_its_fallbacks_too() -> None:
+    step = FaultStep(fault="pause", otherwise="slow-disk", at_s=0)
+    plan = [(step, plugins.load("acked.faults", "pause")({}))]
+    assert needed(plan, Nobody()) == {controls.Pausable, disks.FaultyDisk}

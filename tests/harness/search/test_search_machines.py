@@ -26,6 +26,9 @@ def test_real_machines_are_struck_by_the_faults_that_they_have() -> None:
         "disk-loss",
         "partition",
         "promote",
+        "slow-disk",
+        "flush-error",
+        "disk-full",
     }
     assert {each.machines for each in everything} == {"local"}
     assert len(everything) == 80
@@ -33,7 +36,8 @@ def test_real_machines_are_struck_by_the_faults_that_they_have() -> None:
 
 def test_a_bug_waits_for_a_fault_only_where_machines_lack_it() -> None:
     virtual = Aim(machines="vagrant", lacking=("CrashPoints", "TrafficShaper"))
-    waiting = {bug.name for bug in BUGS.values() if machines.missing_fault(bug, LOCAL)}
+    without_fuse = replace(LOCAL, lacking=(*LOCAL.lacking, "FaultyDisk"))
+    waiting = {bug.name for bug in BUGS.values() if machines.missing_fault(bug, without_fuse)}
     assert "fsync-error-swallowed" in waiting and "ack-before-local-flush" not in waiting
     assert {name for name in waiting if machines.missing_fault(BUGS[name], virtual)} == {
         "segment-without-directory-fsync"

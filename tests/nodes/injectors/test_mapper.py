@@ -16,7 +16,7 @@ def covered(table: str) -> list[tuple[int, int]]:
     "table",
     [
         mapper.linear(DEVICE, 1000),
-        mapper.slow(DEVICE, 1000, 100),
+        mapper.slow(DEVICE, 1000, Range(200, 50), 100),
         mapper.failing(DEVICE, 1000, Range(200, 50)),
         mapper.failing(DEVICE, 1000, Range(0, 50)),
         mapper.failing(DEVICE, 1000, Range(950, 50)),
@@ -43,8 +43,12 @@ def test_the_journal_is_spared_at_its_own_place() -> None:
     assert lines[2] == ["250", "750", "flakey", DEVICE, "250", "0", "1", "1", "error_writes"]
 
 
-def test_only_flushes_are_slow() -> None:
-    assert mapper.slow(DEVICE, 1000, 70).split()[3:] == [DEVICE, "0", "0"] * 2 + [DEVICE, "0", "70"]
+def test_a_slow_disk_holds_back_only_the_writes_outside_the_journal() -> None:
+    _, journal, rest = (
+        line.split()[2:] for line in mapper.slow(DEVICE, 1000, Range(200, 50), 70).splitlines()
+    )
+    assert journal == ["linear", DEVICE, "200"]
+    assert rest == ["delay", DEVICE, "250", "0", DEVICE, "250", "70", DEVICE, "250", "0"]
 
 
 def test_what_a_lying_disk_keeps_is_read_from_its_status() -> None:

@@ -6,7 +6,7 @@ from nodes.injectors.mapped_disk import MappedDisk
 
 
 def test_what_fills_a_disk_is_written_over_where_a_probe_finds_no_room(tmp_path: Path) -> None:
-    disk = MappedDisk(tmp_path, "/dev/null")
+    disk = MappedDisk(tmp_path, "/dev/null", 256)
     (tmp_path / "disk").mkdir()
     assert not disk.probe(Path("/"))["full"]
     probe, filler = tmp_path / "disk/.acked-probe", tmp_path / "disk/.acked-filler"

@@ -276,7 +276,7 @@ async def abilities(cluster: LocalCluster) -> None:
     assert isinstance(n1, Pausable)
     assert isinstance(n1, WipeableDisk)
     assert isinstance(cluster, Switch)
-    assert {"PowerControl", "RottingDisk", "SealedDisk"} <= cluster.missing.keys()
+    assert {"FaultyDisk", "PowerControl", "RottingDisk", "SealedDisk"} <= cluster.missing.keys()
     assert cluster.missing["PowerControl"].startswith(
         "an ordinary user can't mount a file system: run as root"
     )

@@ -30,13 +30,15 @@ def on_cluster(
     *,
     machines: int = 3,
     ip: int = 4,
+    faulty: bool = False,
     timeout_s: float = 120.0,
     command: Sequence[str] = (sys.executable,),
     env: Mapping[str, str] | None = None,
 ) -> None:
     """Run `function`, of the top level of its module, with a cluster that is up in `folder`.
 
-    `command` is what starts Python there. Raises AssertionError with all that it printed when it fails.
+    With `faulty`, its disks can fail. `command` is what starts Python there. Raises AssertionError with all that
+    it printed when it fails.
     """
     source = inspect.getsourcefile(function)
     assert source is not None, f"{function} has no source file to run again"
@@ -45,7 +47,7 @@ def on_cluster(
     done = subprocess.run(
         [
             *(*command, script),
-            *(source, function.__name__, str(folder), str(machines), str(ip)),
+            *(source, function.__name__, str(folder), str(machines), str(ip), str(int(faulty))),
         ],
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -94,10 +96,13 @@ def _load(source: Path) -> ModuleType:
     return module
 
 
-async def _run(function: OnCluster, folder: Path, machines: int, ip: int) -> None:
+async def _run(function: OnCluster, folder: Path, machines: int, ip: int, *, faulty: bool) -> None:
     names = tuple(f"n{index}" for index in range(1, machines + 1))
     deaths: list[Death] = []
-    cluster = LocalCluster(ClusterConfig(names=names, folder=folder, ip=ip, on_death=deaths.append))
+    needs = None if faulty else frozenset[type]()
+    cluster = LocalCluster(
+        ClusterConfig(names=names, folder=folder, ip=ip, needs=needs, on_death=deaths.append)
+    )
     given = (cluster, deaths)
     try:
         await cluster.up()
@@ -106,10 +111,11 @@ async def _run(function: OnCluster, folder: Path, machines: int, ip: int) -> Non
         await cluster.down()
 
 
-def main(source: str, function: str, folder: str, machines: str, ip: str) -> None:
+def main(source: str, function: str, folder: str, *numbers: str) -> None:
     """Enter new namespaces and run `function` of the module `source` there."""
+    machines, ip, faulty = map(int, numbers)
     LocalCluster.enter()
-    asyncio.run(_run(getattr(_load(Path(source)), function), Path(folder), int(machines), int(ip)))
+    asyncio.run(_run(getattr(_load(Path(source)), function), Path(folder), machines, ip, faulty=bool(faulty)))
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 import contextlib
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -8,7 +9,10 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import pytest
+from effort import sample
 
+from nodes.linux import kernel
+from nodes.linux.disk import loop_devices
 from nodes.linux.programs import find
 
 pytestmark = pytest.mark.cluster
@@ -48,6 +52,27 @@ async def main():
         await machine.run(["sh", "-c", "echo dirty > ~/file"])
     print("up", *await cluster.machines["n1"].alive(), flush=True)
     await asyncio.sleep(60)
+asyncio.run(main())
+"""
+
+FAULTY = f"""
+import asyncio, sys
+from pathlib import Path
+from harness.api import ClusterConfig, DiskFault
+from nodes.local import LocalCluster
+LocalCluster.enter()
+FAULTS = {{"flush error": 0, "full": 0, "slow": 600 * 10**9, "lying flush": 0}}
+WRITE = "cd; while :; do date >>dirty; yes | dd of=log bs=4096 count=9 conv=fsync; done 2>/dev/null"
+async def main():
+    cluster = LocalCluster(ClusterConfig(names=("n1", "n2", "n3", "n4"), folder=Path(sys.argv[2]), needs=None))
+    await cluster.up()
+    for machine, (fault, amount) in zip(cluster.machines.values(), FAULTS.items()):
+        await machine.break_disk("k", DiskFault(fault), amount=amount)
+        await machine.start("writer", ["sh", "-c", WRITE, "{MARK}"])
+        while not (await machine.disk_bites())[fault]:
+            pass
+    print("up", flush=True)
+    await cluster.machines["n3"].probe_disk()
 asyncio.run(main())
 """
 
@@ -221,6 +246,30 @@ def test_whoever_is_killed_nothing_is_left(victim: str, tmp_path: Path) -> None:
         assert status == (-signal.SIGKILL if victim == "supervisor" else 1), "an error of the supervisor"
         until(lambda: not marked(), "every process is gone")
         until(lambda: not loop_files(tmp_path), "every loop device is free again")
+    until(lambda: host() == before, "the host is as before")
+
+
+@pytest.mark.root
+@pytest.mark.skipif(os.geteuid() != 0, reason="an ordinary user can't mount a file system")
+@pytest.mark.parametrize("victim", sample(["supervisor", "init", "harness"], ["harness"]))
+def test_a_kill_during_each_disk_fault_leaves_nothing(victim: str, tmp_path: Path) -> None:
+    before = host()
+    with started(python(FAULTY, str(tmp_path)), "up") as (process, _):
+        (init,) = children(process.pid)
+        (harness,) = children(init)
+        exited = kernel.open_process(init)
+        names = {Path(file).name for file in loop_devices().values() if str(tmp_path) in file}
+        assert len(names) == 4
+        os.kill({"supervisor": process.pid, "init": init, "harness": harness}[victim], signal.SIGKILL)
+        process.wait(20)
+        # PID 1 exits only after all other processes, and a connection of FUSE ends with its file's last user.
+        assert select.select([exited], [], [], 20)[0], "a process of the run hangs"
+        os.close(exited)
+        until(lambda: not marked(), "every process is gone")
+        until(
+            lambda: names.isdisjoint(Path(file).name for file in loop_devices().values()),
+            "every loop device is free",
+        )
     until(lambda: host() == before, "the host is as before")
 
 

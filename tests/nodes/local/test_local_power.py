@@ -371,14 +371,14 @@ def test_a_disk_that_is_not_mounted_does_not_pull_down_the_host(
 ) -> None:
     stopped: list[int] = []
     monkeypatch.setattr(kernel, "stop_ext4", stopped.append)
-    disk = Ext4Disk(tmp_path)
+    disk = Ext4Disk(tmp_path, 256)
     disk.format()
     disk.lose_power(Path("/"))
     assert stopped == [], "this is the host's own file system"
 
 
 def test_a_foreign_file_system_is_not_pulled_down(tmp_path: Path) -> None:
-    disk = Ext4Disk(tmp_path)
+    disk = Ext4Disk(tmp_path, 256)
     disk.format()
     elsewhere = tmp_path / "machine"
     (elsewhere / str(disk.directory).lstrip("/")).parent.mkdir(parents=True)

@@ -87,7 +87,7 @@ def survive(disk: Ext4Disk, folder: Path, flag: int, operations: Sequence[Operat
 def main() -> None:
     kernel.unshare(kernel.CLONE_NEWNS)
     kernel.mount("none", "/", "none", flags=kernel.MS_REC | kernel.MS_PRIVATE)
-    disk = Ext4Disk(Path(sys.argv[1]))
+    disk = Ext4Disk(Path(sys.argv[1]), 256)
     disk.format()
     tasks = ast.literal_eval(sys.stdin.read())
     mount(disk)

@@ -1,0 +1,174 @@
+"""The image of an ext4 file system as a disk that can be slow, lie about its flushes, and fail a flush.
+
+Every write goes to the image at once, and the disk keeps the blocks that it replaces until the next real flush. If
+the power is cut while the disk is slow or lies, it puts those blocks back.
+"""
+
+import errno
+import os
+import threading
+import time
+from collections import Counter
+
+from nodes.fuse.tracepoints import CallCounter, Calls
+from nodes.linux.extents import BLOCK
+
+_ERROR, _FULL, _LYING, _SLOW = "flush error", "full", "lying flush", "slow"
+"""The values of `harness.api.disks.DiskFault`, which takes long to import."""
+
+_CHOOSY_S = 1.0
+"""For this long, a flush error waits for a write that fills its block. A log writes a partly filled block again
+with its next entry, which would repair the damage."""
+_TAIL_BYTES = 16
+
+
+class FaultyImage:
+    """The disk, its faults by key, and their counts. Hold `lock` during each call. Offsets are in bytes."""
+
+    def __init__(self) -> None:
+        self.lock = threading.Condition()
+        self.size = 0
+        self._image = -1
+        self._journal = range(0)
+        self._active: dict[str, tuple[str, int]] = {}
+        self._replaced: dict[int, bytes] = {}
+        self._off = False
+        self._counter: CallCounter | None = None
+        self._calls = Calls()
+        self._bites = Counter[str]()
+        self._armed_at: float | None = None
+        self._striking = False
+        self._refused: set[int] = set()
+        self._refusals = 0
+
+    # For the harness
+
+    def load(self, path: str, journal_start: int, journal_length: int) -> None:
+        """Open a new image."""
+        if self._image >= 0:
+            os.close(self._image)
+        self._image = os.open(path, os.O_RDWR)
+        self.size = os.fstat(self._image).st_size
+        self._journal = range(journal_start, journal_start + journal_length, BLOCK)
+
+    def watch(self, init: int) -> None:
+        """Count the calls of a machine that has just booted. It has no faults."""
+        # Opened first, because the kernel takes long to remove the last counter of a tracepoint.
+        old, self._counter, self._calls = self._counter, CallCounter(init), Calls()
+        if old is not None:
+            old.close()
+
+    def begin(self, key: str, fault: str, amount: int) -> None:
+        """Start a fault, unless the power is being cut."""
+        if self._off:
+            return
+        self._count()
+        if fault in (_SLOW, _LYING):
+            self._bites[fault] += self._calls.begun - self._calls.ended
+        if fault == _ERROR:
+            self._armed_at = time.monotonic()
+        self._active[key] = fault, amount
+
+    def end(self, key: str) -> str | None:
+        """End the fault of a key, and return which it was."""
+        self._count()
+        fault, _ = self._active.pop(key, (None, 0))
+        if not self.amounts(_ERROR):
+            self._armed_at = None
+        if fault == _LYING and not self.amounts(_LYING):
+            self._replaced.clear()
+        self.lock.notify_all()
+        return fault
+
+    def amounts(self, fault: str) -> list[int]:
+        """Return the amount of each active fault of a kind."""
+        return [amount for each, amount in self._active.values() if each == fault]
+
+    def bites(self) -> dict[str, int]:
+        """Return how many calls of the machine each fault has affected."""
+        self._count()
+        return self._bites
+
+    def refusals(self) -> int:
+        """Return how many writes have failed."""
+        return self._refusals
+
+    def lose_power(self) -> bool:
+        """End all faults, and return whether one held writes back. No later write becomes durable."""
+        self._count()
+        held = bool(self.amounts(_SLOW) or self.amounts(_LYING))
+        if not held and not self._off:
+            self._replaced.clear()
+        self._active.clear()
+        self._off, self._armed_at, self._striking = True, None, False
+        self.lock.notify_all()
+        return held
+
+    def settle(self) -> list[int]:
+        """Undo the writes that were not durable, after the unmount. Return the blocks whose last write failed."""
+        self.lose_power()
+        for offset, block in self._replaced.items():
+            os.pwrite(self._image, block, offset)
+        refused = list(self._refused)
+        self._replaced, self._refused, self._off = {}, set(), False
+        return refused
+
+    # For the loop device
+
+    def read(self, size: int, offset: int) -> bytes:
+        """Read from the disk."""
+        return os.pread(self._image, size, offset)
+
+    def write(self, data: bytes, offset: int) -> int:
+        """Write to the disk; raises OSError."""
+        blocks = range(offset - offset % BLOCK, offset + len(data), BLOCK)
+        if self._must_fail(data[:BLOCK], offset):
+            self._striking = True
+            self._refused.update(blocks)
+            self._refusals += 1
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        self._refused.difference_update(blocks)
+        self._replaced |= {at: self.read(BLOCK, at) for at in blocks if at not in self._replaced}
+        return os.pwrite(self._image, data, offset)
+
+    def flush(self) -> None:
+        """Make all writes durable. The image itself needs no flush, because the host keeps its power."""
+        # ext4 flushes again after the one block that commits a transaction. That must not double the delay.
+        if len(self._replaced) > 1 or any(at not in self._journal for at in self._replaced):
+            begun = time.monotonic()
+            while (left_s := begun + sum(self.amounts(_SLOW)) / 1e9 - time.monotonic()) > 0:
+                self.lock.wait(left_s)
+        if not self._off and not self.amounts(_LYING):
+            self._replaced.clear()
+
+    def _count(self) -> None:
+        """Credit the latest calls to the active faults. A flush error ends when a call has failed."""
+        before, now = self._calls, self._counter.read() if self._counter else Calls()
+        self._calls = now
+        for fault in {fault for fault, _ in self._active.values()} - {_ERROR}:
+            self._bites[fault] += now.no_room - before.no_room if fault == _FULL else now.begun - before.begun
+        if self._striking and now.io_errors > before.io_errors:
+            self._bites[_ERROR] += 1
+            self._armed_at, self._striking = None, False
+
+    def _must_fail(self, block: bytes, offset: int) -> bool:
+        """Return whether a write that begins with `block` carries a file's data for a flush that is to fail.
+
+        The kernel's background writes are spared while no process flushes, because nobody would see their error.
+        """
+        if self._armed_at is not None:
+            self._count()
+        if self._armed_at is None or self._calls.begun == self._calls.ended:
+            return False
+        fills = block[-_TAIL_BYTES:] != self.read(len(block), offset)[-_TAIL_BYTES:]
+        chosen = fills or self._striking or time.monotonic() > self._armed_at + _CHOOSY_S
+        return chosen and self._is_data(block, offset)
+
+    def _is_data(self, block: bytes, offset: int) -> bool:
+        """Return False for the zeros of a probe, and for ext4's own blocks, whose loss would make it read-only.
+
+        Those are the superblock, the journal, and the blocks of which the journal has a copy.
+        """
+        if offset < BLOCK or offset in self._journal or not any(block):
+            return False
+        return all(self.read(BLOCK, at) != block for at in self._journal)

@@ -1,0 +1,64 @@
+"""Serves a `FaultyImage` as one file of FUSE: `python -m nodes.fuse.server FILE` mounts it on FILE.
+
+Each line of the standard input is a JSON list: a method of the image, and its arguments. The reply is a line with
+the result. The first reply comes after the mount. The server ends with its input.
+"""
+
+import json
+import os
+import stat
+import sys
+import threading
+import traceback
+
+import mfusepy
+
+from nodes.fuse.image import FaultyImage
+
+
+class ImageFile:
+    """The operations of a file system whose root is the file, as mfusepy calls them."""
+
+    use_ns = True
+
+    def __init__(self) -> None:
+        self._image = FaultyImage()
+
+    def init(self, path: str) -> None:
+        """Begin to answer the harness."""
+        threading.Thread(target=self._answer, daemon=True).start()
+
+    def getattr(self, path: str, handle: int | None = None) -> dict[str, int]:
+        """Describe the file."""
+        return {"st_mode": stat.S_IFREG | 0o600, "st_nlink": 1, "st_size": self._image.size}
+
+    def read(self, path: str, size: int, offset: int, handle: int) -> bytes:
+        """Read from the disk."""
+        with self._image.lock:
+            return self._image.read(size, offset)
+
+    def write(self, path: str, data: bytes, offset: int, handle: int) -> int:
+        """Write to the disk."""
+        with self._image.lock:
+            return self._image.write(data, offset)
+
+    def fsync(self, path: str, datasync: int, handle: int) -> None:
+        """Flush the disk."""
+        with self._image.lock:
+            self._image.flush()
+
+    def _answer(self) -> None:
+        try:
+            for line in sys.stdin:
+                method, *arguments = json.loads(line)
+                with self._image.lock:
+                    reply = json.dumps(getattr(self._image, method)(*arguments))
+                os.write(1, f"{reply}\n".encode())
+        except OSError:
+            traceback.print_exc()
+        finally:
+            os._exit(1)
+
+
+if __name__ == "__main__":
+    mfusepy.FUSE(ImageFile(), sys.argv[1], foreground=True, nothreads=True, direct_io=True, attr_timeout=0)

@@ -1,0 +1,171 @@
+"""The disk faults of local machines: what virtual machines do too, and what only the disk on FUSE does."""
+
+import asyncio
+import itertools
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from disk_conformance import CHECKS, bites, durable, say, write
+from effort import size
+from local_cluster import on_cluster
+
+from faults.disk import DiskLoss
+from faults.faulty_disk import DiskFull, FlushError, LyingFlush, SlowDisk
+from faults.power import PowerCut
+from faults.process import Kill
+from harness.api import DiskFault, FaultyDisk, Machine, NodeStatus, Role
+from harness.run.world import RunWorld
+from nodes.local import LocalCluster
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.root,
+    pytest.mark.skipif(os.geteuid() != 0, reason="an ordinary user can't mount a file system"),
+]
+
+
+async def conforms(cluster: LocalCluster) -> None:
+    machine = cluster.machines["n1"]
+    for check in CHECKS:
+        await check(machine)
+        await machine.wipe()
+
+
+def test_the_faults_do_what_they_do_on_virtual_machines(tmp_path: Path) -> None:
+    on_cluster(conforms, tmp_path, machines=1, faulty=True)
+
+
+async def lies(cluster: LocalCluster) -> None:
+    machine = cluster.machines["n1"]
+    for letter, healed in (("b", True), ("c", False)):
+        await machine.break_disk("k", DiskFault.LYING_FLUSH)
+        await say(machine, f"{write(letter, block=0)}; touch {letter}; sync .")
+        if healed:
+            await machine.mend_disk("k")
+        await machine.cut_power()
+        await machine.restore_power()
+        assert await durable(machine, blocks=1) == "b"
+        assert await say(machine, "ls") == "b\nlog\n"
+
+
+def test_a_power_cut_takes_what_a_disk_has_lied_about_unless_the_lie_was_healed(tmp_path: Path) -> None:
+    on_cluster(lies, tmp_path, machines=1, faulty=True)
+
+
+async def spares(cluster: LocalCluster) -> None:
+    machine = cluster.machines["n1"]
+    await machine.break_disk("k", DiskFault.FLUSH_ERROR)
+    await say(machine, f"{write('a', block=0, flush=False)}; sync -f .")
+    assert await durable(machine, blocks=1) == "a", "nobody flushes this file"
+    commits = "import os\nfor n in range(400): os.mkdir(str(n)); os.fsync(os.open('.', 0))"
+    assert await say(machine, f'python3 -c "{commits}"') == "", "they fill the journal"
+    assert await bites(machine, DiskFault.FLUSH_ERROR) == 0
+    assert "Input/output error" in await say(machine, write("b", block=1))
+    assert "error" not in await say(machine, write("c", block=2))
+    await machine.cut_power()
+    await machine.restore_power()
+    assert await durable(machine, blocks=3) == "a\0c"
+
+
+def test_a_flush_error_spares_background_writes_and_the_blocks_of_the_file_system(tmp_path: Path) -> None:
+    on_cluster(spares, tmp_path, machines=1, faulty=True)
+
+
+async def fills(cluster: LocalCluster) -> None:
+    machine = cluster.machines["n1"]
+    await machine.break_disk("k", DiskFault.FULL, amount=64 << 10)
+    assert await say(machine, "head -c 32768 /dev/zero >fits") == ""
+    assert "No space left" in await say(machine, "head -c 65536 /dev/zero >more; sync -f .")
+    (image,) = await asyncio.to_thread(list, Path(machine.directory).parent.glob("*.img"))
+    assert image.stat().st_blocks * 512 < image.stat().st_size / 10
+
+
+def test_a_nearly_full_disk_leaves_that_room_and_takes_none_on_the_host(tmp_path: Path) -> None:
+    on_cluster(fills, tmp_path, machines=1, faulty=True)
+
+
+async def plain(cluster: LocalCluster) -> None:
+    assert FaultyDisk.__name__ not in cluster.missing
+    assert ".fuse" not in await say(cluster.machines["n1"], "cat /proc/mounts")
+
+
+def test_a_run_without_disk_faults_has_no_fuse(tmp_path: Path) -> None:
+    on_cluster(plain, tmp_path, machines=1)
+
+
+class Appender:
+    """A system that appends to a file and flushes it, whatever fails."""
+
+    async def start(self, machine: Machine) -> None:
+        script = f"cd; while :; do {write('a', block=0)} oflag=append; sleep 0.02; done 2>/dev/null"
+        await machine.start("appender", ["sh", "-c", script])
+
+    async def status(self, node: str) -> NodeStatus:
+        return NodeStatus(role=Role.PRIMARY)
+
+
+async def crashes(cluster: LocalCluster) -> None:
+    world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
+    await world.system.start(machine)
+    kinds = ((FlushError, {}), (DiskFull, {}), (SlowDisk, {"delay_ms": 50}), (LyingFlush, {}))
+    orders = list(itertools.product(kinds, (PowerCut, DiskLoss, Kill), (1, -1)))
+    for (kind, options), crash, order in size(orders[::5], orders):
+        faults = [kind(options), crash({})]
+        proofs = [proof for fault in faults for proof in await fault.inject(world, ("n1",))]
+        for fault in faults[::order]:
+            proofs += (*await fault.evidence(world, ("n1",)), *await fault.heal(world, ("n1",)))
+        assert all(proof.shown for proof in proofs), proofs
+        probe = await machine.probe_disk()
+        assert (probe.error, probe.full, probe.durable) == ("", False, True), proofs
+        assert await machine.alive()
+
+
+def test_a_crash_during_a_fault_heals_in_either_order(tmp_path: Path) -> None:
+    on_cluster(crashes, tmp_path, machines=1, faulty=True)
+
+
+async def cut_short(cluster: LocalCluster) -> None:
+    world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
+    await world.system.start(machine)
+    fault = SlowDisk({"delay_ms": 9000})
+    injection = asyncio.create_task(fault.inject(world, ("n1",)))
+    await say(
+        machine, "until test -e .acked-probe && grep -qs '(dd) D' /proc/[0-9]*/stat; do sleep 0.01; done"
+    )
+    await machine.cut_power()
+    assert await injection == ()
+    (proof,) = await fault.evidence(world, ("n1",))
+    assert proof.shown, proof
+
+
+def test_a_slow_disk_has_evidence_though_a_power_cut_ends_its_probe(tmp_path: Path) -> None:
+    on_cluster(cut_short, tmp_path, machines=1, faulty=True)
+
+
+SWALLOWED = """
+name: flush-error
+mode: semi_sync
+time_limit_s: 2.5
+recovery_s: 5
+faults:
+  - {flush-error: {}, target: primary, as: first, at_s: 0.1, for_s: 0.5}
+  - {power-cut: {}, target: $first, at_s: 2, for_s: 0.1}
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("change", "verdict"),
+    [("settings.bug=fsync-error-swallowed", "violated"), ("seed=1", "holds"), ("system=postgresql", "holds")],
+)
+def test_only_a_server_that_swallows_a_flush_error_is_accused(
+    tmp_path: Path, change: str, verdict: str
+) -> None:
+    (tmp_path / "scenario.yaml").write_text(SWALLOWED)
+    command = [sys.executable, "-m", "harness", "run", "scenario.yaml", "--json", "--set", change]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, timeout=300, check=False)
+    assert json.loads(done.stdout)["verdict"] == verdict, done.stdout

@@ -1,0 +1,120 @@
+"""What the faults of a real machine's disk must do, seen by its processes. Each check needs a blank disk."""
+
+import time
+from collections.abc import Awaitable, Callable
+
+from harness.api.disks import DiskFault
+from nodes.local.machine import LocalMachine
+from nodes.vagrant.machine import VagrantMachine
+
+Machine = LocalMachine | VagrantMachine
+MS = 1_000_000
+
+
+async def say(machine: Machine, script: str) -> str:
+    """Run a script in the folder of the machine's disk, and return all that it printed."""
+    done = await machine.run(["sh", "-c", f"cd {machine.directory}\n{script}"], timeout_s=120)
+    return (done.stdout + done.stderr).decode()
+
+
+def write(letter: str, *, block: int, flush: bool = True) -> str:
+    """Return the command that writes a block of a letter into the file; its status is the flush's."""
+    end = "notrunc,fsync" if flush else "notrunc"
+    dd = f"dd of=log bs=4096 seek={block} count=1 iflag=fullblock conv={end}"
+    return f'head -c 4096 /dev/zero | tr "\\0" {letter} | {dd}'
+
+
+async def durable(machine: Machine, *, blocks: int) -> str:
+    """Return the first letter of each block of the file on the disk itself."""
+    return (await say(machine, f"dd if=log bs=4096 count={blocks} iflag=direct status=none"))[::4096]
+
+
+async def until_struck(machine: Machine, fault: DiskFault, *, before: int = 0) -> None:
+    """Wait until a fault has struck more often than `before`."""
+    deadline = time.monotonic() + 60
+    while await bites(machine, fault) <= before:
+        assert time.monotonic() < deadline, f"{fault} did not strike"
+
+
+async def bites(machine: Machine, fault: DiskFault) -> int:
+    return (await machine.disk_bites())[fault]
+
+
+async def a_slow_disk_takes_its_time_only_while_it_lasts(machine: Machine) -> None:
+    before = await bites(machine, DiskFault.SLOW)
+    await machine.break_disk("k", DiskFault.SLOW, amount=200 * MS)
+    assert (await machine.probe_disk()).took_ns >= 200 * MS
+    await say(machine, write("a", block=0))
+    assert await bites(machine, DiskFault.SLOW) > before
+    assert await machine.mend_disk("k")
+    assert await machine.mend_disk("k")
+    after = await bites(machine, DiskFault.SLOW)
+    await say(machine, write("b", block=0))
+    assert await bites(machine, DiskFault.SLOW) == after
+
+
+async def a_power_cut_destroys_what_a_slow_flush_covers(machine: Machine) -> None:
+    await say(machine, f"{write('a', block=0)}; sync .")
+    await machine.break_disk("k", DiskFault.SLOW, amount=60_000 * MS)
+    await machine.start("writer", ["sh", "-c", f"cd {machine.directory}; {write('b', block=0)}"])
+    await say(machine, "until grep -q b log && grep -qs '(dd) D' /proc/[0-9]*/stat; do sleep 0.01; done")
+    await machine.cut_power()
+    await machine.restore_power()
+    assert await durable(machine, blocks=1) == "a"
+
+
+async def a_full_disk_counts_what_could_not_be_written(machine: Machine) -> None:
+    before = await bites(machine, DiskFault.FULL)
+    await machine.break_disk("k", DiskFault.FULL, amount=0)
+    probe = await machine.probe_disk()
+    assert (probe.full, probe.error) == (True, ""), "what needs no room can be written"
+    assert await bites(machine, DiskFault.FULL) == before, "probes do not count"
+    assert "No space left" in await say(machine, write("a", block=0))
+    assert await bites(machine, DiskFault.FULL) > before
+    await machine.mend_disk("k")
+    assert not (await machine.probe_disk()).full
+
+
+async def a_full_disk_has_room_after_a_power_cut(machine: Machine) -> None:
+    await machine.break_disk("k", DiskFault.FULL, amount=0)
+    await say(machine, "sync -f .")
+    await machine.cut_power()
+    assert await machine.mend_disk("k")
+    await machine.restore_power()
+    assert not (await machine.probe_disk()).full
+
+
+async def one_flush_fails_and_the_file_system_lives_on(machine: Machine) -> None:
+    await say(machine, write("a", block=0))
+    before = await bites(machine, DiskFault.FLUSH_ERROR)
+    await machine.break_disk("k", DiskFault.FLUSH_ERROR)
+    assert (await machine.probe_disk()).error == ""
+    assert await bites(machine, DiskFault.FLUSH_ERROR) == before
+    assert "Input/output error" in await say(machine, write("b", block=0))
+    await until_struck(machine, DiskFault.FLUSH_ERROR, before=before)
+    assert await durable(machine, blocks=1) == "a"
+    await say(machine, write("c", block=0))
+    assert await durable(machine, blocks=1) == "c"
+    await machine.mend_disk("k")
+    assert (await machine.probe_disk()).error == ""
+
+
+async def what_a_lying_disk_kept_is_durable_after_the_heal(machine: Machine) -> None:
+    before = await bites(machine, DiskFault.LYING_FLUSH)
+    await machine.break_disk("k", DiskFault.LYING_FLUSH)
+    assert not (await machine.probe_disk()).durable
+    await say(machine, f"{write('a', block=0)}; sync .")
+    assert await bites(machine, DiskFault.LYING_FLUSH) > before
+    await machine.mend_disk("k")
+    assert (await machine.probe_disk()).durable
+    assert await durable(machine, blocks=1) == "a"
+
+
+CHECKS: tuple[Callable[[Machine], Awaitable[None]], ...] = (
+    a_slow_disk_takes_its_time_only_while_it_lasts,
+    a_power_cut_destroys_what_a_slow_flush_covers,
+    a_full_disk_counts_what_could_not_be_written,
+    a_full_disk_has_room_after_a_power_cut,
+    one_flush_fails_and_the_file_system_lives_on,
+    what_a_lying_disk_kept_is_durable_after_the_heal,
+)

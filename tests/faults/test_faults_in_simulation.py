@@ -11,6 +11,7 @@ from effort import sample
 
 from harness import plugins
 from harness.api.contract import Mode
+from harness.api.disks import MisplacesWrites
 from harness.api.episode import Proof
 from harness.api.machine import ClusterConfig
 from harness.api.network import PacketFaults
@@ -378,7 +379,8 @@ def test_machines_in_namespaces_say_why_they_lack_what_only_others_have() -> Non
     for name in plugins.installed("acked.faults"):
         fault = plugins.load("acked.faults", name)
         for ability in (fault if hasattr(fault, "needs") else fault({})).needs:
-            offered = any(
+            # This ability has no method of its own, so only the reason tells that it is missing.
+            offered = ability is not MisplacesWrites and any(
                 issubclass(kind, ability)
                 for kind in (LocalCluster, LocalMachine, ReferenceSystem, ManagedSystem)
             )

@@ -84,6 +84,26 @@ BUGS = (
         real="flush-error",
     ),
     Bug(
+        name="short-write-acknowledged",
+        way=10,
+        summary="On a full disk, the node drops the entries that do not fit and counts them as written.",
+        edits=(
+            Edit("disk_effects.py", "self._node.set_disk_full(True)", "pass"),
+            Edit(
+                "disk_effects.py",
+                "storage.wal.write(frames)",
+                "try:\n"
+                "                    storage.wal.write(frames)\n"
+                "                except OSError as error:\n"
+                "                    if error.errno != errno.ENOSPC:\n"
+                "                        raise",
+            ),
+        ),
+        where=Where(settings={"segment_kb": 4}),
+        needs=("disk-full", "kill"),
+        real="disk-full",
+    ),
+    Bug(
         name="log-trusted-after-a-failed-flush",
         way=10,
         summary="After a failed flush and a restart, the node takes the log in its page cache for durable.",

@@ -36,6 +36,8 @@ _MS = 1_000_000
 _REFUSES_S = 3.0
 """A node that refuses its disk has exited by then."""
 _ASK_EVERY_S = 0.05
+_MORE_PROBES = 4
+"""How often a heal may repeat its probe. A busy host delays some flushes, but a slow disk delays all."""
 _MET_S = 2.0
 """How long a fault waits until the system has met it."""
 
@@ -93,9 +95,12 @@ class BrokenDisk(BaseFault):
         await disk.break_disk(self.key, self.fault, amount=self._amount)
         if self._shown_by is None or (probe := await _probe(world, name)) is None:
             return ()
-        if self._shown_by(probe):
+        if self._shows(probe):
             self._seen.add(name)
         return (Proof(what=f"{name}: {_describe(probe)}", shown=name in self._seen),)
+
+    def _shows(self, probe: DiskProbe) -> bool:
+        return self._shown_by is not None and self._shown_by(probe)
 
     async def _met(self, world: World, name: str) -> None:
         loop = asyncio.get_running_loop()
@@ -130,10 +135,13 @@ class BrokenDisk(BaseFault):
         if await _is_off(world, name) and name not in self._repairing:
             return (unseen,)
         repairs = await self._repair(world, name) if alone else ()
-        if (probe := await _probe(world, name)) is None:
+        probe = await _probe(world, name)
+        for _ in range(_MORE_PROBES if alone else 0):
+            if probe is not None and self._shows(probe):
+                probe = await _probe(world, name)
+        if probe is None:
             return (*repairs, unseen)
-        sound = not probe.error and not (self._shown_by is not None and self._shown_by(probe))
-        proof = Proof(what=f"{name}: {_describe(probe)}", shown=sound)
+        proof = Proof(what=f"{name}: {_describe(probe)}", shown=not probe.error and not self._shows(probe))
         if not alone:
             proof = Proof(what=f"{name}: healed; another fault still affects its disk", shown=True)
         return (*repairs, proof, *await self.restart(world, name))

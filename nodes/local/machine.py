@@ -84,9 +84,10 @@ class LocalMachine(AgentMachine):
         return (await self.disk_bites())[fault]
 
     async def probe_disk(self) -> DiskProbe:
-        lying = await self._disk.ask("amounts", DiskFault.LYING_FLUSH)
         boot = self.service.hardware.powered_boot()
-        fields = await asyncio.to_thread(own_files.probe, Path(f"{boot.root}{self.directory}"))
+        async with self.service.injecting:  # the end of another probe would make room on a full disk
+            lying = await self._disk.ask("amounts", DiskFault.LYING_FLUSH)
+            fields = await asyncio.to_thread(own_files.probe, Path(f"{boot.root}{self.directory}"))
         if self.service.hardware.boot is not boot:
             raise boot.off_error()
         return DiskProbe(**fields, durable=not lying)

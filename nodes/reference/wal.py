@@ -42,7 +42,7 @@ class Wal:
         files.sync_folder(folder.parent)
         self._hint = files.open(folder.parent / "flushed", create=True)
         self._segments: list[tuple[Path, int]] = []
-        self._current = -1
+        self._current = self._background = -1
         self._retired: list[int] = []
         self.spare = SpareSegment(folder / "spare", files, segment_bytes)
         self._offset = 0
@@ -82,9 +82,11 @@ class Wal:
     def descriptor(self) -> int:
         """The file to `fdatasync` to make all writes so far durable. It stays open until `synced` is called.
 
-        If the flush fails, the content of the disk is unknown, and the node must stop.
+        If the flush fails, the content of the disk is unknown, and the node must stop. The file is opened
+        a second time for this, because Linux reports an error only once to each opening. Otherwise another
+        thread's flush could take the error, and a flush of this class would succeed without the data.
         """
-        return self._current
+        return self._background
 
     def synced(self, upto: int) -> None:
         """Note that the entries up to `upto` are durable. Raises OSError if the hint can't be written.
@@ -153,7 +155,7 @@ class Wal:
     def close(self) -> None:
         """Close the files."""
         self._files.close(self._hint)
-        for descriptor in (*self._retired, self._current):
+        for descriptor in (*self._retired, self._current, self._background):
             self._files.close(descriptor)
 
     def _lower_hint(self, upto: int) -> None:
@@ -178,9 +180,9 @@ class Wal:
     def _begin(self, next_index: int, *, number: int, first: bytes = b"") -> None:
         self.spare.prepare()
         if self._current >= 0:
-            self._retired.append(self._current)  # a flush in another thread may be using it
+            self._retired += (self._current, self._background)  # another thread may be flushing the file
         path = self._folder / f"{number:08}.log"
-        self._current = self._files.open(self.spare.path)
+        self._open(self.spare.path)
         head = HEADER.pack(MAGIC, next_index) + first
         self._files.write(self._current, head, 0)
         self._offset = len(head)
@@ -189,6 +191,9 @@ class Wal:
         self._files.sync_folder(self._folder)
         self.spare.ready = False
         self._segments.append((path, next_index))
+
+    def _open(self, path: Path) -> None:
+        self._current, self._background = self._files.open(path), self._files.open(path)
 
     def _recover(self) -> RecoveredLog:
         files = self._files
@@ -204,7 +209,7 @@ class Wal:
         hint = files.read(self._hint, VALUE.size, 0)
         found = read_segments(files, paths, flushed=VALUE.unpack(hint)[0] if len(hint) == VALUE.size else 0)
         self._segments, self._offset = found.segments, found.end_offset
-        self._current = files.open(paths[-1])
+        self._open(paths[-1])
         # Erase the torn tail. Rewrite the rest too: after a failed flush, the page cache may show bytes that
         # never reach the disk.
         intact = files.read(self._current, self._offset, 0)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from disk_conformance import CHECKS, bites, durable, say, write
 from effort import size
-from local_cluster import on_cluster
+from local_cluster import Lines, on_cluster
 
 from faults.disk import DiskLoss
 from faults.faulty_disk import DiskFull, FlushError, LyingFlush, SlowDisk
@@ -73,6 +73,40 @@ async def spares(cluster: LocalCluster) -> None:
 
 def test_a_flush_error_spares_background_writes_and_the_blocks_of_the_file_system(tmp_path: Path) -> None:
     on_cluster(spares, tmp_path, machines=1, faulty=True)
+
+
+TWO_FLUSHES = """
+import os, time
+from pathlib import Path
+from nodes.reference.files import HostFiles
+from nodes.reference.records import encode
+from nodes.reference.wal import Wal
+wal = Wal(Path.home() / "log", files=HostFiles(), segment_bytes=1 << 16)
+print("ready", flush=True)
+while not (Path.home() / "go").exists():
+    time.sleep(0.01)
+wal.write((encode(1, 1, b"x" * 5000),))
+failed = 0
+for flush in (lambda: os.fdatasync(wal.descriptor), lambda: wal.flush(1)):
+    try:
+        flush()
+    except OSError:
+        failed += 1
+print(failed, "failed", flush=True)
+"""
+
+
+async def two_flushes(cluster: LocalCluster) -> None:
+    machine, lines = cluster.machines["n1"], Lines()
+    await machine.start("log", [sys.executable, "-c", TWO_FLUSHES], on_line=lines)
+    await lines.wait_for(b"ready")
+    await machine.break_disk("k", DiskFault.FLUSH_ERROR)
+    await say(machine, "touch go")
+    await lines.wait_for(b"2 failed")
+
+
+def test_the_log_of_the_store_sees_an_error_that_its_background_flush_saw_first(tmp_path: Path) -> None:
+    on_cluster(two_flushes, tmp_path, machines=1, faulty=True)
 
 
 async def fills(cluster: LocalCluster) -> None:

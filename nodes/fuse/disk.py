@@ -8,6 +8,7 @@ file, and the file system on the loop device can be unmounted.
 import asyncio
 import ctypes
 import json
+import os
 import subprocess
 import threading
 from contextlib import suppress
@@ -23,8 +24,6 @@ from nodes.linux import kernel
 from nodes.linux.disk import Ext4Disk
 from nodes.linux.extents import BLOCK
 from nodes.linux.programs import last_line
-
-_LIBFUSE = ("libfuse3.so.3", "libfuse3.so.4")
 
 
 class FuseDisk(Ext4Disk):
@@ -50,6 +49,7 @@ class FuseDisk(Ext4Disk):
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=log,
+                    env={**os.environ, "FUSE_LIBRARY_PATH": _libfuse()},  # or mfusepy prefers libfuse 2
                     start_new_session=True,
                 )
         journal = mapper.journal(str(self.image))
@@ -98,7 +98,7 @@ def why_no_fuse() -> str | None:
     """Return why this host can't have a `FuseDisk`, or None. Call this in a private mount namespace, as root."""
     if not Path("/dev/fuse").exists():
         return "there is no /dev/fuse: load the module fuse (in a container: --privileged)"
-    if not any(map(_can_load, _LIBFUSE)):
+    if not _libfuse():
         return "libfuse 3 is not installed: apt-get install fuse3 (or your system's package)"
     try:
         tracepoints.require()
@@ -107,9 +107,10 @@ def why_no_fuse() -> str | None:
     return None
 
 
-def _can_load(library: str) -> bool:
-    try:
-        ctypes.CDLL(library)
-    except OSError:
-        return False
-    return True
+def _libfuse() -> str:
+    """Return the name under which libfuse 3 loads, or an empty string."""
+    for name in ("libfuse3.so.3", "libfuse3.so.4"):
+        with suppress(OSError):
+            ctypes.CDLL(name)
+            return name
+    return ""

@@ -61,7 +61,7 @@ async def spares(cluster: LocalCluster) -> None:
     await machine.break_disk("k", DiskFault.FLUSH_ERROR)
     await say(machine, f"{write('a', block=0, flush=False)}; sync -f .")
     assert await durable(machine, blocks=1) == "a", "nobody flushes this file"
-    commits = "import os\nfor n in range(400): os.mkdir(str(n)); os.fsync(os.open('.', 0))"
+    commits = "import os\nfd = os.open('.', 0)\nfor n in range(1000): os.mkdir(str(n)); os.fsync(fd)"
     assert await say(machine, f'python3 -c "{commits}"') == "", "they fill the journal"
     assert await bites(machine, DiskFault.FLUSH_ERROR) == 0
     assert "Input/output error" in await say(machine, write("b", block=1))

@@ -56,13 +56,27 @@ def test_a_power_cut_takes_what_a_disk_has_lied_about_unless_the_lie_was_healed(
     on_cluster(lies, tmp_path, machines=1, faulty=True)
 
 
+CHECKPOINTS = """
+import os, threading
+def commit(name):
+    for number in range(100):
+        os.mkdir(f'{name}-{number}'), os.fsync(os.open('.', 0))
+threads = [threading.Thread(target=commit, args=[name]) for name in range(4)]
+for thread in threads:
+    thread.start()
+while any(thread.is_alive() for thread in threads):
+    os.system('sync -f .')
+"""
+"""Makes ext4 write its own blocks to their places while a process waits for a flush."""
+
+
 async def spares(cluster: LocalCluster) -> None:
     machine = cluster.machines["n1"]
     await machine.break_disk("k", DiskFault.FLUSH_ERROR)
     await say(machine, f"{write('a', block=0, flush=False)}; sync -f .")
     assert await durable(machine, blocks=1) == "a", "nobody flushes this file"
-    commits = "import os\nfd = os.open('.', 0)\nfor n in range(1000): os.mkdir(str(n)); os.fsync(fd)"
-    assert await say(machine, f'python3 -c "{commits}"') == "", "they fill the journal"
+    assert await say(machine, f'python3 -c "{CHECKPOINTS}"') == ""
+    assert await machine.disk_use(DiskFault.FLUSH_ERROR) == 0
     assert await bites(machine, DiskFault.FLUSH_ERROR) == 0
     assert "Input/output error" in await say(machine, write("b", block=1))
     assert "error" not in await say(machine, write("c", block=2))

@@ -21,6 +21,7 @@ from harness.api import (
     MisplacesWrites,
     NodeError,
     Options,
+    OwnTime,
     PowerControl,
     Proof,
     RepairableDisk,
@@ -85,7 +86,11 @@ class BrokenDisk(BaseFault):
 
     async def restart(self, world: World, name: str) -> tuple[Proof, ...]:
         """Start the system, where the fault may have ended it."""
-        return (await revive(world, name),) if Effect.DISK_FAILED in self.effects else ()
+        if Effect.DISK_FAILED not in self.effects:
+            return ()
+        if name not in self.spared and not isinstance(world.cluster, OwnTime):
+            await _stays(world, name)  # a real server may still be on its way out after the error
+        return (await revive(world, name),)
 
     async def _break(self, world: World, name: str) -> tuple[Proof, ...]:
         disk = able(world.machine(name), FaultyDisk)

@@ -9,15 +9,16 @@ import sys
 from pathlib import Path
 
 import pytest
-from disk_conformance import CHECKS, bites, durable, say, write
+from disk_conformance import CHECKS, bites, durable, say, until_struck, write
 from effort import size
 from local_cluster import Lines, on_cluster
 
+from faults.base import able
 from faults.disk import DiskLoss
 from faults.faulty_disk import DiskFull, FlushError, LyingFlush, SlowDisk
 from faults.power import PowerCut
 from faults.process import Kill
-from harness.api import DiskFault, FaultyDisk, Machine, NodeStatus, Role
+from harness.api import DiskFault, FaultyDisk, Killable, Machine, NodeError, NodeStatus, Role
 from harness.run.world import RunWorld
 from nodes.local import LocalCluster
 
@@ -174,6 +175,34 @@ async def crashes(cluster: LocalCluster) -> None:
 
 def test_a_crash_during_a_fault_heals_in_either_order(tmp_path: Path) -> None:
     on_cluster(crashes, tmp_path, machines=1, faulty=True)
+
+
+class SlowToExit:
+    """A system that stops answering at a flush error, and exits only when it is asked for its status."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+
+    async def start(self, machine: Machine) -> None:
+        script = f"cd; while {write('a', block=0)} oflag=append; do :; done; sleep 600"
+        await machine.start("server", ["sh", "-c", script])
+
+    async def status(self, node: str) -> NodeStatus:
+        await able(self._machine, Killable).kill()
+        raise NodeError("no answer")
+
+
+async def exits_late(cluster: LocalCluster) -> None:
+    machine = cluster.machines["n1"]
+    world, fault = RunWorld(cluster=cluster, system=SlowToExit(machine)), FlushError({})
+    await world.system.start(machine)
+    await fault.inject(world, ("n1",))
+    await until_struck(machine, DiskFault.FLUSH_ERROR)
+    assert (await fault.heal(world, ("n1",)))[-1].what.startswith("n1 runs again")
+
+
+def test_the_heal_restarts_a_server_that_is_still_exiting_after_the_error(tmp_path: Path) -> None:
+    on_cluster(exits_late, tmp_path, machines=1, faulty=True)
 
 
 async def cut_short(cluster: LocalCluster) -> None:

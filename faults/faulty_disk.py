@@ -18,8 +18,10 @@ from harness.api import (
     Draws,
     Effect,
     FaultyDisk,
+    MisplacesWrites,
     NodeError,
     Options,
+    OwnTime,
     PowerControl,
     Proof,
     RepairableDisk,
@@ -35,6 +37,8 @@ _MS = 1_000_000
 _REFUSES_S = 3.0
 """A node that refuses its disk has exited by then."""
 _ASK_EVERY_S = 0.05
+_MORE_PROBES = 4
+"""How often a heal may repeat its probe. A busy host delays some flushes, but a slow disk delays all."""
 _MET_S = 2.0
 """How long a fault waits until the system has met it."""
 
@@ -82,7 +86,11 @@ class BrokenDisk(BaseFault):
 
     async def restart(self, world: World, name: str) -> tuple[Proof, ...]:
         """Start the system, where the fault may have ended it."""
-        return (await revive(world, name),) if Effect.DISK_FAILED in self.effects else ()
+        if Effect.DISK_FAILED not in self.effects:
+            return ()
+        if name not in self.spared and not isinstance(world.cluster, OwnTime):
+            await _stays(world, name)  # a real server may still be on its way out after the error
+        return (await revive(world, name),)
 
     async def _break(self, world: World, name: str) -> tuple[Proof, ...]:
         disk = able(world.machine(name), FaultyDisk)
@@ -90,12 +98,14 @@ class BrokenDisk(BaseFault):
         if isinstance(disk, CountsUse):
             self._use[name] = await disk.disk_use(self.fault)
         await disk.break_disk(self.key, self.fault, amount=self._amount)
-        if self._shown_by is None or await _is_off(world, name):
+        if self._shown_by is None or (probe := await _probe(world, name)) is None:
             return ()
-        probe = await disk.probe_disk()
-        if self._shown_by(probe):
+        if self._shows(probe):
             self._seen.add(name)
         return (Proof(what=f"{name}: {_describe(probe)}", shown=name in self._seen),)
+
+    def _shows(self, probe: DiskProbe) -> bool:
+        return self._shown_by is not None and self._shown_by(probe)
 
     async def _met(self, world: World, name: str) -> None:
         loop = asyncio.get_running_loop()
@@ -126,12 +136,17 @@ class BrokenDisk(BaseFault):
 
     async def _mend(self, world: World, name: str) -> tuple[Proof, ...]:
         alone = await self._withdraw(world, name)
+        unseen = Proof(what=f"{name} has no power; its disk was not looked at", shown=True)
         if await _is_off(world, name) and name not in self._repairing:
-            return (Proof(what=f"{name} has no power; its disk was not looked at", shown=True),)
+            return (unseen,)
         repairs = await self._repair(world, name) if alone else ()
-        probe = await able(world.machine(name), FaultyDisk).probe_disk()
-        sound = not probe.error and not (self._shown_by is not None and self._shown_by(probe))
-        proof = Proof(what=f"{name}: {_describe(probe)}", shown=sound)
+        probe = await _probe(world, name)
+        for _ in range(_MORE_PROBES if alone else 0):
+            if probe is not None and self._shows(probe):
+                probe = await _probe(world, name)
+        if probe is None:
+            return (*repairs, unseen)
+        proof = Proof(what=f"{name}: {_describe(probe)}", shown=not probe.error and not self._shows(probe))
         if not alone:
             proof = Proof(what=f"{name}: healed; another fault still affects its disk", shown=True)
         return (*repairs, proof, *await self.restart(world, name))
@@ -207,7 +222,7 @@ class _SlowOptions(Options, frozen=True):
 
 
 class SlowDisk(BrokenDisk):
-    """Makes each flush take longer."""
+    """Makes each flush take longer. A power cut meanwhile destroys what the flush covers."""
 
     fault = DiskFault.SLOW
     effects = (Effect.SLOWED,)
@@ -245,6 +260,7 @@ class LyingFlush(DamagingFault):
 class LostWrite(DamagingFault):
     """Keeps the next write readable, but never makes it durable."""
 
+    needs = (MisplacesWrites,)
     fault = DiskFault.LOST_WRITE
     effects = (Effect.FLUSHES_LIED, Effect.DISK_DAMAGED)
     in_search = Drawn(place=17, covered=False)
@@ -254,6 +270,7 @@ class LostWrite(DamagingFault):
 class MisdirectedWrite(DamagingFault):
     """Stores the next write at a wrong offset of its file."""
 
+    needs = (MisplacesWrites,)
     fault = DiskFault.MISDIRECTED_WRITE
     effects = (Effect.FLUSHES_LIED, Effect.DISK_DAMAGED)
     in_search = Drawn(place=18, covered=False)
@@ -290,6 +307,18 @@ async def _stays(world: World, name: str) -> bool:
         else:
             return True
     return False
+
+
+async def _probe(world: World, name: str) -> DiskProbe | None:
+    """Probe a node's disk. Return None if the machine has no power, or loses it meanwhile."""
+    if await _is_off(world, name):
+        return None
+    try:
+        return await able(world.machine(name), FaultyDisk).probe_disk()
+    except NodeError:
+        if await _is_off(world, name):
+            return None
+        raise
 
 
 def _describe(probe: DiskProbe) -> str:

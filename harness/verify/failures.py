@@ -8,7 +8,6 @@ and the disk are gone before any other fault heals.
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
 
 from msgspec import Struct
 
@@ -74,7 +73,10 @@ class Failure(Struct, frozen=True, kw_only=True):
     steps: Callable[[Pace], Iterator[FaultStep]]
     nodes: int = 1
     failover: bool = False
-    workload_options: Mapping[str, Any] = {}
+    operation_timeout_s: float = 0.0
+    """Clients wait at least this long for an answer."""
+    small_files: bool = False
+    """The system runs with its `crash_settings`, if it has any, so that it soon needs more room."""
 
 
 def _nothing(pace: Pace) -> Iterator[FaultStep]:
@@ -175,8 +177,9 @@ def _flush_fails(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
-    yield FaultStep(fault="disk-full", target="primary", at_s=0, for_s=pace.calm_s + BEAT_S, bind="full")
-    yield FaultStep(fault="kill", target="$full", at_s=pace.calm_s, for_s=BRIEF_S, optional=True)
+    full_s = 1.5 * pace.calm_s
+    yield FaultStep(fault="disk-full", target="primary", at_s=0, for_s=full_s + BEAT_S, bind="full")
+    yield FaultStep(fault="kill", target="$full", at_s=full_s, for_s=BRIEF_S, optional=True)
 
 
 FAILURES: Mapping[str, Failure] = {
@@ -220,6 +223,7 @@ FAILURES: Mapping[str, Failure] = {
         "the primary is lost, and they return",
         asks="was their copy on disk, and does it survive their restart?",
         steps=_flush_pending,
+        operation_timeout_s=3 * PENDING_MS / 1000,  # a write must outlast one slow flush to be acknowledged
         nodes=2,
         failover=True,
     ),
@@ -242,6 +246,7 @@ FAILURES: Mapping[str, Failure] = {
         what="the primary's disk fills up, then it restarts",
         asks="is a short write acknowledged?",
         steps=_disk_fills,
+        small_files=True,
     ),
 }
 """The default columns of the matrix, by name."""

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from harness import defaults, plugins
 from harness.api.contract import Failover, Mode
-from harness.api.planning import Variant
+from harness.api.planning import HasSearchSpace, Variant
 from harness.api.system import HasCases, Promotes
 from harness.errors import UsageError
 from harness.scenario import assembly
@@ -136,14 +136,16 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int) -> Scenario:
     )
     placed = tuple(_place(step, pace) for step in sorted(failure.steps(pace), key=lambda step: step.at_s))
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=pace.calm_s)
-    options = failure.workload_options if cluster.workload == "append" else {}
+    maker = plugins.load("acked.systems", cluster.system)
+    small = maker.crash_settings if failure.small_files and isinstance(maker, HasSearchSpace) else {}
     return replace(
         cluster,
         description=f"Mode {cluster.mode}: {failure.what} ({failure.asks})",
         seed=seed,
         faults=placed,
         time_limit_s=round(end_s + 1.5 * pace.calm_s, 3),
-        workload_options={**options, **cluster.workload_options},
+        settings={**small, **cluster.settings},
+        operation_timeout_s=max(cluster.operation_timeout_s, failure.operation_timeout_s),
     )
 
 

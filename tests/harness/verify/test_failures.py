@@ -65,6 +65,7 @@ KEPT = [
     ("semi_sync_memory", "flush-pending", "manual", 3),
     ("semi_sync_memory", "primary-cut-off", "manual", 3),
     ("sync", "primary-cut-off", "automatic", 3),
+    ("quorum", "disk-fills", "automatic", 3),
 ]
 
 

@@ -1,7 +1,7 @@
 """A local machine: the agent's service in the harness's own process, plus crashes at a step and disk faults."""
 
 import asyncio
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 

@@ -1,11 +1,11 @@
 # Acked's own night on virtual machines: every mode against every failure, and against every variant of every fault.
-# A run takes about a minute, so the cells take turns.
+# A run takes about a minute, so the single faults take turns.
 name: acked-vms
 budget: 270m
 run_limit: 15m
 keep: {size: 300M}
 matrix:
-  - {failures: all, machines: [vagrant], set: {time_limit_s: 12}, rotate: true}
+  - {failures: all, machines: [vagrant], set: {time_limit_s: 12}, seeds: {fixed: [], new: 1}}
   - faults:
       - partition
       - flaky

@@ -101,11 +101,12 @@ class _ModeRuns(Struct, frozen=True):
     by_name: Mapping[str, RunResult]
 
     def failovers(self) -> list[tuple[PlannedRun, RunResult]]:
+        """Return the runs that show what a failover costs. A loss counts even if its failover came late."""
         found = [
             (cell, result)
             for cell, result in self.matrix
-            if result.failovers
-            and (result.lost or (cell.fault in FAILURES and result.verdict is Verdict.HOLDS))
+            if result.lost
+            or (result.failovers and cell.fault in FAILURES and result.verdict is Verdict.HOLDS)
         ]
         if not found:
             raise _Unmeasured("no cell with a failover was judged")

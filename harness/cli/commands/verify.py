@@ -18,7 +18,7 @@ from harness.cli import batch_options, batches, options, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import PluginError, UsageError
-from harness.scenario import scenario_file
+from harness.scenario import assembly, scenario_file
 from harness.verify import matrix
 from harness.verify.failures import FAILURES
 from harness.verify.matrix import Plan
@@ -63,7 +63,9 @@ def command(*, batch: BatchOptions, **what: Any) -> int:
         suite = Verification(plan, batch.changes)
     except PluginError as error:
         raise steps.with_traceback(error, steps.new_folder(batch.results, "verify", plan.seed)) from error
-    jobs = max(2, options.cpus())
+    # A cell of the store on real machines waits most of the time. Other servers need a core to start.
+    waits = plan.system == defaults.SYSTEM and not any(map(assembly.is_simulator, machines))
+    jobs = max(2, options.cpus() * 3 // 2 if waits else options.cpus())
     chosen = SuiteDefaults("verify", plan.seed, suite.runs, runs=len(suite.runs), jobs=jobs, outline=outline)
     return batches.execute(suite, batch, chosen)
 

@@ -5,8 +5,9 @@ The same column always gives the same steps. Its seed is the same in every mode,
 
 import hashlib
 import random
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -21,7 +22,7 @@ from harness.scenario.planned_faults import in_matrix, ours
 from harness.scenario.problems import InvalidValue, hint
 from harness.scenario.scenario import Condition, FaultStep, Scenario
 from harness.verify import timers
-from harness.verify.failures import FAILURES, Pace
+from harness.verify.failures import FAILURES, Failure, Pace
 
 NO_FAILOVER = "the system needs an operator to fail over, but has no `promote` method"
 
@@ -110,10 +111,13 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
 
 
 def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
-    """Yield what a reader of a cell must know: which timers Acked has changed, and who replaces the primary."""
+    """Yield what a reader of a cell must know: which settings Acked has changed, and who replaces the primary."""
     if column.variant:
         return
     yield from timers.describe(cluster)
+    if small := _small_files(cluster, FAILURES[column.name]):
+        named = ", ".join(f"{name} = {value}" for name, value in small.items())
+        yield f"Failures ran with {named}, so that a short run fills the system's files."
     if assembly.contract(assembly.system(cluster)).failover is Failover.MANUAL:
         yield (
             "This system does not replace its primary. Acked's operator does so only once the primary is lost, "
@@ -136,17 +140,21 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int) -> Scenario:
     )
     placed = tuple(_place(step, pace) for step in sorted(failure.steps(pace), key=lambda step: step.at_s))
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=pace.calm_s)
-    maker = plugins.load("acked.systems", cluster.system)
-    small = maker.crash_settings if failure.small_files and isinstance(maker, HasSearchSpace) else {}
     return replace(
         cluster,
         description=f"Mode {cluster.mode}: {failure.what} ({failure.asks})",
         seed=seed,
         faults=placed,
         time_limit_s=round(end_s + 1.5 * pace.calm_s, 3),
-        settings={**small, **cluster.settings},
+        settings={**cluster.settings, **_small_files(cluster, failure)},
         operation_timeout_s=max(cluster.operation_timeout_s, failure.operation_timeout_s),
     )
+
+
+def _small_files(cluster: Scenario, failure: Failure) -> Mapping[str, Any]:
+    maker = plugins.load("acked.systems", cluster.system)
+    small = maker.crash_settings if failure.small_files and isinstance(maker, HasSearchSpace) else {}
+    return {name: value for name, value in small.items() if name not in cluster.settings}
 
 
 def _place(step: FaultStep, pace: Pace) -> FaultStep:

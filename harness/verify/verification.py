@@ -76,7 +76,7 @@ class Verification(ListedRuns):
             answer=answer.of(self.runs, result.cells),
             sections=(
                 Section("Modes without a failover", () if plan.expect_no_loss else lines),
-                Section("Timers and the operator", tuple(self._notes)),
+                Section("What Acked chose", tuple(self._notes)),
                 Section("Not offered", tuple(f"{name}: {why}" for name, why in self._not_offered.items())),
             ),
         )

@@ -1,15 +1,18 @@
 """Serves a `FaultyImage` as one file of FUSE: `python -m nodes.fuse.server FILE` mounts it on FILE.
 
 Each line of the standard input is a JSON list: a method of the image, and its arguments. The reply is a line with
-the result. The first reply comes after the mount. The server ends with its input.
+the result. The first reply comes after the mount. The server ends with its input, or with the harness.
 """
 
+import contextlib
 import json
 import os
 import stat
 import sys
 import threading
+import time
 import traceback
+from pathlib import Path
 
 import mfusepy
 
@@ -60,5 +63,17 @@ class ImageFile:
             os._exit(1)
 
 
+def _end_with(parent: int) -> None:
+    """Exit once the parent's main thread is dead.
+
+    A killed harness keeps our input open while one of its threads waits for a slow flush, which only we can end.
+    """
+    with contextlib.suppress(OSError):
+        while Path(f"/proc/{parent}/stat").read_bytes().rpartition(b") ")[2][:1] != b"Z":
+            time.sleep(0.2)
+    os._exit(1)
+
+
 if __name__ == "__main__":
+    threading.Thread(target=_end_with, args=(os.getppid(),), daemon=True).start()
     mfusepy.FUSE(ImageFile(), sys.argv[1], foreground=True, nothreads=True, direct_io=True, attr_timeout=0)

@@ -63,8 +63,8 @@ def command(*, batch: BatchOptions, **what: Any) -> int:
         suite = Verification(plan, batch.changes)
     except PluginError as error:
         raise steps.with_traceback(error, steps.new_folder(batch.results, "verify", plan.seed)) from error
-    # A cell of the store on real machines waits most of the time. Other servers need a core to start.
-    waits = plan.system == defaults.SYSTEM and not any(map(assembly.is_simulator, machines))
+    # A system that is small enough for the simulator waits most of the time on real machines. Others need a core.
+    waits = assembly.can_simulate(plan.system) and not any(map(assembly.is_simulator, machines))
     jobs = max(2, options.cpus() * 3 // 2 if waits else options.cpus())
     chosen = SuiteDefaults("verify", plan.seed, suite.runs, runs=len(suite.runs), jobs=jobs, outline=outline)
     return batches.execute(suite, batch, chosen)

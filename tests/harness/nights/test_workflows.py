@@ -70,7 +70,7 @@ def test_our_plan_for_vms_has_every_mode_and_every_cell_of_the_matrix():
     cells = plan_file.load(ROOT / ".ci/nightly-vms.yaml").cells
     every = Verification(Plan(failures=tuple(FAILURES), faults=tuple(in_matrix()))).runs
     assert {f"{each.scenario.mode}-{each.scenario.name}" for each in cells} == {each.name for each in every}
-    assert all(each.cell.rotation for each in cells)
+    assert {each.scenario.name for each in cells if not each.cell.rotation} == set(FAILURES)
 
 
 def test_github_shows_both_plans_in_one_site_and_compares_each_only_with_itself():

@@ -325,7 +325,7 @@ def test_the_page_of_a_verification_tells_all_that_counts() -> None:
         "12 of 3,248 acknowledged",
         "8 permitted, 4 forbidden",
         "Failovers",
-        "2 cases",
+        "2 cells outside",
         "1 of 5 kept its promise; 1 broke its promise: plain",
         "1 ended in an error: plain",
         "1 could not be judged: plain",

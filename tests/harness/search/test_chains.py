@@ -60,7 +60,9 @@ def test_some_scenarios_keep_their_clients() -> None:
 def test_some_plans_are_chains_and_these_wait_for_every_condition() -> None:
     plans = [each.faults for each in chained(Aim())]
     assert 30 < len(plans) < 80
-    assert {step.when or step.until for plan in plans for step in plan} == {None, *Condition}
+    assert {step.when or step.until for plan in plans for step in plan} == {None, *Condition} - {
+        Condition.REPLICAS_RECOVERED
+    }
     assert any((step.target, step.when) == ("holder", "acknowledged") for plan in plans for step in plan)
 
 

@@ -72,11 +72,11 @@ def test_some_plans_isolate_the_primary_beyond_a_time_out_and_then_fail_over(
     assert len(plans) >= 4
     for cut, crash, promotion, *_ in plans:
         assert (cut.target, crash.target, promotion.fault) == ("primary", "primary", "promote")
-        assert cut.at_s + 2 < crash.at_s < cut.at_s + cut.for_s
+        assert cut.at_s + min(drawn_scenarios.TIMERS_S) < crash.at_s < cut.at_s + cut.for_s
 
 
 def test_faults_last_as_long_as_the_timers_of_the_system() -> None:
-    slow = drawn("settings.failover_after_s=14")
+    slow = drawn("settings.failover=automatic", "settings.failover_after_s=14")
     assert {each.time_limit_s for each in slow if not any(step.wait_s for step in each.faults)} == {100}
     assert {step.wait_s for each in slow for step in each.faults} == {None, 21}
     lengths = [step.for_s for each in slow for step in each.faults]

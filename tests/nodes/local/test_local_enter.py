@@ -73,8 +73,11 @@ async def main():
         await machine.start("writer", ["sh", "-c", WRITE, "{MARK}"])
         while not (await machine.disk_bites())[fault]:
             pass
+    probe = asyncio.create_task(cluster.machines["n3"].probe_disk())
+    while not any(") D " in thread.read_text() for thread in Path("/proc/self/task").glob("*/stat")):
+        await asyncio.sleep(0.01)  # until a thread of the harness itself waits for the slow disk
     print("up", flush=True)
-    await cluster.machines["n3"].probe_disk()
+    await probe
 asyncio.run(main())
 """
 

@@ -53,7 +53,7 @@ SHIPPED = {
     "system: postgresql, mode: async": ("::1", 5432),
     "system: patroni, mode: async": ("10.77.0.1", 5432, 8008, 2379, 2380),
     "system: mariadb, mode: async": ("10.77.0.1", 3306),
-    "system: etcd, mode: quorum": ("10.77.0.1", 2379, 2380),
+    "system: etcd, mode: quorum, disk_mb: 256": ("10.77.0.1", 2379, 2380),
     "system: zookeeper, mode: quorum": ("10.77.0.1", 2181, 2888, 3888),
     "system: nats, mode: quorum": ("10.77.0.1", 4222, 8222, 6222),
 }

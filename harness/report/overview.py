@@ -13,7 +13,8 @@ from harness.verdict import Verdict
 MOST_NAMED = 3
 """A count in the headline names at most this many of its cells."""
 
-_EXPECTATIONS = "expectations"
+EXPECTATIONS = "expectations"
+"""The name of the check of a scenario's `expect`."""
 
 _WHAT_HAPPENED = {
     CellState.FAILING: "broke {its} promise",
@@ -49,7 +50,7 @@ def some(names: Sequence[str]) -> str:
 
 def _only_unexpected(cell: CellResult) -> bool:
     checks = cell.example.checks if cell.example and cell.state is CellState.FAILING else ()
-    return {check.checker for check in checks if check.verdict is Verdict.VIOLATED} == {_EXPECTATIONS}
+    return {check.checker for check in checks if check.verdict is Verdict.VIOLATED} == {EXPECTATIONS}
 
 
 def examples(cells: Sequence[CellResult]) -> list[RunSummary]:

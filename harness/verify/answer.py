@@ -4,7 +4,9 @@ from collections.abc import Sequence
 
 from harness.batch.suite import PlannedRun
 from harness.record.batch_result import CellResult, CellState, LossesByMode
+from harness.record.summary import RunSummary
 from harness.report import summary_text
+from harness.report.overview import EXPECTATIONS
 from harness.text import plural
 from harness.verdict import Verdict
 from harness.verify.failures import FAILURES, NONE
@@ -35,12 +37,13 @@ def _sentence(mode: str, row: dict[str, CellResult]) -> str:
         run = cell.example
         if run and run.lost:
             losing.append(f"{name} ({summary_text.loss(run)})")
-        elif cell.state is CellState.FAILING:
-            broken.append(name)
-        elif run and run.lost == 0 and cell.state.verdict is Verdict.HOLDS:
-            harmless.append(name)
-        else:
+        if cell.state is CellState.FAILING:
+            if not run or not run.lost or _breaks_more(run):
+                broken.append(name)
+        elif not run or run.lost is None or cell.state.verdict is not Verdict.HOLDS:
             unjudged.append(name)
+        elif not run.lost:
+            harmless.append(name)
     if losing:
         text = f"loses acknowledged writes in {', '.join(losing)}"
     elif count := len(set(harmless) - {NONE}):
@@ -50,5 +53,11 @@ def _sentence(mode: str, row: dict[str, CellResult]) -> str:
     if broken:
         text += f"; it breaks another promise in {', '.join(broken)}"
     if unjudged:
-        text += f"; nothing is known of {', '.join(unjudged)}"
+        text += f"; Acked could not judge {', '.join(unjudged)}"
     return f"{mode} {text}."
+
+
+def _breaks_more(run: RunSummary) -> bool:
+    """Return whether a violated run has a violation that its lost writes do not explain."""
+    checkers = {check.checker for check in run.checks if check.verdict is Verdict.VIOLATED}
+    return not run.forbidden and checkers != {EXPECTATIONS}

@@ -235,6 +235,7 @@ FAILURES: Mapping[str, Failure] = {
         "and the cut heals",
         asks="is a divergent log cut rightly?",
         steps=_logs_diverge,
+        small_files=False,  # a snapshot would replace the divergent log
         nodes=2,
     ),
     "flush-fails": Failure(

@@ -45,10 +45,14 @@ def longest_s(cluster: Scenario) -> float:
 def describe(cluster: Scenario) -> Iterator[str]:
     """Yield a sentence for each timer that the failures do not wait for as it is."""
     timers = _timers(cluster)
-    for timer, to_s in _to_shorten(timers):
-        yield f"{timer.name} is {timer.seconds:g} s. The failures ran with {to_s:g} s, so that they outlast it."
+    shortened = dict(_to_shorten(timers))
     for timer in timers:
-        if timer.seconds > NEVER_S:
+        named = f"{timer.name} is {timer.seconds:g} s."
+        if timer in shortened:
+            yield f"{named} The failures ran with {shortened[timer]:g} s, so that they outlast it."
+        elif LONGEST_S < timer.seconds <= NEVER_S and timer in _timers(shorten(cluster)):
+            yield f"{named} Acked can't shorten it, so the failures waited for it."
+        elif timer.seconds > NEVER_S:
             days = plural(round(timer.seconds / NEVER_S), "day")
             yield f"{timer.name} is {days}, which counts as never. No failure waited for it."
 
@@ -59,6 +63,9 @@ def _timers(cluster: Scenario) -> Sequence[Timer]:
 
 
 def _to_shorten(timers: Sequence[Timer]) -> list[tuple[Timer, float]]:
+    """Return the long timers with their new seconds. They keep their order, which may decide who acts first."""
     staying_s = max((each.seconds for each in timers if each.seconds <= LONGEST_S), default=0.0)
-    to_s = min(LONGEST_S, max(SHORT_S, 3 * staying_s))
-    return [(each, to_s) for each in timers if each.unit_s and LONGEST_S < each.seconds <= NEVER_S]
+    long = [each for each in timers if each.unit_s and LONGEST_S < each.seconds <= NEVER_S]
+    ranks = sorted({each.seconds for each in long})
+    wanted = ((each, max(SHORT_S, 3 * staying_s) * (1 + ranks.index(each.seconds))) for each in long)
+    return [(each, to_s) for each, to_s in wanted if to_s < each.seconds]

@@ -89,7 +89,7 @@ class Verification(ListedRuns):
         )
 
     def _row(self, mode: Mode, columns: Sequence[MatrixColumn]) -> Iterator[PlannedRun]:
-        """Yield the cells of a mode. A mode that the system refuses has none, unless the user has named it."""
+        """Yield the cells of a mode. A mode that the system lacks has none, unless the user has named it."""
         plan = self._plan
         blank = Scenario(
             name=mode,
@@ -100,7 +100,7 @@ class Verification(ListedRuns):
             time_limit_s=plan.time_limit_s,
         )
         row = self._changed(PlannedRun(name=mode, cell=mode, scenario=blank))
-        if row.skipped and not plan.modes:
+        if row.skipped and not plan.modes and _is_refused(blank):
             self._not_offered[mode] = "; ".join(each.message for each in self._refusals[-1].problems)
             return
         for column in columns:
@@ -125,6 +125,14 @@ class Verification(ListedRuns):
             ]
             self._refusals.append(ScenarioError(problems))
             return replace(run, skipped=str(self._refusals[-1]))
+
+
+def _is_refused(scenario: Scenario) -> bool:
+    try:
+        scenario_file.parse(scenario_file.dump(scenario), scenario.name)
+    except ScenarioError:
+        return True
+    return False
 
 
 def _require_plugins(plan: Plan) -> None:

@@ -65,9 +65,10 @@ class PatroniSystem:
         self.origin = self._settings.build.origin
         self.ports = self._settings.ports
         self._dynamic = _dynamic_configuration(self._settings, options.patroni)
-        # The life of the leader's key in etcd, and the time after which a leader without etcd steps down.
+        # The leader renews its key in etcd every loop_wait, and steps down after retry_timeout without etcd.
         self.timers = tuple(
-            Timer(f"patroni.{name}", timer_s(self._dynamic, name), 1) for name in ("ttl", "retry_timeout")
+            Timer(f"patroni.{name}", timer_s(self._dynamic, name), 1)
+            for name in ("ttl", "retry_timeout", "loop_wait")
         )
         self._password = secrets.token_hex(16)
         self._nodes: dict[str, PostgresNode] = {}

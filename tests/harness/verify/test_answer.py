@@ -18,7 +18,7 @@ from harness.verify.verification import Verification
 
 PLAN = Plan(modes=(Mode.ASYNC,), failures=("none", "primary-restarts", "primary-lost"))
 NOTHING_LOST = {"acknowledged": 9, "looked_for": 9, "lost": 0, "permitted": 0, "forbidden": 0}
-UNKNOWN = "loses no acknowledged write in 1 failure; nothing is known of primary-lost"
+UNKNOWN = "loses no acknowledged write in 1 failure; Acked could not judge primary-lost"
 
 
 def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
@@ -48,6 +48,15 @@ def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
             {"verdict": Verdict.VIOLATED},
             "loses no acknowledged write in 1 failure; it breaks another promise in primary-lost",
         ),
+        (
+            {"verdict": Verdict.VIOLATED, "lost": 7, "permitted": 7},
+            "loses acknowledged writes in primary-lost (7 lost, permitted); "
+            "it breaks another promise in primary-lost",
+        ),
+        (
+            {"verdict": Verdict.INCONCLUSIVE, "lost": 7},
+            "loses acknowledged writes in primary-lost (7 lost, unproved); Acked could not judge primary-lost",
+        ),
         ({"verdict": Verdict.INCONCLUSIVE}, UNKNOWN),
         ({"verdict": Verdict.INCONCLUSIVE, "skipped": "no root"}, UNKNOWN),
         ({"verdict": Verdict.ERROR, "error": "boom"}, UNKNOWN),
@@ -64,14 +73,14 @@ def test_a_failure_counts_as_harmless_only_if_its_cell_held_and_losses_were_look
 def test_the_control_is_no_failure_that_a_mode_has_passed() -> None:
     plan = replace(PLAN, failures=("none",))
     assert conclude({}, plan).answer.sentences == ("async loses no acknowledged write without a failure.",)
-    assert conclude(None, plan).answer.sentences == ("async passed no failure; nothing is known of none.",)
+    assert conclude(None, plan).answer.sentences == ("async passed no failure; Acked could not judge none.",)
 
 
 def test_each_kind_of_machines_has_its_own_sentence() -> None:
     plan = replace(PLAN, failures=("primary-lost",), machines=("sim", "local"))
     assert conclude(None, plan).answer.sentences == (
         "async on sim machines loses no acknowledged write in 1 failure.",
-        "async on local machines passed no failure; nothing is known of primary-lost.",
+        "async on local machines passed no failure; Acked could not judge primary-lost.",
     )
 
 

@@ -215,3 +215,8 @@ def test_a_failure_outlasts_the_timer_after_which_the_primary_goes_on_alone(
     scenario = cell("semi_sync", failure, failover="manual", degrade_after_ms=after_ms)
     result = simulate(tmp_path, replace(scenario, rate=10))
     assert result.lost == result.permitted > 0
+
+
+def test_a_divergent_log_that_is_kept_is_found(tmp_path: Path) -> None:
+    scenario = replace(cell("async", "logs-diverge", bug="divergent-suffix-kept"), rate=200)
+    assert running.perform(Recording(tmp_path, scenario)).verdict is Verdict.VIOLATED

@@ -32,6 +32,14 @@ def cluster(system: str, mode: Mode = Mode.SEMI_SYNC, **settings: Any) -> Scenar
         (cluster("postgresql", failover="manual", failover_after_s=7), 0, None),
         (cluster("patroni"), 20, None),
         (cluster("patroni", patroni={"ttl": 300, "retry_timeout": 10}), 30, "patroni.ttl is 300 s"),
+        (cluster("patroni", patroni={"ttl": 120, "loop_wait": 30}), 90, "patroni.ttl is 120 s"),
+        (
+            cluster("mariadb", parameters={TIMEOUT: 3_600_000}, failover="automatic", failover_after_s=90),
+            40,
+            "40 s",
+        ),
+        (cluster("reference", lease_ms=60_000, election_ms=120_000), 180, "is 120 s. Acked can't shorten it"),
+        (cluster("zookeeper", Mode.QUORUM, parameters={"syncLimit": 1000}), 500, "can't shorten it"),
         (cluster("patroni", patroni={"ttl": 300}), 20, "patroni.ttl is 300 s"),
     ],
 )
@@ -55,3 +63,8 @@ def test_a_timer_is_shortened_only_in_the_failures_and_the_report_says_so() -> N
         "Failures ran with segment_kb = 16, snapshot_kb = 4, retain_kb = 0, "
         "so that a short run fills the system's files.",
     )
+
+
+def test_a_mode_that_refuses_a_setting_is_skipped_and_not_left_out() -> None:
+    suite = Verification(Plan(failures=("none",)), [overrides.of_option("x", "settings.k", 3)])
+    assert [run.scenario.mode for run in suite.runs if run.skipped] == [Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY]

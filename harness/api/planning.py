@@ -94,7 +94,7 @@ class HasSearchSpace(Protocol):
     """The class of a system whose settings and load a search varies. Otherwise only the faults vary."""
 
     crash_settings: Mapping[str, Any]
-    """The settings with which a short run takes every kind of step, for `--every-crash` and the failures."""
+    """The settings with which a short run takes every kind of step, for `--every-crash` and a full disk."""
 
     def draw_setup(self, draws: Draws, wanted: Wanted) -> Setup:
         """Draw the set-up of one scenario. This is a static method."""

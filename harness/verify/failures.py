@@ -75,8 +75,8 @@ class Failure(Struct, frozen=True, kw_only=True):
     failover: bool = False
     operation_timeout_s: float = 0.0
     """Clients wait at least this long for an answer."""
-    small_files: bool = True
-    """The system runs with its `crash_settings`, if it has any, so that a short run fills its files."""
+    small_files: bool = False
+    """The system runs with its `crash_settings`, if it has any, so that it soon needs more room."""
 
 
 def _nothing(pace: Pace) -> Iterator[FaultStep]:
@@ -235,19 +235,18 @@ FAILURES: Mapping[str, Failure] = {
         "and the cut heals",
         asks="is a divergent log cut rightly?",
         steps=_logs_diverge,
-        small_files=False,  # a snapshot would replace the divergent log
         nodes=2,
     ),
     "flush-fails": Failure(
         what="a flush fails on the primary, then its power is cut",
         asks="is the error swallowed?",
         steps=_flush_fails,
-        small_files=False,  # the error should strike the log, and not a snapshot
     ),
     "disk-fills": Failure(
         what="the primary's disk fills up, then it restarts",
         asks="is a short write acknowledged?",
         steps=_disk_fills,
+        small_files=True,
     ),
 }
 """The default columns of the matrix, by name."""

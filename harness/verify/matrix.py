@@ -117,7 +117,7 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     yield from timers.describe(cluster)
     if small := _small_files(cluster, FAILURES[column.name]):
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
-        yield f"Failures ran with {named}, so that a short run fills the system's files."
+        yield f"{column.name} ran with {named}, so that the system soon needs more room."
     if assembly.contract(assembly.system(cluster)).failover is Failover.MANUAL:
         yield (
             "This system does not replace its primary. Acked's operator does so only once the primary is lost, "

@@ -106,7 +106,7 @@ class ReferenceSystem:
     cases = Path(__file__).with_name("textbook")
     planted_bugs = planted.BUGS
     unsafe_settings = ("code",)
-    crash_settings: Mapping[str, Any] = {"segment_kb": 16, "snapshot_kb": 4, "retain_kb": 0}
+    crash_settings: Mapping[str, Any] = {"segment_kb": 16}
     draw_setup = staticmethod(reference_search.draw_setup)
 
     def __init__(self, config: SystemConfig) -> None:

@@ -60,8 +60,6 @@ def test_a_timer_is_shortened_only_in_the_failures_and_the_report_says_so() -> N
     assert [run.scenario.settings["degrade_after_ms"] for run in suite.runs] == [20_000, 90_000] * 2
     assert {each.title: each.lines for each in suite.conclude(batch()).sections}["What Acked chose"] == (
         "degrade_after_ms is 90 s. The failures ran with 20 s, so that they outlast it.",
-        "Failures ran with segment_kb = 16, snapshot_kb = 4, retain_kb = 0, "
-        "so that a short run fills the system's files.",
     )
 
 

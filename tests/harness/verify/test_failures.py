@@ -24,8 +24,11 @@ FAILOVERS = ("automatic", "manual")
 
 
 def cell(mode: str, failure: str, nodes: int = 3, **settings: Any) -> Scenario:
+    rate = (
+        200 if failure == "disk-fills" else 30
+    )  # only at the matrix's own rate does the log need a new file
     cluster = Scenario(
-        name="x", mode=Mode(mode), nodes=nodes, machines="sim", rate=30, time_limit_s=4, settings=settings
+        name="x", mode=Mode(mode), nodes=nodes, machines="sim", rate=rate, time_limit_s=4, settings=settings
     )
     return matrix.scenario(cluster, MatrixColumn(failure), seed=1)
 

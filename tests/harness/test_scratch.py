@@ -50,9 +50,9 @@ def test_only_what_was_made_here_is_removed(tmp_path: Path) -> None:
         (tmp_path / other).mkdir()
     (tmp_path / name).symlink_to(tmp_path / "acked-notes")
     (tmp_path / "acked-notes" / "file").write_text("keep")
-    (tmp_path / f"{name[:-1]}_").write_text("a file")
+    (tmp_path / f"{name}-file").write_text("a file")
     remove_abandoned(tmp_path)
-    assert {path.name for path in tmp_path.iterdir()} == {*others, name, f"{name[:-1]}_"}
+    assert {path.name for path in tmp_path.iterdir()} == {*others, name, f"{name}-file"}
     assert (tmp_path / "acked-notes" / "file").exists()
 
 

@@ -126,10 +126,13 @@ from harness.api.planted_bug import Bug, Edit, HasPlantedBugs, Where
 from harness.api.replica_group import ReplicaGroup, ReplicatedServer
 from harness.api.system import (
     Client,
+    ColdReplicas,
     Compares,
     HasCases,
     HasTimers,
     Identifies,
+    Inspection,
+    Inspects,
     KeepsConnections,
     KeepsLogs,
     KnowsOrigin,

@@ -16,6 +16,7 @@ from harness.api.episode import Episode
 from harness.api.events import NodeEvent
 from harness.api.machine import Death
 from harness.api.observer import StatusSample
+from harness.api.system import Inspection
 from harness.api.workload import Workload
 from harness.history.history import History
 from harness.verdict import NOT_JUDGED, Verdict, merge
@@ -99,6 +100,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """The primary that acknowledged no write during recovery, although it and enough replicas answered."""
     catching_up: Mapping[str, int | None] = {}
     """The nodes that were still catching up when the wait for recovery ended, each with its offset if known."""
+    inspections: Mapping[str, Inspection] = {}
+    """What the system's own tool found in the files of each node at the end."""
     clock_error_ns: int = 0
     """The largest difference between the clocks of two nodes or clients."""
     deaths: tuple[Death, ...] = ()

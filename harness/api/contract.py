@@ -40,7 +40,7 @@ class Failover(enum.StrEnum):
 
     AUTOMATIC = "automatic"
     MANUAL = "manual"
-    MIRROR = "mirror"
+    WITNESS = "witness"
 
 
 class Reads(enum.StrEnum):
@@ -103,6 +103,7 @@ class Contract(Struct, frozen=True, kw_only=True):
     show a write that still waits for its copies, whatever the `visibility` on the primary.
 
     If the system is `supervised`, another process stops a former primary, and nothing does if that process fails.
+    If it `repairs_in_place`, a node is no copy while it catches up, nor after a failed flush.
     `reconnect_s` is the sum of the servers' timers for replacing a broken connection, or None if unknown.
     Replicas may apply a write up to `apply_delay_s` late by design.
     """
@@ -119,6 +120,7 @@ class Contract(Struct, frozen=True, kw_only=True):
     stale_reads: bool = False
     supervised: bool = False
     eager_replicas: bool = False
+    repairs_in_place: bool = False
     reconnect_s: float | None = 0.0
     apply_delay_s: float = 0.0
     permits: tuple[Permit, ...]
@@ -168,7 +170,7 @@ class Contract(Struct, frozen=True, kw_only=True):
         """A description of what the cluster needs to elect a primary."""
         if self.failover is Failover.MANUAL:
             return "an operator: there are no automatic elections"
-        if self.failover is Failover.MIRROR:
+        if self.failover is Failover.WITNESS:
             needs = ["two votes among the pair and its witness"]
         else:
             needs = [f"a majority ({self._majority} of {len(self.nodes)} nodes)"]
@@ -201,7 +203,7 @@ class Contract(Struct, frozen=True, kw_only=True):
 
     @property
     def _majority(self) -> int:
-        witnesses = 1 if self.failover is Failover.MIRROR else 0
+        witnesses = 1 if self.failover is Failover.WITNESS else 0
         return (len(self.nodes) + witnesses) // 2 + 1
 
     @property

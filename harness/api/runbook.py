@@ -39,6 +39,9 @@ def reason(
     """
     if contract.failover is Failover.MANUAL:
         return "only an operator makes a primary"
+    failed = struck(episodes, (*RUINS, Effect.DISK_FAILED))
+    if contract.repairs_in_place and failed and set(counted).isdisjoint(contract.nodes):
+        return f"faults struck the disk of {_names(failed)}, and no node is sure to have a whole copy"
     gone = tuple(node for node in struck(episodes, RUINS) if node not in counted)
     if not gone:
         return None

@@ -206,6 +206,29 @@ class KnowsOrigin(Protocol):
 
 
 @runtime_checkable
+class ColdReplicas(Protocol):
+    """The replicas only store what they get, so no client can read them."""
+
+    async def open_copy(self, node: str) -> None:
+        """Make a replica answer the final reads. The clients have stopped by then. Raises NodeError."""
+
+
+class Inspection(Struct, frozen=True, kw_only=True):
+    """What the tool `by` found in a node's files: a line for each piece of `damage`."""
+
+    by: str
+    damage: tuple[str, ...] = ()
+
+
+@runtime_checkable
+class Inspects(Protocol):
+    """The system has a tool that checks its files. What the tool finds at the end is part of the verdict."""
+
+    async def inspect(self, node: str) -> Inspection:
+        """Check the files of a data node; raises NodeError if the tool can't run."""
+
+
+@runtime_checkable
 class KeepsLogs(Protocol):
     """The system writes log files that should be saved with the run."""
 

@@ -103,6 +103,7 @@ def for_checkers(recording: Recording, state: RunState, limits: Limits) -> Recor
         settled=state.settled,
         catching_up=state.catching_up,
         stalled_primary=state.stalled_primary,
+        inspections=state.inspections,
         deaths=state.deaths,
         strangers=not assembly.is_simulator(scenario.machines),
         sealed=state.sealed,

@@ -6,7 +6,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from harness.api.machine import Death
-from harness.api.system import ServerOrigin
+from harness.api.system import Inspection, ServerOrigin
 from harness.history import json_lines
 
 FILE = "course.json"
@@ -31,6 +31,7 @@ class RunState(Struct, kw_only=True):
     stalled_primary: str | None = None
     settled: bool | None = False
     catching_up: Mapping[str, int | None] = {}
+    inspections: Mapping[str, Inspection] = {}
     unsettled: str | None = None
     skipped: str | None = None
     interrupted: bool = False

@@ -10,7 +10,9 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from harness.api.system import ColdReplicas, Inspects
 from harness.api.workload import Workload
+from harness.errors import NodeError
 from harness.history.history import History
 from harness.history.operation import Invocation, Outcome, Reply
 from harness.history.reading.read import read_recorded
@@ -28,6 +30,9 @@ PAUSE_S = 0.2
 READ_S = 5.0
 """The minimum time-out of a final read."""
 
+DAMAGE_LINES = 10
+"""The number of lines that a run keeps of what a system's tool has found in a node's files."""
+
 
 async def read(run: RunContext) -> None:
     """Read all keys on all nodes concurrently, and check that the primary did not change meanwhile."""
@@ -38,7 +43,7 @@ async def read(run: RunContext) -> None:
         keys, proven = _survey(read_recorded(run.folder / HISTORY_FILE), run.workload)
         # An earlier successful write also proves that the client looks in the right place.
         proven = proven or (state.recovered is False and state.survivor is not None)
-        reads = together(_read_node(run, keys, node, proven=proven) for node in run.nodes)
+        reads = together(_examine(run, keys, node, proven=proven) for node in run.nodes)
         failures = await run.with_grace(reads)
         primary = primary_of(await run.with_grace(ask(run.system, run.nodes)))
     run.doubt(*filter(None, failures))
@@ -68,6 +73,25 @@ def _survey(history: History, workload: Workload) -> tuple[tuple[str, ...], bool
         elif not found and operation.outcome is Outcome.OK:
             found = any(True for _ in workload.sees(operation))
     return tuple(keys), found
+
+
+async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, proven: bool) -> str | None:
+    """Read a node, and let the system check the node's files. Return why that failed, or None."""
+    system, state = run.system, run.state
+    try:
+        if isinstance(system, ColdReplicas) and state.survivor not in (None, node):
+            await system.open_copy(node)
+        failure = await _read_node(run, keys, node, proven=proven)
+    except NodeError as error:
+        failure = f"{node} could not be read: {error}"
+    if isinstance(system, Inspects) and state.survivor is not None:
+        try:
+            inspection = await system.inspect(node)
+        except NodeError as error:
+            return failure or f"the files of {node} could not be checked: {error}"
+        masked = replace(inspection, damage=tuple(map(run.mask.text, inspection.damage[:DAMAGE_LINES])))
+        state.inspections = dict(sorted({**state.inspections, node: masked}.items()))
+    return failure
 
 
 async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, proven: bool) -> str | None:

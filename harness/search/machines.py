@@ -74,4 +74,5 @@ def search(aim: Aim, *, first: int, limit: int | None) -> SeedSource:
     if assembly.is_simulator(aim.machines):
         return Search(aim, first=first, limit=limit)
     aim = replace(with_possible_faults(aim), span_s=SPAN_S, last_s=LAST_S, rate=RATE)
-    return (Rehearsal if BUG in aim.settings else Search)(aim, first=first, limit=limit)
+    rehearsed = BUG in aim.settings and assembly.can_simulate(aim.system)
+    return (Rehearsal if rehearsed else Search)(aim, first=first, limit=limit)

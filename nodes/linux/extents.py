@@ -5,8 +5,11 @@ import mmap
 import os
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
+
+from nodes.linux import kernel
 
 BLOCK = 4096
 """The block size of every file system that Acked creates, in bytes."""
@@ -56,12 +59,19 @@ class BlockDevice:
 
 
 def files(folder: Path) -> list[Path]:
-    """Return all regular files of the system under test below a folder."""
-    return sorted(
-        path
-        for path in folder.rglob("*")
-        if path.is_file() and not path.is_symlink() and not path.name.startswith(_OWN_PREFIX)
-    )
+    """Return all regular files of the system under test below a folder, on the folder's own file system.
+
+    A stopped FUSE server would never answer, so nothing is asked about a mount point.
+    """
+    found, todo = [], [folder]
+    while todo:
+        with suppress(FileNotFoundError), os.scandir(todo.pop()) as entries:
+            for entry in entries:
+                if entry.is_dir(follow_symlinks=False):
+                    todo += [] if kernel.is_mount_point(Path(entry.path)) else [Path(entry.path)]
+                elif entry.is_file(follow_symlinks=False) and not entry.name.startswith(_OWN_PREFIX):
+                    found.append(Path(entry.path))
+    return sorted(found)
 
 
 def blocks(path: Path) -> list[FileBlock]:

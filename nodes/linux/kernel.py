@@ -4,6 +4,7 @@ A Python has only the functions that the C library of its build host had. So con
 """
 
 import ctypes
+import errno
 import fcntl
 import os
 import signal
@@ -37,6 +38,7 @@ _MFD_CLOEXEC = 0x1
 _PIDFD_SEND_SIGNAL = 424
 _PIDFD_OPEN = 434
 _OPENAT2 = 437
+_RESOLVE_NO_XDEV = 0x01
 _RESOLVE_NO_SYMLINKS = 0x04
 _RESOLVE_IN_ROOT = 0x10
 _OPEN_HOW = struct.Struct("=QQQ")
@@ -64,9 +66,24 @@ def opened(path: Path, flags: int = os.O_RDONLY) -> Iterator[int]:
         os.close(fd)
 
 
+def is_mount_point(path: Path) -> bool:
+    """Return whether something is mounted on a path. The mounted file system is not asked, so it may hang."""
+    with opened(path.parent, os.O_PATH) as parent:
+        try:
+            os.close(_open_path(parent, path.name, _RESOLVE_NO_XDEV))
+        except OSError as error:
+            if error.errno == errno.EXDEV:
+                return True
+            raise
+    return False
+
+
 def open_in_root(root: int, path: str, *, links: bool) -> int:
     """Return an O_PATH descriptor, resolved as if `root` were the root. Without `links`, a link is an error."""
-    resolve = _RESOLVE_IN_ROOT | (0 if links else _RESOLVE_NO_SYMLINKS)
+    return _open_path(root, path, _RESOLVE_IN_ROOT | (0 if links else _RESOLVE_NO_SYMLINKS))
+
+
+def _open_path(root: int, path: str, resolve: int) -> int:
     how = _OPEN_HOW.pack(os.O_PATH | os.O_CLOEXEC, 0, resolve)
     fd: int = _libc.syscall(
         ctypes.c_long(_OPENAT2), ctypes.c_int(root), os.fsencode(path), how, ctypes.c_size_t(len(how))

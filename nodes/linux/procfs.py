@@ -8,6 +8,8 @@ from nodes.linux import kernel
 _GONE = frozenset("ZXx")
 """States of threads that will never run again (zombie, dead)."""
 _STOPPED = frozenset("Tt")
+_IN_FUSE = "F"
+"""Our name for the state of a thread that has got a signal, and must still wait for a FUSE server."""
 
 
 def living(pid_namespace: int, *, init: int) -> dict[int, frozenset[str]]:
@@ -26,8 +28,12 @@ def living(pid_namespace: int, *, init: int) -> dict[int, frozenset[str]]:
 
 
 def all_stopped(states: dict[int, frozenset[str]]) -> bool:
-    """Return whether every thread of these processes is stopped."""
-    return all(of_one <= _STOPPED for of_one in states.values())
+    """Return whether every thread of these processes is stopped, or held in the kernel by a stopped FUSE server.
+
+    Other threads may wait for the locks of one that FUSE holds. All of them stop as soon as they are released.
+    """
+    held = {_IN_FUSE, "D"} if any(_IN_FUSE in of_one for of_one in states.values()) else set()
+    return all(of_one <= _STOPPED | held for of_one in states.values())
 
 
 def identity(pid: int) -> tuple[tuple[int, ...], str]:
@@ -65,7 +71,15 @@ def _thread_states(pid: str) -> frozenset[str]:
         for thread in Path(f"/proc/{pid}/task").iterdir():
             # The name, in parentheses, may hold anything; the state is the first letter after it.
             stat = (thread / "stat").read_text(errors="replace")
-            states.add(stat[stat.rindex(")") + 2])
+            state = stat[stat.rindex(")") + 2]
+            states.add(_IN_FUSE if state == "D" and _waits_for_fuse(thread) else state)
     except (FileNotFoundError, ProcessLookupError):
         pass  # a thread or the process ended meanwhile
     return frozenset(states)
+
+
+def _waits_for_fuse(thread: Path) -> bool:
+    try:
+        return (thread / "wchan").read_text() == "request_wait_answer"
+    except OSError:
+        return False

@@ -1,4 +1,4 @@
-"""Makes a copy of the store's source with a planted bug in it."""
+"""Makes a copy of the source of the store or the mirror with a planted bug in it."""
 
 import shutil
 from functools import cache
@@ -7,13 +7,14 @@ from pathlib import Path
 
 from harness.api.planted_bug import Bug, Edit
 from harness.scratch import Scratch
+from nodes.planted import mirror
 from nodes.planted.catalogue import BUGS
 
 _NODES = Path(__file__).parents[1]
 
 
 class EditError(Exception):
-    """An edit no longer fits the store's source. Update the planted bug."""
+    """An edit no longer fits the source. Update the planted bug."""
 
 
 def changed(text: str, edit: Edit) -> str:
@@ -25,18 +26,21 @@ def changed(text: str, edit: Edit) -> str:
 
 
 def source_tree(bug: Bug) -> Path:
-    """Return a folder with an edited `nodes/reference`, which is removed at exit. Raises EditError."""
+    """Return a folder with an edited copy of `nodes`, which is removed at exit. Raises EditError."""
     scratch = Scratch()
     # The workers of a process pool skip `atexit` handlers.
     Finalize(None, scratch.close, exitpriority=0)
     folder = scratch.path
-    package = folder / "nodes" / "reference"
-    shutil.copytree(_NODES / "reference", package, ignore=shutil.ignore_patterns("__pycache__"))
-    shutil.copy(_NODES / "__init__.py", folder / "nodes")
+    packages = ("mirror", "reference", "systems/sqlite") if bug.name in mirror.BUGS else ("reference",)
+    for name in packages:
+        copy = shutil.copytree(
+            _NODES / name, folder / "nodes" / name, ignore=shutil.ignore_patterns("__pycache__")
+        )
+        shutil.copy((_NODES / name).parent / "__init__.py", copy.parent)
     for edit in bug.edits:
-        path = package / edit.module
+        path = folder / "nodes" / packages[0] / edit.module
         if not path.is_file():
-            raise EditError(f"{bug.name}: the store has no {edit.module}")
+            raise EditError(f"{bug.name}: nodes/{packages[0]} has no {edit.module}")
         try:
             path.write_text(changed(path.read_text(), edit))
         except EditError as error:
@@ -47,4 +51,4 @@ def source_tree(bug: Bug) -> Path:
 @cache
 def code_of(name: str) -> str:
     """Return the folder for the bug called `name`. The first call creates the folder."""
-    return str(source_tree(BUGS[name]))
+    return str(source_tree(mirror.BUGS.get(name) or BUGS[name]))

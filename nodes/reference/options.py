@@ -67,7 +67,7 @@ def parser() -> argparse.ArgumentParser:
         type=member,
         required=True,
         metavar="NAME=HOST:PORT",
-        help="repeat for every member, including this node; append `:witness` for mirror's witness",
+        help="repeat for every member, including this node; append `:witness` for a witness",
     )
     options.add_argument("--data", required=True, metavar="FOLDER", help="the node's data folder")
     options.add_argument("--mode", choices=[mode.value for mode in Mode])

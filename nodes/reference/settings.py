@@ -33,7 +33,7 @@ class Failover(enum.StrEnum):
 
     AUTOMATIC = "automatic"
     MANUAL = "manual"
-    MIRROR = "mirror"
+    WITNESS = "witness"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,8 +125,10 @@ class NodeSettings:
         if self.ship_every_ns and not any(map(self.asynchronous, self.data)):
             raise ValueError("only the replicas of async and the third site of hybrid can get batches")
         witnesses = len(self.names) - len(self.data)
-        if (self.failover is Failover.MIRROR) != (witnesses == 1 and len(self.data) == 2):
-            raise ValueError("mirror failover needs two nodes and one witness; only mirror has a witness")
+        if (self.failover is Failover.WITNESS) != (witnesses == 1 and len(self.data) == 2):
+            raise ValueError(
+                "witness failover needs two nodes and one witness, and no other failover has a witness"
+            )
         if self.lease_ns >= self.election_ns:
             raise ValueError("the lease must be shorter than the election time-out")
         if self.leased and self.heartbeat_ns >= self.lease_ns:

@@ -9,7 +9,6 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
-from harness import interpreter
 from harness.api.contract import Contract, Failover, Mode, Visibility, contract_for
 from harness.api.events import (
     Applied,
@@ -24,21 +23,18 @@ from harness.api.events import (
     Truncated,
     Waiting,
 )
-from harness.api.machine import Cluster, Machine, OwnFiles
+from harness.api.machine import Cluster, Machine
 from harness.api.options import PortOptions
 from harness.api.system import NodeStatus, Role, SystemConfig, Timer
 from harness.errors import NodeError, OperationFailed, SettingError
 from harness.history.operation import Reply
-from harness.interpreter import Imports
-from harness.scratch import Scratch
-from harness.tasks import together
-from nodes import packing, planted
+from nodes import planted
 from nodes.loading import OWN_CODE, load
 from nodes.planted import variant
 from nodes.reference.client import Address, RefusedError, StoreClient, UnknownError
 from nodes.reference.options import NUMBERS, default_of, settings_from
 from nodes.reference.settings import Member
-from nodes.systems import reference_search
+from nodes.systems import own_code, reference_search
 from nodes.systems.kept_connections import KeptConnections
 
 FORM_S = 120.0
@@ -100,7 +96,7 @@ _Options: Any = msgspec.defstruct(
 
 
 class ReferenceSystem:
-    """The reference store as a `System`. With mirror failover, the last node is the witness."""
+    """The reference store as a `System`. With `failover: witness`, the last node is the witness."""
 
     simulated_program = "nodes.reference"
     cases = Path(__file__).with_name("textbook")
@@ -116,8 +112,7 @@ class ReferenceSystem:
         _check(options, config)
         self.ports = options.chosen_ports(store=7400)
         self._failover, self._timeout_s = options.failover, options.timeout_ms / 1000
-        mirror = self._failover is Failover.MIRROR
-        self._data = config.nodes[:-1] if mirror else config.nodes
+        self._data = config.nodes[:-1] if self._failover is Failover.WITNESS else config.nodes
         self._addresses: dict[str, Address] = {}
         self._connections = KeptConnections()
         members = [
@@ -166,16 +161,11 @@ class ReferenceSystem:
         self._addresses = {
             name: (machine.address, self.ports["store"]) for name, machine in cluster.machines.items()
         }
-        if remote := [machine for machine in cluster.machines.values() if isinstance(machine, OwnFiles)]:
-            package = packing.pack(Path(self._code()), ["nodes/reference"], {"nodes/__init__.py": b""})
-            await together(_install(package, machine) for machine in remote)
+        await own_code.install(cluster, self._code(), ["nodes/reference"])
 
     async def start(self, machine: Machine) -> None:
-        python, code = interpreter.command(imports=Imports.GIVEN), self._code()
-        if isinstance(machine, OwnFiles):
-            python, code = interpreter.command(imports=Imports.GIVEN, python=machine.python), machine.software
-        argv = [*python, "-m", self.simulated_program, *self._options(machine)]
-        await machine.start("store", argv, env={"PYTHONPATH": code})
+        argv, env = own_code.command(machine, self._code(), self.simulated_program)
+        await machine.start("store", [*argv, *self._options(machine)], env=env)
 
     async def form(self) -> None:
         """Bootstrap the cluster with the first node as its primary."""
@@ -361,20 +351,6 @@ class ReferenceClient:
         )
 
 
-async def _install(package: packing.Package, machine: Machine) -> None:
-    """Copy the store's code to a machine that does not share the harness's files."""
-    assert isinstance(machine, OwnFiles), "other machines run the code in its place"
-    archive = f"{machine.software}/store.zip"
-    with Scratch() as folder:
-        (folder / "store.zip").write_bytes(package.data)
-        await machine.put(folder / "store.zip", archive)
-    unpack = ("-m", "zipfile", "-e", archive, machine.software)
-    done = await machine.run(interpreter.command(*unpack, imports=Imports.NOTHING, python=machine.python))
-    if done.returncode != 0:
-        reason = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise NodeError(f"{machine.name}: the store's code can't be unpacked: {reason}")
-
-
 def _counts(answer: Mapping[str, Any]) -> bool:
     """Return whether the node with this status can help to win an election. A witness votes without a log."""
     whole = answer["vouches"] or answer["role"] == "witness"
@@ -410,8 +386,8 @@ def _check(options: _OtherOptions, config: SystemConfig) -> None:
         raise SettingError("bug", f"{options.bug!r} is no planted bug", tuple(planted.BUGS))
     if options.bug is not None and options.code is not None:
         raise SettingError("bug", "a bug is planted in the store as it is, not in other code")
-    if options.failover is Failover.MIRROR and len(config.nodes) != 3:
-        raise SettingError("failover", "mirror needs three nodes: a pair and a witness")
+    if options.failover is Failover.WITNESS and len(config.nodes) != 3:
+        raise SettingError("failover", "witness needs three nodes: a pair and a witness")
     if config.mode in (Mode.ASYNC, Mode.QUORUM) and config.settings.get("degrade_after_ms"):
         raise SettingError("degrade_after_ms", f"{config.mode} has no fewer copies to degrade to")
     if config.mode not in (Mode.ASYNC, Mode.HYBRID) and config.settings.get("ship_every_ms"):

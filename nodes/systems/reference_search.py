@@ -45,7 +45,7 @@ def draw_setup(draws: Draws, wanted: Wanted) -> Setup:
     """Draw the set-up of one scenario."""
     nodes = wanted.nodes or max(_nodes(draws, wanted.mode), wanted.settings.get("k", 1) + 1)
     settings = {**_settings(draws, nodes, wanted), **wanted.settings}
-    if settings.get("failover") == Failover.MIRROR:
+    if settings.get("failover") == Failover.WITNESS:
         nodes = 3
         settings.pop("k", None)
     if Draws(derive(wanted.seed, "patience")).chance(PATIENT):
@@ -104,7 +104,7 @@ def _settings(draws: Draws, nodes: int, wanted: Wanted) -> dict[str, Any]:
         and settings.get("k", 1) == 1
         and draws.chance(0.1)
     ):
-        settings["failover"] = "mirror"
+        settings["failover"] = "witness"
     if mode is Mode.SEMI_SYNC_MEMORY:
         settings["flush_every_ms"] = draws.choice((200, 5000))
         failover = wanted.settings.get("failover", settings.get("failover"))

@@ -25,7 +25,7 @@ LOSING = {
     "06-semi-sync-wrong-promotion",
     "07-memory-power-cut",
     "08-hybrid-third-site",
-    "10-mirror-forced",
+    "10-witness-forced",
     "11-async-long-batches",
     "11-async-short-batches",
 }

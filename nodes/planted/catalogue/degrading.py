@@ -38,7 +38,7 @@ BUGS = (
             Edit("protection.py", "if full >= max(self._seen_end, self._start):", "if True:"),
             Edit("protection.py", "elif full >= self._core.commit and self.stable:", "elif self.stable:"),
         ),
-        where=Where(modes=(Mode.SYNC,), settings={"degrade_after_ms": 500, "failover": "mirror"}),
+        where=Where(modes=(Mode.SYNC,), settings={"degrade_after_ms": 500, "failover": "witness"}),
         needs=("kill",),
     ),
     Bug(

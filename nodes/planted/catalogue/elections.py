@@ -120,7 +120,7 @@ BUGS = (
         summary="An election after degraded acknowledgements does not need a node that was in sync.",
         edits=(Edit("rules.py", "not logs.intersection(record.in_sync):", "False:"),),
         where=Where(
-            modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100, "failover": "mirror"}
+            modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100, "failover": "witness"}
         ),
         needs=("kill",),
     ),
@@ -138,7 +138,7 @@ BUGS = (
             ),
         ),
         where=Where(
-            modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100, "failover": "mirror"}
+            modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100, "failover": "witness"}
         ),
         needs=("kill",),
     ),

@@ -31,7 +31,7 @@ class ServiceAccount:
     async def run(self, *argv: str, stdin: str = "") -> str:
         """Run a command and return its output; raises NodeError if the command fails."""
         done = await self.machine.run(
-            self._command(argv), stdin=stdin.encode(), timeout_s=COMMAND_S, env=self._env
+            self.command(*argv), stdin=stdin.encode(), timeout_s=COMMAND_S, env=self._env
         )
         if done.returncode != 0:
             lines = (done.stderr or done.stdout).decode(errors="replace").splitlines()
@@ -57,7 +57,7 @@ class ServiceAccount:
 
     async def start(self, name: str, *argv: str) -> Process:
         """Start a supervised process."""
-        return await self.machine.start(name, self._command(argv), env=self._env)
+        return await self.machine.start(name, self.command(*argv), env=self._env)
 
     async def kill(self, *names: str) -> None:
         """Send SIGKILL to the processes with these names, and wait until they are gone."""
@@ -66,6 +66,7 @@ class ServiceAccount:
         for name in names:
             await self.machine.find_processes(name, kill=True)
 
-    def _command(self, argv: tuple[str, ...]) -> list[str]:
+    def command(self, *argv: str) -> list[str]:
+        """Return the argv that runs a program as the user."""
         user = ["setpriv", f"--reuid={self._user}", f"--regid={self._user}", "--clear-groups"]
         return [*user, "env", f"--chdir={self.home}", f"HOME={self.home}", *argv]

@@ -96,7 +96,7 @@ def test_after_a_loss_of_power_an_election_needs_the_last_primary_or_logs_that_l
 
 
 def test_a_witness_has_a_vote_but_no_log():
-    contract = contract_for(Mode.SYNC, ("n1", "n2"), failover=Failover.MIRROR)
+    contract = contract_for(Mode.SYNC, ("n1", "n2"), failover=Failover.WITNESS)
     assert contract.elects(("n2", "witness"))
     assert not contract.elects(("n2",))
     assert not contract.elects(("witness",))

@@ -174,7 +174,7 @@ def test_each_cell_is_the_same_on_each_kind_of_machines() -> None:
             "primary-lost primary-cut-off replicas-down replica-lags flush-pending logs-diverge",
         ),
         (Mode.ASYNC, 2, "manual", "replica-lags"),
-        (Mode.SYNC, 3, "mirror", "replica-lags"),
+        (Mode.SYNC, 3, "witness", "replica-lags"),
     ],
 )
 def test_a_failure_that_needs_more_nodes_with_data_is_not_offered_and_is_no_skip(

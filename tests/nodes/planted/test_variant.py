@@ -63,7 +63,7 @@ def test_the_folder_of_a_variant_ends_with_its_process(made: str) -> None:
     [
         (Edit("rules.py", "no such line", ""), "rules.py has 0 times"),
         (Edit("rules.py", "return", ""), "rules.py has .* times, instead of once"),
-        (Edit("absent.py", "x", "y"), "the store has no absent.py"),
+        (Edit("absent.py", "x", "y"), "nodes/reference has no absent.py"),
     ],
 )
 def test_an_edit_that_does_not_fit_is_refused(edit: Edit, message: str) -> None:

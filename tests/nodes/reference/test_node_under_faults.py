@@ -20,9 +20,9 @@ CLUSTERS = {
     "semi_sync on_apply": {"mode": Mode.SEMI_SYNC, "visibility": Visibility.ON_APPLY},
     "semi_sync_memory": {"mode": Mode.SEMI_SYNC_MEMORY, "flush_every_ns": 5 * S},
     "semi_sync_memory, k = 2": {"mode": Mode.SEMI_SYNC_MEMORY, "k": 2, "count": 5},
-    "semi_sync_memory, mirror": {
+    "semi_sync_memory, witness": {
         "mode": Mode.SEMI_SYNC_MEMORY,
-        "failover": Failover.MIRROR,
+        "failover": Failover.WITNESS,
         "witness": True,
         "degrade_after_ns": 300 * MS,
     },
@@ -35,9 +35,9 @@ CLUSTERS = {
     "hybrid": {"mode": Mode.HYBRID},
     "hybrid, batches": {"mode": Mode.HYBRID, "ship_every_ns": 700 * MS},
     "hybrid, degrading": {"mode": Mode.HYBRID, "degrade_after_ns": 300 * MS, "count": 4},
-    "mirror": {
+    "witness": {
         "mode": Mode.SYNC,
-        "failover": Failover.MIRROR,
+        "failover": Failover.WITNESS,
         "witness": True,
         "degrade_after_ns": 300 * MS,
     },
@@ -112,7 +112,9 @@ def test_nothing_acknowledged_is_lost(name: str) -> None:
     assert acknowledged > 20 * len(SEEDS), "hardly anything was acknowledged: the test shows nothing"
 
 
-@pytest.mark.parametrize("name", ["semi_sync", "semi_sync, five nodes", "sync", "quorum", "hybrid", "mirror"])
+@pytest.mark.parametrize(
+    "name", ["semi_sync", "semi_sync, five nodes", "sync", "quorum", "hybrid", "witness"]
+)
 def test_one_lost_disk_at_a_time_loses_nothing(name: str) -> None:
     wiped = 0
     for seed in SEEDS:

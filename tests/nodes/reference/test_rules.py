@@ -145,7 +145,7 @@ def test_five_nodes_with_one_confirmation_need_four_logs() -> None:
         ({"mode": Mode.SYNC, "sync_set": ("n9",)}, "n9"),
         ({"mode": Mode.HYBRID, "sync_set": ("n1",)}, "pair"),
         ({"mode": Mode.ASYNC, "degrade_after_ns": 5}, "degrade"),
-        ({"mode": Mode.SYNC, "failover": Failover.MIRROR}, "witness"),
+        ({"mode": Mode.SYNC, "failover": Failover.WITNESS}, "witness"),
         ({"mode": Mode.SEMI_SYNC, "give_up_after_ns": 5}, "give up"),
         ({"mode": Mode.SEMI_SYNC_MEMORY, "failover": Failover.MANUAL, "give_up_after_ns": 5}, "give up"),
         ({"mode": Mode.SYNC, "lease_ns": 9, "election_ns": 9}, "lease"),

@@ -1,9 +1,9 @@
-name: 10-mirror-stale-side
+name: 10-witness-stale-side
 description: >-
   One side goes on ALONE and dies; the other side, which missed that, is back and asks the witness: refused.
 mode: sync
 nodes: 3
-settings: {failover: mirror, degrade_after_ms: 300}
+settings: {failover: witness, degrade_after_ms: 300}
 workload: {name: append, clients: 8, rate: 300}
 time_limit_s: 6
 faults:

@@ -1,9 +1,9 @@
-name: 10-mirror-split
+name: 10-witness-split
 description: >-
   The two sides lose sight of each other, and both see the witness: one goes on.
 mode: sync
 nodes: 3
-settings: {failover: mirror, degrade_after_ms: 300}
+settings: {failover: witness, degrade_after_ms: 300}
 workload: {name: append, clients: 8, rate: 300}
 time_limit_s: 5
 faults:

@@ -1,10 +1,10 @@
-name: 10-mirror-failover
+name: 10-witness-failover
 description: >-
   Two nodes and a witness: the primary dies, the other takes over, goes on ALONE after the witness has that on
   record, and resyncs the first when it returns.
 mode: sync
 nodes: 3
-settings: {failover: mirror, degrade_after_ms: 300}
+settings: {failover: witness, degrade_after_ms: 300}
 workload: {name: append, clients: 8, rate: 300}
 time_limit_s: 5
 faults:

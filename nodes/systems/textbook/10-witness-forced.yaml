@@ -1,10 +1,10 @@
-name: 10-mirror-forced
+name: 10-witness-forced
 description: >-
   The stale side is promoted all the same, by force of an operator: what the other acknowledged ALONE is lost, and
   the report says whose doing it was.
 mode: sync
 nodes: 3
-settings: {failover: mirror, degrade_after_ms: 300}
+settings: {failover: witness, degrade_after_ms: 300}
 workload: {name: append, clients: 8, rate: 300}
 time_limit_s: 7
 faults:

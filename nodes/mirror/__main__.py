@@ -1,0 +1,67 @@
+"""The mirror's command line: `python -m nodes.mirror FILE serve|status|force ADDRESS`."""
+
+import argparse
+import contextlib
+import os
+import signal
+import sys
+import threading
+import traceback
+from pathlib import Path
+from typing import NoReturn
+
+from nodes.mirror import settings
+from nodes.mirror.network import Connection
+from nodes.mirror.node import greeting
+from nodes.mirror.server import FORCE_S, SideServer, WitnessServer
+
+
+def main() -> None:
+    """Run one command. Exits with 64 for bad input, and with 1 for any other failure."""
+    parser = argparse.ArgumentParser(
+        "python -m nodes.mirror", description="Mirror a folder between two servers, under any application."
+    )
+    parser.add_argument("file", type=Path, help="the mirror's TOML file")
+    parser.add_argument(
+        "command",
+        choices=("serve", "status", "force"),
+        help="run this machine's part; ask a machine for its state; make a side the primary, even a stale one",
+    )
+    parser.add_argument("address", help="the IP address of a side or of the witness")
+    given = parser.parse_args()
+    try:
+        chosen = settings.read(given.file)
+        if given.address not in (names := (*chosen.sides, chosen.witness)):
+            raise ValueError(f"it has no machine {given.address} (known: {', '.join(names)})")
+    except (OSError, ValueError) as error:
+        _exit(f"{given.file}: {error}", 64)
+    try:
+        if given.command == "serve":
+            _serve(chosen, given.address)
+        with contextlib.closing(Connection.open((given.address, chosen.port), 2 * FORCE_S)) as connection:
+            answer = connection.ask({"op": given.command, **greeting(chosen)})
+    except OSError as error:
+        _exit(f"{given.address}: {error}", 1)
+    sys.stdout.write(f"{given.address}: {ascii(answer['text'])[1:-1]}\n")
+
+
+def _serve(chosen: settings.Settings, name: str) -> None:
+    """Serve until a signal comes. Every end is a crash, for which the mirror and its application are made."""
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(number, lambda *_: sys.exit(0))
+    threading.excepthook = lambda failure: _crash(failure.exc_value)
+    chosen.data.mkdir(0o700, parents=True, exist_ok=True)
+    (WitnessServer(chosen) if name == chosen.witness else SideServer(chosen, name)).run()
+
+
+def _crash(error: BaseException | None) -> NoReturn:
+    _exit(str(error) if isinstance(error, OSError) else "".join(traceback.format_exception(error)), 1)
+
+
+def _exit(message: str, status: int) -> NoReturn:
+    sys.stderr.write(f"{message}\n")
+    os._exit(status)
+
+
+if __name__ == "__main__":
+    main()

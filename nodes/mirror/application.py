@@ -1,0 +1,33 @@
+"""Runs the application while this side is the primary, and kills it without a remainder."""
+
+import subprocess
+import time
+
+from nodes.mirror.node import Node
+from nodes.mirror.primary import Primary
+
+RESTART_S = 0.5
+
+CONFINED = ("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--ipc", "--kill-child", "--mount-proc")
+"""The application is process 1 of its own namespace. Its processes end with it, and it ends with the mirror."""
+
+
+def keep_running(node: Node, primary: Primary) -> None:
+    """Start the application in the mount, and again whenever it exits. Kill it when the term is over.
+
+    The mirror's own process must never enter the mount, because it would wait for itself.
+    """
+    settings, pause_s = node.settings, node.settings.rules.heartbeat_s / 2
+    argv = (*CONFINED, f"--wd={settings.mount}", "--", *settings.application)
+    while primary.lasts():
+        again_s = time.monotonic() + RESTART_S
+        with subprocess.Popen(argv, stdin=subprocess.DEVNULL) as process:
+            node.log.say("application", "started")
+            try:
+                while primary.lasts() and process.poll() is None:
+                    time.sleep(pause_s)
+            finally:
+                process.kill()
+        node.log.say("application", f"ended with status {process.returncode}")
+        while primary.lasts() and time.monotonic() < again_s:
+            time.sleep(pause_s)

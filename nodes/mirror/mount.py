@@ -1,0 +1,190 @@
+"""The folder as the application sees it: a FUSE file system that passes each change to the primary.
+
+A call that can't be mirrored fails: links, special files, extended attributes, `fallocate`, and a rename that
+swaps. A removed file that is still open works on, and is not mirrored: no restart could find it.
+"""
+
+import contextlib
+import ctypes
+import errno
+import os
+import stat
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, NoReturn
+
+import mfusepy
+
+from nodes.mirror.folder import Change
+from nodes.mirror.network import spawn
+from nodes.mirror.primary import Primary
+
+_DETACH = 2  # MNT_DETACH
+_NOREPLACE = 1  # RENAME_NOREPLACE, which the kernel has checked already
+_END_S = 5.0
+_STATUS = ("st_mode", "st_ino", "st_nlink", "st_uid", "st_gid", "st_size", "st_blocks")
+_SPACE = ("f_bsize", "f_frsize", "f_blocks", "f_bfree", "f_bavail", "f_files", "f_ffree", "f_namemax")
+
+
+class Calls:
+    """The operations that mfusepy calls. A removed file has no `path`. Each raises OSError."""
+
+    use_ns = True
+
+    def __init__(self, primary: Primary) -> None:
+        self.ready = threading.Event()
+        self.files: set[int] = set()
+        self._primary = primary
+
+    def init(self, path: str) -> None:
+        self.ready.set()
+
+    def getattr(self, path: str | None, file: int | None = None) -> dict[str, int]:
+        status = os.fstat(file or -1) if path is None else os.lstat(self._locate(path))
+        times = {f"st_{kind}time": getattr(status, f"st_{kind}time_ns") for kind in "amc"}
+        return {name: getattr(status, name) for name in _STATUS} | times
+
+    def statfs(self, path: str) -> dict[str, int]:
+        space = os.statvfs(self._locate(path))
+        return {name: getattr(space, name) for name in _SPACE}
+
+    def readdir(self, path: str, file: int) -> list[tuple[str, dict[str, int], int]]:
+        with os.scandir(self._locate(path)) as entries:
+            kinds = [
+                (each.name, each.inode(), stat.S_IFDIR if each.is_dir() else stat.S_IFREG) for each in entries
+            ]
+        dots = [(name, 1, stat.S_IFDIR) for name in (".", "..")]
+        return [(name, {"st_ino": inode, "st_mode": kind}, 0) for name, inode, kind in dots + kinds]
+
+    def open(self, path: str, flags: int) -> int:
+        if flags & os.O_TRUNC:
+            self._change("truncate", path, 0)
+        # The kernel itself turns O_APPEND into offsets, and O_DSYNC into flushes.
+        return self._open(path, os.O_RDWR)
+
+    def opendir(self, path: str) -> int:
+        return self._open(path, os.O_RDONLY)
+
+    def create(self, path: str, mode: int, flags: int) -> int:
+        self._change("create", path, stat.S_IFREG | mode, *mfusepy.fuse_get_context()[:2])
+        return self._open(path, os.O_RDWR)
+
+    def release(self, path: str | None, file: int) -> None:
+        self.files.remove(file)
+        os.close(file)
+
+    releasedir = release
+
+    def read(self, path: str | None, size: int, offset: int, file: int) -> bytes:
+        self._primary.require()
+        return os.pread(file, size, offset)
+
+    def write(self, path: str | None, data: bytes, offset: int, file: int) -> int:
+        with self._primary.changing() as send:
+            written = os.pwrite(file, data, offset)
+            if path is not None:
+                send(Change("write", path, (offset,), data[:written]))
+        return written
+
+    def truncate(self, path: str | None, size: int, file: int | None = None) -> None:
+        if path is None:
+            os.ftruncate(file or -1, size)
+        else:
+            self._change("truncate", path, size)
+
+    def fsync(self, path: str | None, data_only: int, file: int) -> None:
+        if path is not None:
+            self._primary.flush(path, file, data_only=bool(data_only))
+
+    def fsyncdir(self, path: str | None, data_only: int, file: int) -> None:
+        self.fsync(path, False, file)
+
+    def mkdir(self, path: str, mode: int) -> None:
+        self._change("create", path, stat.S_IFDIR | mode, *mfusepy.fuse_get_context()[:2])
+
+    def unlink(self, path: str) -> None:
+        self._change("unlink", path)
+
+    def rmdir(self, path: str) -> None:
+        self._change("rmdir", path)
+
+    def rename(self, old: str, new: str) -> None:
+        self._change("rename", old, new)
+
+    def chmod(self, path: str | None, mode: int) -> None:
+        self._change("chmod", path, mode)
+
+    def chown(self, path: str | None, uid: int, gid: int) -> None:
+        self._change("chown", path, uid, gid)
+
+    def utimens(self, path: str, times: tuple[int, int]) -> None:
+        """Set a file's times on this side only. libfuse leaves the markers for "now" and "keep" in `times`."""
+        real = self._locate(path)
+        status, keep, now = os.lstat(real), (1 << 30) - 2, (1 << 30) - 1
+        if now in times:
+            os.utime(real)
+        else:
+            old = status.st_atime_ns, status.st_mtime_ns
+            accessed, modified = (was if new == keep else new for was, new in zip(old, times, strict=True))
+            os.utime(real, ns=(accessed, modified))
+
+    def link(self, *_: object) -> NoReturn:
+        raise PermissionError(errno.EPERM, "only regular files and folders are mirrored")
+
+    symlink = mknod = link
+
+    def _locate(self, path: str) -> str:
+        self._primary.require()
+        return self._primary.folder.locate(path)
+
+    def _open(self, path: str, flags: int) -> int:
+        file = os.open(self._locate(path), flags | os.O_NOFOLLOW)
+        self.files.add(file)
+        return file
+
+    def _change(self, call: str, path: str | None, *arguments: int | str) -> None:
+        if path is not None:
+            change = Change(call, path, arguments)
+            with self._primary.changing() as send:
+                self._primary.folder.apply(change)
+                send(change)
+
+
+class _Fuse(mfusepy.FUSE):  # type: ignore[misc]  # mfusepy has no types
+    def rename_fuse_3(self, old: bytes, new: bytes, flags: int) -> Any:
+        """Refuse the flags that mfusepy would drop. A swap would otherwise destroy one of the files."""
+        return -errno.EINVAL if flags & ~_NOREPLACE else super().rename_fuse_3(old, new, flags)
+
+
+def unmount(point: Path) -> None:
+    """Detach what a mirror has mounted, even a dead one. Any other file system stays."""
+    escaped = "".join(f"\\{ord(each):03o}" if each in " \t\n\\" else each for each in str(point))
+    if f"\nacked-mirror {escaped} " in "\n" + os.fsdecode(Path("/proc/self/mounts").read_bytes()):
+        ctypes.CDLL(None).umount2(bytes(point), _DETACH)
+
+
+@contextlib.contextmanager
+def mounted(primary: Primary, point: Path) -> Iterator[None]:
+    """Mount the primary's folder for all users, with the kernel's checks of permissions. Raises OSError."""
+    calls, ended = Calls(primary), threading.Event()
+
+    def run() -> None:
+        options = dict.fromkeys(("foreground", "allow_other", "default_permissions", "use_ino"), True)
+        with contextlib.suppress(RuntimeError):  # libfuse has printed the reason
+            # Without `hard_remove`, a rename onto an open file would take two steps, and a crash could part them.
+            _Fuse(calls, str(point), fsname="acked-mirror", hard_remove=True, max_idle_threads=16, **options)
+        ended.set()
+        calls.ready.set()
+        for file in calls.files:
+            os.close(file)
+
+    spawn(run)
+    calls.ready.wait()
+    if ended.is_set():
+        raise OSError(f"{point} can't be mounted")
+    try:
+        yield
+    finally:
+        unmount(point)
+        ended.wait(_END_S)  # the mount ends with the last process that uses it

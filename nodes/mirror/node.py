@@ -1,0 +1,105 @@
+"""What the threads of one side share: its decisions, its files and its state on disk."""
+
+import sys
+import threading
+import time
+from collections.abc import Callable
+
+from nodes.mirror import state_file
+from nodes.mirror.folder import Folder
+from nodes.mirror.network import Message
+from nodes.mirror.settings import Settings
+from nodes.mirror.side import Copy, Saved, Side
+from nodes.mirror.state_file import StateFile
+from nodes.mirror.witness import Record
+
+
+def greeting(settings: Settings) -> Message:
+    """Return what every request must carry."""
+    return {"secret": settings.secret, "rules": list(settings.rules)}
+
+
+def record_of(fields: list[object] | None) -> Record | None:
+    """Return a record that came as JSON. Raises TypeError."""
+    match fields:
+        case None:
+            return None
+        case [int(version), int(generation), str(primary), bool(in_sync)]:
+            return Record(version, generation, primary, in_sync)
+    raise TypeError(f"not a record: {fields!r}")
+
+
+class Log:
+    """Prints lines to the standard error. A line that repeats the last one on its subject is left out."""
+
+    def __init__(self) -> None:
+        self._last: dict[str, str] = {}
+
+    def say(self, subject: str, text: object) -> None:
+        """Print a line. It may quote other machines, so it is escaped."""
+        if self._last.get(subject) != (line := f"{subject}: {text}".encode("unicode_escape").decode()):
+            self._last[subject] = line
+            sys.stderr.write(f"{time.strftime('%F %T')} {line}\n")
+
+
+class Node:
+    """One side. `lock` guards `side` and its term, and `changed` wakes those who wait for a role or a save.
+
+    A term or a stream holds `role` while it uses the files. `position` is how far the files have come in the
+    stream, or None while they are repaired. No flush has returned with only one copy since `alone_s`.
+    """
+
+    def __init__(self, settings: Settings, name: str) -> None:
+        self.settings = settings
+        self.log = Log()
+        self.lock = threading.RLock()
+        self.changed = threading.Condition(self.lock)
+        self.role = threading.Lock()
+        self.position: int | None = None
+        self.alone_s = time.monotonic()
+        self._file, self._boot = StateFile(settings.data), state_file.boot()
+        self.side = Side(name, settings.rules, self._load(), time.monotonic())
+        (settings.data / "files").mkdir(exist_ok=True)
+        self.folder = Folder(settings.data / "files", self._flush_failed)
+
+    def await_saved(self, lasts: Callable[[], bool]) -> None:
+        """Wait, with the lock, until the side's state is on its disk. Raises OSError if the role ends first."""
+        self.changed.notify_all()
+        while lasts():
+            if self.side.durable == self.side.wanted:
+                return
+            self.changed.wait(self.settings.rules.heartbeat_s)
+        raise OSError("this side has lost its role")
+
+    def keep_saving(self) -> None:
+        """Keep the disk equal to the side's state, for ever."""
+        side = self.side
+        while True:
+            with self.lock:
+                self.changed.wait_for(lambda: side.durable != side.wanted)
+                state, side.durable = side.wanted, None
+            try:
+                self._file.write([*state, self._boot])
+            except OSError as error:
+                self.log.say("state", f"can't be saved: {error}")
+                time.sleep(self.settings.rules.heartbeat_s)
+                continue
+            with self.lock:
+                side.saved(state)
+                self.changed.notify_all()
+
+    def _load(self) -> Saved:
+        try:
+            if (fields := self._file.read()) is None:
+                return Saved()
+            copy, acted, volatile, boot = fields
+            saved = Saved(Copy(copy), record_of(acted), volatile)
+        except (TypeError, ValueError):
+            return Saved(Copy.INCONSISTENT)
+        return saved if boot == self._boot else saved.after_power_cut()
+
+    def _flush_failed(self) -> None:
+        with self.lock:
+            self.side.flush_failed()
+            self.changed.notify_all()
+        self.log.say("disk", "a flush has failed")

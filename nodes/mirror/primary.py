@@ -1,0 +1,214 @@
+"""The primary's end of the stream: it orders the application's changes, sends them, and lets flushes wait."""
+
+import contextlib
+import errno
+import threading
+import time
+from collections.abc import Callable, Iterator
+
+from nodes.mirror.folder import Change, Entry
+from nodes.mirror.network import BROKEN, Connection, Message, frame, spawn
+from nodes.mirror.node import Node, greeting
+from nodes.mirror.repairs import Repairs
+from nodes.mirror.term import Mode, Term
+
+QUEUE_BYTES = 8 << 20
+"""The application waits while this much is unsent."""
+
+BATCH_BYTES = 1 << 18
+"""Changes wait for the next flush or heartbeat, unless they are this large."""
+
+_GIVE_WAY_S = 1e-4
+"""Python's locks are not fair. Without a pause, the repairs would keep the application out."""
+
+
+class _Link:
+    """One connection to the peer, and what is not yet sent. The peer takes changes once there are `repairs`."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.queue = bytearray()
+        self.urgent = False
+        self.repairs: Repairs | None = None
+
+
+class Primary:
+    """One term. Once it is over, every call of the application fails with EIO."""
+
+    def __init__(self, node: Node, term: Term) -> None:
+        self.folder = node.folder
+        self._node, self._term, self._rules = node, term, node.settings.rules
+        self._order = threading.Lock()
+        """Held from a change of the files until that change is in the stream."""
+        self._filled, self._drained, self._confirmed = (threading.Condition(node.lock) for _ in range(3))
+        self._link: _Link | None = None
+        self._position = node.position = 0
+
+    def lasts(self) -> bool:
+        """Return whether this side is still the primary."""
+        with self._node.lock:
+            return self._term.lasts(time.monotonic())
+
+    def require(self) -> None:
+        """Raise OSError unless this side is still the primary."""
+        if not self.lasts():
+            raise OSError(errno.EIO, "this side is no longer the primary")
+
+    @contextlib.contextmanager
+    def changing(self) -> Iterator[Callable[[Change], None]]:
+        """Hold other changes back. The caller changes the files, and passes each change to what this yields."""
+        with self._order:
+            with self._node.lock:
+                self._await_room()
+                self.require()
+            yield self._add_change
+
+    def flush(self, path: str, file: int, *, data_only: bool) -> None:
+        """Flush an open file or folder on both sides at once, and wait as the mode demands. Raises OSError."""
+        node, term = self._node, self._term
+        with self._order, node.lock:
+            position = self._add({"op": "flush", "path": path, "data_only": data_only}, urgent=True)
+            term.begin_flush(position, time.monotonic())
+        try:
+            self.folder.flush(file, data_only=data_only)
+        finally:
+            self.require()
+        with node.lock:
+            while not term.end_flush(position, time.monotonic()):
+                self.require()
+                self._confirmed.wait(self._rules.heartbeat_s)
+            if term.alone:
+                node.alone_s = time.monotonic()
+
+    def keep_streaming(self) -> None:
+        """Connect to the peer again after each break, until the term is over."""
+        node, name = self._node, self._node.side.name
+        peer = node.settings.peer_of(name), node.settings.port
+        while self.lasts():
+            try:
+                with contextlib.closing(
+                    Connection.open(peer, self._rules.takeover_s, source=name)
+                ) as connection:
+                    self._stream(connection)
+            except BROKEN as error:
+                node.log.say("stream", error)
+            time.sleep(self._rules.heartbeat_s)
+
+    def close(self) -> None:
+        """End the term, and wait until none of its threads can change a file."""
+        with self._node.lock:
+            self._term.end()
+            self._break(self._link)
+        with self._order:
+            self._node.position = None
+
+    def _stream(self, connection: Connection) -> None:
+        """Read the peer's survey and its confirmations, until the connection breaks."""
+        node = self._node
+        connection.ask({"op": "stream", "record": node.side.wanted.acted, **greeting(node.settings)})
+        node.log.say("stream", "connected")
+        link = self._link = _Link(connection)
+        spawn(self._send, link)
+        entries, hashes = dict[str, Entry](), dict[str, list[bytes]]()
+        try:
+            while self.lasts():
+                message, data = connection.receive()
+                if message["op"] == "confirm":
+                    self._take_confirmation(link, message)
+                elif message["op"] == "entry":
+                    entries[message["path"]] = Entry(*message["entry"])
+                    hashes.setdefault(message["path"], []).append(data)
+                else:
+                    spawn(self._repair, link, entries, {path: b"".join(hashes.pop(path)) for path in entries})
+        finally:
+            with node.lock:
+                self._break(link)
+
+    def _take_confirmation(self, link: _Link, message: Message) -> None:
+        term = self._term
+        with self._node.lock:
+            if self._link is link:
+                term.renew(message["sent_s"], time.monotonic())
+                term.confirm(message["position"])
+                self._confirmed.notify_all()
+                if term.wants_marker:
+                    term.mark(self._add({"op": "marker"}, urgent=True))
+
+    def _send(self, link: _Link) -> None:
+        due_s = 0.0
+        with contextlib.suppress(OSError):  # the thread that receives notices the break, too
+            while self._link is link:
+                with self._node.lock:
+                    self._filled.wait_for(lambda: link.urgent, due_s - time.monotonic())
+                    if (now_s := time.monotonic()) >= due_s and self.lasts():
+                        link.queue += frame({"op": "heartbeat", "sent_s": now_s})
+                    if now_s >= due_s:
+                        due_s = now_s + self._rules.heartbeat_s
+                    batch, link.queue, link.urgent = bytes(link.queue), bytearray(), False
+                    self._drained.notify_all()
+                link.connection.send(batch)
+
+    def _repair(self, link: _Link, entries: dict[str, Entry], hashes: dict[str, bytes]) -> None:
+        lock = self._node.lock
+        try:
+            with self._order:
+                repairs = Repairs(self.folder, entries, hashes)
+                with lock:
+                    if self._link is not link:
+                        return
+                    link.repairs = repairs
+                    self._add({"op": "begin", "position": self._position + 1})
+                    self._add_repairs(link, repairs.first)
+            while self._link is link:
+                with lock:  # leave room for the application
+                    self._drained.wait_for(lambda: len(link.queue) < QUEUE_BYTES // 2)
+                with self._order:
+                    if repairs.done:
+                        break
+                    self._add_repairs(link, repairs.step())
+                time.sleep(_GIVE_WAY_S)
+            with lock:
+                if self._link is link:
+                    self._term.repaired(self._add({"op": "repaired"}, urgent=True))
+        except OSError as error:
+            self._node.log.say("repairs", error)
+            link.connection.shut_down()
+
+    def _add_repairs(self, link: _Link, changes: list[Change]) -> None:
+        with self._node.lock:
+            for change in changes if self._link is link else ():
+                self._add({"op": "change", "change": change[:3]}, change.data)
+
+    def _add_change(self, change: Change) -> None:
+        with self._node.lock:
+            if self._link and self._link.repairs:
+                self._link.repairs.follow(change)
+            self._add({"op": "change", "change": change[:3]}, change.data)
+
+    def _add(self, message: Message, data: bytes = b"", *, urgent: bool = False) -> int:
+        """Give a message the next position, and queue it if the peer can take it. The caller has the lock."""
+        self._position = self._node.position = self._position + 1
+        if (link := self._link) and link.repairs:
+            link.queue += frame(message, data)
+            if urgent or len(link.queue) >= BATCH_BYTES:
+                link.urgent = True
+                self._filled.notify()
+        return self._position
+
+    def _await_room(self) -> None:
+        """Wait while the queue is full. A primary that can do without its peer drops one that takes nothing."""
+        needs_peer = self._rules.mode is not Mode.ASYNC and self._rules.alone_after_s is None
+        limit_s = None if needs_peer else self._rules.takeover_s
+        if (link := self._link) and not self._drained.wait_for(
+            lambda: len(link.queue) < QUEUE_BYTES, limit_s
+        ):
+            self._break(link)
+
+    def _break(self, link: _Link | None) -> None:
+        """Drop a link and its queue. The next comparison finds what the peer has missed."""
+        if link is not None and link is self._link:
+            self._link = None
+            self._term.disconnect()
+            link.connection.shut_down()
+            link.queue.clear()
+            self._drained.notify_all()

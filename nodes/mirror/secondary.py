@@ -1,0 +1,112 @@
+"""The secondary's end of the stream: it repeats the primary's calls and flushes, one after the other.
+
+No change is made before every earlier flush has ended. So the copy is always a state that a power cut could have
+left on the primary's disk. That holds from the marker on. Before it, the copy is marked as inconsistent.
+"""
+
+import contextlib
+import time
+from itertools import islice
+from typing import NoReturn
+
+from nodes.mirror.folder import Change, block_hash
+from nodes.mirror.network import Connection, Message, frame, spawn
+from nodes.mirror.node import Node
+from nodes.mirror.side import Stream
+from nodes.mirror.term import Mode
+
+_HASHES = 1 << 16
+"""The most hashes in one message."""
+
+
+class Secondary:
+    """Follows one stream. The caller holds the node's `role`."""
+
+    def __init__(self, node: Node, stream: Stream, connection: Connection) -> None:
+        self._node, self._stream, self._connection = node, stream, connection
+        self._position = self._confirmed = -1
+        self._sent_s = 0.0
+        """The primary's time in its last heartbeat."""
+        self._repairing = False
+
+    def follow(self) -> NoReturn:
+        """Send the survey, and then repeat what comes. Ends with one of `network.BROKEN`."""
+        node = self._node
+        spawn(self._keep_confirming)
+        try:
+            self._survey()
+            while True:
+                message, data = self._connection.receive()
+                self._require()
+                if message["op"] == "heartbeat":
+                    with node.lock:
+                        self._require()
+                        node.side.promise(time.monotonic())
+                    self._sent_s = message["sent_s"]
+                    self._confirm()
+                else:
+                    self._position = message.get("position", self._position + 1)
+                    self._repeat(message, data)
+                    node.position = self._position if self._stream.marked else None
+        finally:
+            node.position = None
+
+    def _survey(self) -> None:
+        folder = self._node.folder
+        for path, entry in folder.reload().items():
+            hashes = map(block_hash, folder.blocks(path) if entry.size else ())
+            while True:
+                some = list(islice(hashes, _HASHES))
+                self._connection.send(frame({"op": "entry", "path": path, "entry": entry}, b"".join(some)))
+                if len(some) < _HASHES:
+                    break
+        self._connection.send(frame({"op": "surveyed"}))
+
+    def _repeat(self, message: Message, data: bytes) -> None:
+        node = self._node
+        match message["op"]:
+            case "change":
+                if not (self._stream.marked or self._repairing):
+                    with node.lock:
+                        self._require()
+                        node.side.begin_repairs()
+                        node.await_saved(self._lasts)
+                    self._repairing = True
+                call, path, arguments = message["change"]
+                node.folder.apply(Change(call, path, arguments, data))
+            case "flush" if self._stream.marked:
+                if node.settings.rules.mode is Mode.SEMI_SYNC_MEMORY:
+                    self._confirm()
+                node.folder.flush_path(message["path"], data_only=message["data_only"])
+                if node.settings.rules.mode is Mode.SYNC:
+                    self._confirm()
+            case "repaired":
+                self._confirm()
+            case "marker":
+                node.folder.flush_all()  # an equal hash may have come from the page cache
+                with node.lock:
+                    self._require()
+                    node.side.end_repairs()
+                    node.await_saved(self._lasts)
+                self._confirm()
+
+    def _confirm(self) -> None:
+        self._confirmed = self._position
+        self._connection.send(self._confirmation())
+
+    def _confirmation(self) -> bytes:
+        return frame({"op": "confirm", "position": self._confirmed, "sent_s": self._sent_s})
+
+    def _keep_confirming(self) -> None:
+        """Show that this side lives while its disk keeps it busy."""
+        with contextlib.suppress(OSError):
+            while self._lasts():
+                time.sleep(self._node.settings.rules.lease_s / 2)
+                self._connection.send(self._confirmation())
+
+    def _lasts(self) -> bool:
+        return self._node.side.stream is self._stream
+
+    def _require(self) -> None:
+        if not self._lasts():
+            raise OSError("this side no longer follows that stream")

@@ -1,0 +1,206 @@
+"""The process of a side or of the witness. It has the sockets, the clock and the threads, and decides nothing."""
+
+import contextlib
+import hmac
+import os
+import secrets
+import threading
+import time
+from collections.abc import Callable
+
+from nodes.mirror import application, network
+from nodes.mirror.network import BROKEN, Connection, Message, frame, spawn
+from nodes.mirror.node import Log, Node, greeting, record_of
+from nodes.mirror.primary import Primary
+from nodes.mirror.secondary import Secondary
+from nodes.mirror.settings import Settings
+from nodes.mirror.side import Copy
+from nodes.mirror.state_file import StateFile
+from nodes.mirror.term import Term
+from nodes.mirror.witness import Record, Reply, Request, Witness
+
+FORCE_S = 5.0
+"""How long a forced side tries to reach the witness."""
+
+
+class WitnessServer:
+    """Answers the sides' requests, each only when the record is on the disk."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings, self._file = settings, StateFile(settings.data)
+        self._lock, self._log = threading.Lock(), Log()
+        self._saved: Record | None = None
+        try:
+            record = record_of(self._file.read())
+        except (TypeError, ValueError):
+            record = None  # the sides restore it
+        self._witness = Witness(
+            record, nonce=secrets.token_hex(8), takeover_s=settings.rules.takeover_s, now_s=time.monotonic()
+        )
+
+    def run(self) -> None:
+        """Serve for ever."""
+        _serve(self._settings, self._settings.witness, self._answer)
+
+    def _answer(self, message: Message, connection: Connection) -> Message:
+        if message["op"] == "status":
+            record = self._witness.record
+            text = f"witness ({record.primary} led last)" if record else "witness (it has no record)"
+            return {"state": "witness", "text": text, "record": record, "current": record is not None}
+        if message["op"] != "request" or connection.source not in self._settings.sides:
+            return {"refused": "this is the witness, which listens only to the two sides"}
+        records = {name: record_of(message[name]) for name in ("acted", "expected", "proposal")}
+        leads, nonce, force = message["leads"], message["nonce"], message["force"]
+        request = Request(side=connection.source, leads=leads, nonce=nonce, force=force, **records)
+        with self._lock:
+            reply = self._witness.answer(request, time.monotonic())
+            if reply.record != self._saved:
+                self._file.write(reply.record)
+                self._saved = reply.record
+                self._log.say("record", reply.record)
+        return reply._asdict()
+
+
+class SideServer:
+    """Leads whenever the side has a term, and follows a stream whenever the side accepts one."""
+
+    def __init__(self, settings: Settings, name: str) -> None:
+        self._node = node = Node(settings, name)
+        self._settings, self._side = settings, node.side
+        self._followed: Connection | None = None
+
+    def run(self) -> None:
+        """Serve for ever. Raises OSError if this machine can't mount the folder."""
+        os.environ.setdefault("FUSE_LIBRARY_NAME", "fuse3")  # or mfusepy prefers libfuse 2
+        from nodes.mirror import mount  # it loads libfuse, which the witness does not need
+
+        node, point = self._node, self._settings.mount
+        mount.unmount(point)
+        point.mkdir(parents=True, exist_ok=True)
+        spawn(_serve, self._settings, self._side.name, self._answer)
+        spawn(node.keep_saving)
+        spawn(self._keep_asking)
+        while True:
+            with node.lock:
+                term = node.changed.wait_for(lambda: self._side.term(time.monotonic()))
+            assert term is not None, "the wait has no time-out"
+            with node.role, contextlib.closing(Primary(node, term)) as primary:
+                if self._prepare(term, primary):
+                    spawn(primary.keep_streaming)
+                    with mount.mounted(primary, point):
+                        application.keep_running(node, primary)
+
+    def _prepare(self, term: Term, primary: Primary) -> bool:
+        """Flush what the application will read. Return whether this side is still the primary."""
+        node = self._node
+        try:
+            node.folder.reload()
+            with node.lock:
+                self._side.flushed_for(term, time.monotonic())
+                node.await_saved(primary.lasts)
+        except OSError as error:
+            if primary.lasts():
+                raise
+            node.log.say("term", error)
+        return primary.lasts()
+
+    def _keep_asking(self) -> None:
+        settings, rules = self._settings, self._settings.rules
+        witness = settings.witness, settings.port
+        while True:
+            try:
+                with contextlib.closing(
+                    Connection.open(witness, rules.lease_s, source=self._side.name)
+                ) as line:
+                    while True:
+                        self._ask(line)
+            except BROKEN as error:
+                self._node.log.say("witness", error)
+            self._node.log.say("state", self._status()["text"])
+            time.sleep(rules.heartbeat_s)
+
+    def _ask(self, witness: Connection) -> None:
+        node, asked_s = self._node, time.monotonic()
+        with node.lock:
+            request = self._side.request(asked_s)
+        answer = witness.ask({"op": "request", **request._asdict(), **greeting(self._settings)})
+        reply = Reply(record_of(answer["record"]), answer["nonce"])
+        with node.lock:
+            self._side.hear(request, reply, asked_s=asked_s, now_s=time.monotonic())
+            node.changed.notify_all()
+        node.log.say("witness", "answers")
+        node.log.say("state", self._status()["text"])
+        if reply.nonce == request.nonce:
+            time.sleep(self._settings.rules.heartbeat_s)
+
+    def _answer(self, message: Message, connection: Connection) -> Message:
+        match message["op"]:
+            case "status":
+                return self._status()
+            case "force":
+                return self._force()
+            case "stream" if connection.source == self._settings.peer_of(self._side.name):
+                return self._follow(record_of(message["record"]), connection)
+        return {"refused": "only the peer may send a stream"}
+
+    def _status(self) -> Message:
+        node, side = self._node, self._side
+        with node.lock:
+            now_s = time.monotonic()
+            (state, flaw), term = side.state(now_s), side.term(now_s)
+            copied = term is not None and term.in_sync
+            note = ("" if copied else "its peer is away or resynchronising") if term else flaw
+            return {
+                "state": state,
+                "text": f"{state} ({note})" if note else state,
+                "record": side.wanted.acted,
+                "copy": side.wanted.copy,
+                "current": flaw is None,
+                "position": node.position,
+                "alone_ago_s": now_s - node.alone_s,
+            }
+
+    def _force(self) -> Message:
+        node, side = self._node, self._side
+        with node.lock:
+            if not side.force(time.monotonic()):
+                return {"refused": f"its copy is {Copy.INCONSISTENT}"}
+            node.changed.wait_for(lambda: not side.forced, FORCE_S)
+            side.forced = False
+            if side.term(time.monotonic()) is None:
+                raise TimeoutError  # the witness may still record it, so this is no refusal
+        return self._status()
+
+    def _follow(self, record: Record | None, connection: Connection) -> Message:
+        node, side = self._node, self._side
+        with node.lock:
+            if record is None or (stream := side.accept(record, time.monotonic())) is None:
+                return {"refused": "this side leads, or knows a later generation"}
+            if self._followed is not None:
+                self._followed.shut_down()
+            self._followed = connection
+            node.changed.notify_all()
+        try:
+            with node.role:
+                connection.send(frame({}))
+                Secondary(node, stream, connection).follow()
+        except BROKEN as error:
+            node.log.say("stream", error)
+            raise
+        finally:
+            with node.lock:
+                if side.stream is stream:
+                    side.stream = None
+
+
+def _serve(settings: Settings, name: str, answer: Callable[[Message, Connection], Message]) -> None:
+    expected = greeting(settings)
+
+    def checked(message: Message, connection: Connection) -> Message:
+        if not hmac.compare_digest(str(message.get("secret")).encode(), settings.secret.encode()):
+            return {"refused": "wrong secret"}
+        if message["op"] in ("request", "stream") and message["rules"] != expected["rules"]:
+            return {"refused": "mode, lease_ms and alone_after_ms must be equal on all machines"}
+        return answer(message, connection)
+
+    network.serve(network.listen((name, settings.port)), checked, settings.rules.takeover_s)

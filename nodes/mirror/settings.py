@@ -1,0 +1,102 @@
+"""The file that configures a mirror. All three machines use the same one (docs/mirror.md)."""
+
+import ipaddress
+import tomllib
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from nodes.mirror.term import Mode, Rules
+
+PORT = 7500
+SHORTEST_SECRET = 16
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """A machine's name is its IP address. `data` is on its own disk, and the `application` works in `mount`."""
+
+    sides: tuple[str, ...]
+    witness: str
+    port: int
+    secret: str = field(repr=False)
+    rules: Rules
+    data: Path
+    mount: Path
+    application: tuple[str, ...]
+
+    def peer_of(self, side: str) -> str:
+        """Return the other side."""
+        return self.sides[side == self.sides[0]]
+
+
+def _is_address(value: Any) -> bool:
+    try:
+        return isinstance(value, str) and str(ipaddress.ip_address(value)) == value
+    except ValueError:
+        return False
+
+
+def _is_path(value: Any) -> bool:
+    return isinstance(value, str) and value.startswith("/")
+
+
+def _between(low: int, high: int) -> tuple[str, Callable[[Any], bool]]:
+    return f"a whole number from {low} to {high}", lambda value: type(value) is int and low <= value <= high
+
+
+_FIELDS: dict[str, tuple[str, Callable[[Any], bool]]] = {
+    "sides": (
+        "a list of two IP addresses",
+        lambda value: isinstance(value, list) and len(value) == 2 and all(map(_is_address, value)),
+    ),
+    "witness": ("an IP address", _is_address),
+    "port": _between(1, 65535),
+    "secret": (
+        f"a text of at least {SHORTEST_SECRET} characters",
+        lambda value: isinstance(value, str) and len(value) >= SHORTEST_SECRET,
+    ),
+    "mode": (f"one of {', '.join(Mode)}", lambda value: value in tuple(Mode)),
+    "lease_ms": _between(100, 600_000),
+    "alone_after_ms": _between(0, 600_000),
+    "data": ("an absolute path", _is_path),
+    "mount": ("an absolute path", _is_path),
+    "application": (
+        "a list of a program and its arguments",
+        lambda value: (
+            bool(value) and isinstance(value, list) and all(isinstance(each, str) for each in value)
+        ),
+    ),
+}
+_DEFAULTS = {
+    "port": PORT,
+    "mode": Rules().mode,
+    "lease_ms": round(Rules().lease_s * 1000),
+    "alone_after_ms": 0,
+}
+
+
+def read(path: Path) -> Settings:
+    """Read a TOML file. Raises OSError, or ValueError with the field and what it allows."""
+    given: dict[str, Any] = _DEFAULTS | tomllib.loads(path.read_text("utf-8"))
+    if unknown := [name for name in given if name not in _FIELDS]:
+        raise ValueError(f"unknown field {unknown[0]!r} (known: {', '.join(_FIELDS)})")
+    for name, (allowed, fits) in _FIELDS.items():
+        if not fits(given.get(name)):
+            raise ValueError(f"{name} must be {allowed}")
+    if len({*given["sides"], given["witness"]}) != 3:
+        raise ValueError("sides and witness must be three different addresses")
+    data, mount = Path(given["data"]).resolve(), Path(given["mount"])
+    if data.is_relative_to(mount) or mount.is_relative_to(data):
+        raise ValueError("data and mount must not contain each other")
+    return Settings(
+        sides=tuple(given["sides"]),
+        witness=given["witness"],
+        port=given["port"],
+        secret=given["secret"],
+        rules=Rules(Mode(given["mode"]), given["lease_ms"] / 1000, given["alone_after_ms"] / 1000 or None),
+        data=data,
+        mount=mount,
+        application=tuple(given["application"]),
+    )

@@ -1,0 +1,192 @@
+"""The role of one side: when it leads, follows, takes over or waits. This module does no I/O.
+
+The caller passes the time and the witness's replies. It keeps the disk equal to `wanted`, and reports each flush
+of that state with `saved`. Whatever must be on disk first waits for that report.
+
+Two primaries never overlap. A primary holds a lease from the witness or from its peer. The peer takes over only
+when both have heard nothing of the primary for longer than a lease.
+"""
+
+import enum
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from nodes.mirror.term import Mode, Rules, Term
+from nodes.mirror.witness import Record, Reply, Request
+
+
+class Copy(enum.StrEnum):
+    """What the files of a side are worth."""
+
+    WHOLE = "whole"
+    """They have every flush that this side has confirmed."""
+    STALE = "stale"
+    """A power cut may have taken what this side confirmed from memory."""
+    BLANK = "blank"
+    """They have never been a copy."""
+    INCONSISTENT = "inconsistent"
+    """Repairs have begun, or a flush has failed. No application may ever run on them."""
+
+
+class Saved(NamedTuple):
+    """A side's state on its disk. A `volatile` side confirms from memory, so a power cut makes it stale."""
+
+    copy: Copy = Copy.BLANK
+    acted: Record | None = None
+    volatile: bool = False
+
+    def after_power_cut(self) -> "Saved":
+        """Return what this state means once the page cache is lost."""
+        return self._replace(copy=Copy.STALE) if self.volatile and self.copy is Copy.WHOLE else self
+
+
+class State(enum.StrEnum):
+    """What a side does."""
+
+    PRIMARY = "primary"
+    ALONE = "alone"
+    SECONDARY = "secondary"
+    RESYNCHRONISING = "resynchronising"
+    WAITING = "waiting"
+
+
+@dataclass(eq=False)
+class Stream:
+    """One connection from a primary. It is `marked` once this side has flushed all repairs."""
+
+    generation: int
+    marked: bool = False
+
+
+class Side:
+    """One of the two sides, from the start of its process. It has a `term` or a `stream`, or it waits."""
+
+    def __init__(self, name: str, rules: Rules, saved: Saved, now_s: float) -> None:
+        self.name = name
+        self.wanted = saved
+        self.durable: Saved | None = None  # the state may have come from the page cache
+        self.stream: Stream | None = None
+        self.forced = False
+        self._rules = rules
+        self._term: Term | None = None
+        self._reply = Reply(None, "")
+        self._promised_s = now_s + rules.takeover_s  # an earlier process may just have renewed a lease
+        self._alone: Record | None = None
+        """The record that lets this primary go on alone, until it is saved."""
+
+    def term(self, now_s: float) -> Term | None:
+        """Return the current term, if this side leads."""
+        return self._term if self._term and self._term.lasts(now_s) else None
+
+    def request(self, now_s: float) -> Request:
+        """Return the next request for the witness. Only the reply to the latest request may reach `hear`."""
+        known, term = self._reply.record, self.term(now_s)
+        proposal = None
+        if term is None and self._may_lead(known, now_s):
+            last = known or self.wanted.acted or Record(0, 0, self.name, False)
+            in_sync = last.in_sync and not self.forced
+            proposal = Record(last.version + 1, last.generation + 1, self.name, in_sync)
+        elif term and known and self._alone is None:
+            if term.wants_to_be_alone(now_s):
+                proposal = known._replace(version=known.version + 1, in_sync=False)
+            elif term.in_sync and not known.in_sync:
+                proposal = known._replace(version=known.version + 1, in_sync=True)
+        acted, nonce = self.wanted.acted, self._reply.nonce
+        return Request(self.name, term is not None, acted, nonce, known, proposal, self.forced)
+
+    def hear(self, request: Request, reply: Reply, *, asked_s: float, now_s: float) -> None:
+        """Take the witness's reply to a request that was sent at `asked_s`."""
+        self._reply = reply
+        if (record := reply.record) is None:
+            return
+        if self.stream and self.stream.generation < record.generation:
+            self.stream = None
+        granted = record == request.proposal
+        if term := self.term(now_s):
+            if (record.generation, record.primary) != (term.generation, self.name):
+                term.end()
+                return
+            term.renew(asked_s, now_s)
+            if granted:
+                self.wanted = self.wanted._replace(acted=record)
+                self._alone = None if record.in_sync else record
+        elif granted and not request.leads and self._may_lead(request.expected, now_s):
+            self._term = Term(self._rules, record.generation, asked_s=asked_s)
+            self.wanted, self.forced, self._alone = self.wanted._replace(acted=record), False, None
+
+    def force(self, now_s: float) -> bool:
+        """Lead on an operator's word, even as a stale or blank side. Return False for an inconsistent one."""
+        if self.wanted.copy is Copy.INCONSISTENT:
+            return False
+        self.forced, self.stream = self.term(now_s) is None, None
+        return True
+
+    def saved(self, state: Saved) -> None:
+        """Note that a state is on the disk."""
+        self.durable = state
+        if self._term and self._alone and state.acted == self._alone:
+            self._term.go_alone()
+            self._alone = None
+
+    def flushed_for(self, term: Term, now_s: float) -> None:
+        """Note that a new primary has flushed all its files. It may serve once that is saved."""
+        if term.lasts(now_s):
+            self.wanted = self.wanted._replace(copy=Copy.WHOLE, volatile=False)
+
+    def flush_failed(self) -> None:
+        """Give up every role. The page cache may now show what the disk lacks."""
+        self.wanted, self.stream, self.forced = self.wanted._replace(copy=Copy.INCONSISTENT), None, False
+        if self._term:
+            self._term.end()
+
+    def accept(self, record: Record, now_s: float) -> Stream | None:
+        """Begin to follow the primary of a record, unless this side knows better."""
+        known = self._reply.record or self.wanted.acted
+        if self.term(now_s) or self.forced or (known and record.generation < known.generation):
+            return None
+        self.wanted, self.stream = self.wanted._replace(acted=record), Stream(record.generation)
+        return self.stream
+
+    def promise(self, now_s: float) -> None:
+        """Note a heartbeat of the stream. Its answer renews the primary's lease."""
+        self._promised_s = now_s + self._rules.takeover_s
+
+    def begin_repairs(self) -> None:
+        """Give up the copy. No file may change until that is saved."""
+        self.wanted = self.wanted._replace(copy=Copy.INCONSISTENT)
+
+    def end_repairs(self) -> None:
+        """Note that all files are flushed, up to the marker. It may be confirmed once that is saved."""
+        assert self.stream is not None, "the marker came in a stream"
+        self.stream.marked = True
+        self.wanted = self.wanted._replace(
+            copy=Copy.WHOLE, volatile=self._rules.mode is Mode.SEMI_SYNC_MEMORY
+        )
+
+    def flaw(self, record: Record | None) -> str | None:
+        """Return why this side may lack an acknowledged flush, according to a record, or None."""
+        if self.wanted.copy is not Copy.WHOLE:
+            return f"its copy is {self.wanted.copy}"
+        if record is None:
+            return "it has no record from the witness"
+        if record.primary != self.name and not record.in_sync:
+            return f"it is stale, because {record.primary} may have gone on alone"
+        return None
+
+    def state(self, now_s: float) -> tuple[State, str | None]:
+        """Return what this side does, and why it could not take over."""
+        flaw = self.flaw(self._reply.record)
+        if term := self.term(now_s):
+            return State.ALONE if term.alone else State.PRIMARY, flaw
+        if self.stream:
+            return State.SECONDARY if self.stream.marked else State.RESYNCHRONISING, flaw
+        return State.WAITING, flaw
+
+    def _may_lead(self, record: Record | None, now_s: float) -> bool:
+        if self.forced:
+            return True
+        if record is None or self.stream or self.flaw(record):
+            return False
+        acted = self.wanted.acted
+        led_last = acted is not None and (acted.generation, acted.primary) == (record.generation, self.name)
+        return (led_last and record.primary == self.name) or now_s >= self._promised_s

@@ -1,0 +1,131 @@
+"""When a flush may return, during one generation of a primary. This module does no I/O.
+
+Each change has a *position* in the stream. After a break the primary sends repairs, and then a *marker*. The peer
+confirms the marker once it has flushed everything. Only from then on do its confirmations count.
+"""
+
+import enum
+import math
+from typing import NamedTuple
+
+
+class Mode(enum.StrEnum):
+    """Where a change must be, beside the primary's own disk, when its flush returns."""
+
+    SYNC = "sync"
+    """On the secondary's disk."""
+    SEMI_SYNC_MEMORY = "semi_sync_memory"
+    """In the secondary's page cache."""
+    ASYNC = "async"
+    """Nowhere."""
+
+
+class Rules(NamedTuple):
+    """The settings on which all three machines must agree.
+
+    A primary goes on alone once a flush has waited for `alone_after_s`. None means never.
+    """
+
+    mode: Mode = Mode.SYNC
+    lease_s: float = 0.8
+    alone_after_s: float | None = None
+
+    @property
+    def heartbeat_s(self) -> float:
+        """The time between two signs of life."""
+        return self.lease_s / 8
+
+    @property
+    def takeover_s(self) -> float:
+        """The silence after which a side may take over. The margin lets the old primary kill its application."""
+        return 1.5 * self.lease_s
+
+
+class Term:
+    """One generation of a primary. It ends for good when its lease runs out."""
+
+    def __init__(self, rules: Rules, generation: int, *, asked_s: float) -> None:
+        self.generation = generation
+        self.alone = False
+        self._rules = rules
+        self._lease_s = asked_s + rules.lease_s
+        self._waiting: dict[int, float] = {}
+        """When each open flush began, by its position."""
+        self._copied: float = -1
+        """No flush up to this position waits for the peer."""
+        self._confirmed = -1
+        self._goal: int | None = None
+        """The marker is due when the peer has confirmed this position. None until the repairs are sent."""
+        self._marker: int | None = None
+
+    def lasts(self, now_s: float) -> bool:
+        """Return whether this side is still the primary."""
+        if now_s >= self._lease_s:
+            self.end()
+        return now_s < self._lease_s
+
+    def renew(self, asked_s: float, now_s: float) -> None:
+        """Note that the witness or the peer has answered a heartbeat that was sent at `asked_s`."""
+        if self.lasts(now_s):
+            self._lease_s = max(self._lease_s, asked_s + self._rules.lease_s)
+
+    def end(self) -> None:
+        """Step down."""
+        self._lease_s = -math.inf
+
+    def begin_flush(self, position: int, now_s: float) -> None:
+        """Note a flush."""
+        self._waiting[position] = now_s
+
+    def end_flush(self, position: int, now_s: float) -> bool:
+        """Return whether a flush may return now, provided that the own disk has it."""
+        if self.lasts(now_s) and (self.alone or position <= self._copied):
+            del self._waiting[position]
+            return True
+        return False
+
+    def wants_to_be_alone(self, now_s: float) -> bool:
+        """Return whether a flush has waited too long.
+
+        In `async`, a new primary must first record that its peer may hold another history, or repair that peer.
+        """
+        limit_s = 0.0 if self._rules.mode is Mode.ASYNC else self._rules.alone_after_s
+        if self.alone or limit_s is None:
+            return False
+        return any(at > self._copied and now_s >= since_s + limit_s for at, since_s in self._waiting.items())
+
+    def go_alone(self) -> None:
+        """Stop waiting for the peer. The witness has recorded that. Only a new marker ends this state."""
+        self.alone, self._marker = True, None
+        if self._goal is not None:
+            self._goal = max(self._goal, *self._waiting, 0)
+        if self._rules.mode is Mode.ASYNC:
+            self._copied = math.inf
+
+    def repaired(self, position: int) -> None:
+        """Note that the last repair is in the stream."""
+        self._goal = position
+
+    @property
+    def wants_marker(self) -> bool:
+        """Whether the peer has nearly caught up, so that flushes can wait for it again."""
+        return self._marker is None and self._goal is not None and self._confirmed >= self._goal
+
+    def mark(self, position: int) -> None:
+        """Note that the marker is in the stream."""
+        self.alone, self._marker = False, position
+
+    def confirm(self, position: int) -> None:
+        """Note that the peer has all changes up to a position, as the mode demands."""
+        self._confirmed = max(self._confirmed, position)
+        if self.in_sync:
+            self._copied = math.inf if self._rules.mode is Mode.ASYNC else self._confirmed
+
+    @property
+    def in_sync(self) -> bool:
+        """Whether the peer has confirmed the marker, and the stream has not broken since."""
+        return self._marker is not None and self._confirmed >= self._marker
+
+    def disconnect(self) -> None:
+        """Note that the stream broke."""
+        self._confirmed, self._goal, self._marker = -1, None, None

@@ -1,0 +1,1 @@
+"""The file mirror as a system under test, with the applications that run on it (docs/mirror.md)."""

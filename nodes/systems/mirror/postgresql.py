@@ -1,0 +1,90 @@
+"""An unmodified PostgreSQL as an application of the mirror. It has no standby, and knows of none."""
+
+import secrets
+
+import psycopg
+
+from harness.api import Inspection, Machine, NodeError
+from nodes.systems.postgresql.client import CREATE_TABLE, TABLE, PostgresClient
+from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, packaged_program
+from nodes.systems.releases import Build
+from nodes.systems.servers import output_of
+from nodes.systems.sql.account import COMMAND_S, ServiceAccount
+from nodes.systems.sql.connections import AdminPool
+
+_SMALL = ("shared_buffers=32MB", "min_wal_size=4MB", "max_wal_size=32MB", "unix_socket_directories=")
+_DAMAGED = 2
+"""pg_amcheck's exit status when it has found damage."""
+
+
+class Postgres:
+    """Keeps its cluster in `pg` below the mirrored folder."""
+
+    def __init__(self, port: int) -> None:
+        self._port, self._password = port, secrets.token_hex(16)
+        self._accounts: dict[str, ServiceAccount] = {}
+        self._programs: dict[str, str] = {}
+
+    async def home(self, machine: Machine) -> str:
+        """Find the programs, and return the folder of the user `postgres`."""
+        if machine.name not in self._programs:
+            server = await Build("postgresql", {}).program(
+                machine, await packaged_program(machine, "postgres")
+            )
+            self._programs[machine.name] = server.rpartition("/")[0]
+        account = self._accounts.setdefault(machine.name, ServiceAccount(machine, "postgres", {}))
+        await account.make_home()
+        return account.home
+
+    async def initialise(self, machine: Machine, folder: str) -> None:
+        """Create the cluster with the clients' table."""
+        account, programs = self._accounts[machine.name], self._programs[machine.name]
+        options = (f"--{option}" for option in (*INITDB_OPTIONS, "no-sync", "auth=reject"))
+        await account.run(f"{programs}/initdb", *options, "pg")
+        await account.write("pg/pg_hba.conf", "\n".join(HBA))
+        statements = (
+            CREATE_TABLE.format(table=TABLE),
+            "CREATE EXTENSION amcheck",
+            f"ALTER ROLE postgres PASSWORD '{self._password}'",
+            # Clients that gave up would otherwise queue behind a waiting commit until no connection is left.
+            "ALTER ROLE postgres SET lock_timeout = '3s'",
+        )
+        single = ("--single", "-F", "-D", "pg", "--exit_on_error=on", "postgres")
+        await account.run(f"{programs}/postgres", *single, stdin="\n".join(statements))
+        await output_of(machine, "mv", f"{account.home}/pg", folder)
+
+    def command(self, machine: Machine, folder: str) -> list[str]:
+        """Return the command of the server.
+
+        The server is process 1 of its namespace, so it takes a `postmaster.pid` from any machine for its own.
+        """
+        options = (
+            f"--{each}" for each in (*_SMALL, f"listen_addresses={machine.address}", f"port={self._port}")
+        )
+        server = f"{self._programs[machine.name]}/postgres"
+        return self._accounts[machine.name].command(server, "-D", f"{folder}/pg", *options)
+
+    def client(self, machine: Machine) -> PostgresClient:
+        """Return a client."""
+        return PostgresClient(f"{self._address(machine)} password={self._password}", node=machine.name)
+
+    async def version(self, machine: Machine) -> str:
+        """Ask the running server for its version."""
+        admin = AdminPool(machine.name, lambda: self.client(machine), psycopg.Error)
+        try:
+            return str(await admin.value("SELECT split_part(current_setting('server_version'), ' ', 1)"))
+        finally:
+            await admin.close()
+
+    async def inspect(self, machine: Machine, folder: str) -> Inspection:
+        """Check all tables and indexes with `pg_amcheck`."""
+        argv = (f"{self._programs[machine.name]}/pg_amcheck", "--heapallindexed", self._address(machine))
+        done = await machine.run(argv, timeout_s=COMMAND_S, env={"PGPASSWORD": self._password})
+        lines = (done.stdout + done.stderr).decode(errors="replace").splitlines()
+        if done.returncode not in (0, _DAMAGED):
+            raise NodeError(f"{machine.name}: pg_amcheck failed: {' '.join(lines[:2])}")
+        return Inspection(by="pg_amcheck", damage=tuple(lines) if done.returncode else ())
+
+    def _address(self, machine: Machine) -> str:
+        options = "sslmode=disable gssencmode=disable connect_timeout=3"
+        return f"hostaddr={machine.address} port={self._port} dbname=postgres user=postgres {options}"

@@ -1,0 +1,284 @@
+"""Starts the mirror on two sides and a witness, asks for their states, and acts as their operator."""
+
+import asyncio
+import importlib.util
+import json
+import secrets
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+from msgspec import Meta
+from msgspec.structs import replace
+
+from harness.api import (
+    Cluster,
+    Contract,
+    Failover,
+    Inspection,
+    Machine,
+    Mode,
+    NodeError,
+    NodeStatus,
+    OperationFailed,
+    Reply,
+    Role,
+    SettingError,
+    SystemConfig,
+    Timer,
+    contract_for,
+)
+from nodes.loading import OWN_CODE
+from nodes.mirror import settings, term
+from nodes.mirror.application import CONFINED
+from nodes.mirror.side import Copy, State
+from nodes.mirror.witness import Record
+from nodes.planted import mirror as planted
+from nodes.planted import variant
+from nodes.reference.client import UnknownError
+from nodes.systems import own_code
+from nodes.systems.kept_connections import KeptConnections
+from nodes.systems.mirror.application import Application
+from nodes.systems.servers import MemberClient, RoamingClient, output_of, until
+from nodes.systems.sql.settings import require_users
+from nodes.systems.sqlite import application as sqlite
+
+ANSWER_S = 1.0
+FORCE_S = 10.0
+OPEN_S = 60.0
+"""How long an application may take to recover on the secondary's files."""
+
+_FILE = "/dev/shm/mirror.toml"  # noqa: S108 - each machine has its own, and a full disk does not affect it
+_ROLES = {
+    State.PRIMARY: Role.PRIMARY,
+    State.ALONE: Role.PRIMARY,
+    State.SECONDARY: Role.REPLICA,
+    State.RESYNCHRONISING: Role.REPLICA,
+    State.WAITING: Role.UNKNOWN,
+    "witness": Role.WITNESS,
+}
+
+
+class _Options(sqlite.SqliteOptions, frozen=True):
+    application: Annotated[Literal["sqlite", "postgresql"], Meta(description="what runs on the mirror")] = (
+        "sqlite"
+    )
+    lease_ms: Annotated[int, Meta(ge=100, le=600_000, description="how long a primary goes on unheard")] = (
+        round(term.Rules().lease_s * 1000)
+    )
+    alone_after_ms: Annotated[
+        int,
+        Meta(
+            ge=0, le=600_000, description="how long a flush waits before the primary goes alone; 0 is never"
+        ),
+    ] = 0
+    bug: Annotated[str, Meta(description="the name of a planted bug")] | None = None
+
+
+class MirrorSystem:
+    """The file mirror under SQLite or PostgreSQL. The last of its three nodes is the witness."""
+
+    planted_bugs = planted.BUGS
+    unsafe_settings = ()
+
+    def __init__(self, config: SystemConfig) -> None:
+        self._options = options = _Options.read(config.settings)
+        _check(options, config)
+        self.name = "mirror" + (f" with the planted bug {options.bug}" if options.bug else "")
+        self._mode, self._sides, self._witness = config.mode, config.nodes[:2], config.nodes[2]
+        server = sqlite.PORT if options.application == "sqlite" else 5432
+        self.ports = options.chosen_ports(mirror=settings.PORT, application=server)
+        lease = Timer("lease_ms", options.lease_ms / 1000, 0.001)
+        takeover = Timer("1.5 times lease_ms", round(term.Rules(lease_s=lease.seconds).takeover_s, 3))
+        alone = Timer("alone_after_ms", options.alone_after_ms / 1000, 0.001)
+        self.timers = (lease, takeover, alone) if alone.seconds else (lease, takeover)
+        self._connections = KeptConnections()
+        self._folders: dict[str, str] = {}
+        """Where the application finds its data on each side."""
+
+    def contract(self) -> Contract:
+        """Promise the mode's copies. The mirror, not the application, stops a former primary."""
+        degrades = self._options.alone_after_ms > 0
+        contract = contract_for(self._mode, self._sides, degrades=degrades, failover=Failover.WITNESS)
+        return replace(contract, supervised=True, repairs_in_place=True)
+
+    async def setup(self, cluster: Cluster) -> None:
+        """Install the mirror where necessary."""
+        self._machines, self._secret = cluster.machines, secrets.token_hex(16)
+        bug, port = self._options.bug, self.ports["application"]
+        self._code = variant.code_of(bug) if bug else OWN_CODE
+        self._application: Application = sqlite.Sqlite(self._options, port, self._code)
+        if self._options.application == "postgresql":
+            from nodes.systems.mirror.postgresql import Postgres  # only this needs a driver
+
+            require_users("postgresql", cluster)
+            self._application = Postgres(port)
+        await own_code.install(cluster, self._code, sqlite.FILES, {"mfusepy.py": _source_of("mfusepy")})
+
+    async def start(self, machine: Machine) -> None:
+        """Write the mirror's file, and start its process."""
+        home = machine.directory if machine.name == self._witness else await self._application.home(machine)
+        mount = self._folders[machine.name] = f"{home}/mount"
+        fields = {
+            "sides": [self._machines[side].address for side in self._sides],
+            "witness": self._machines[self._witness].address,
+            "port": self.ports["mirror"],
+            "secret": self._secret,
+            "mode": self._mode,
+            "lease_ms": self._options.lease_ms,
+            "alone_after_ms": self._options.alone_after_ms,
+            "data": f"{machine.directory}/mirror",
+            "mount": mount,
+            "application": ["true"]
+            if machine.name == self._witness
+            else self._application.command(machine, mount),
+        }
+        text = "".join(
+            f"{name} = {json.dumps(value, ensure_ascii=False)}\n" for name, value in fields.items()
+        )
+        await output_of(machine, "sh", "-c", 'umask 077 && cat > "$0"', _FILE, stdin=text.encode())
+        argv, env = own_code.command(machine, self._code, "nodes.mirror")
+        await machine.start("mirror", [*argv, _FILE, "serve", machine.address], env=env)
+
+    async def form(self) -> None:
+        """Force the first side, and wait until the witness knows that the second is in sync."""
+        first, second = self._sides
+        for node in self._machines:
+            await until(f"{node} to start", lambda node=node: self._ask(node), timeout_s=None)  # type: ignore[misc]
+        await self.promote(first, force=True)
+
+        async def in_sync() -> bool:
+            return bool((await self._ask(second))["current"])
+
+        await until("the first resynchronisation", in_sync, timeout_s=None)
+
+    async def status(self, node: str) -> NodeStatus:
+        """Return a node's role. Offsets count the changes of one generation."""
+        answer = await self._ask(node)
+        state, position = answer["state"], answer.get("position")
+        return NodeStatus(
+            role=_ROLES[state],
+            epoch=Record(*answer["record"]).generation if answer["record"] else 0,
+            applied=position,
+            degraded=state == State.ALONE and self._mode is not Mode.ASYNC,
+            counts=answer["current"],
+            joining=(node,) if state == State.RESYNCHRONISING else (),
+            note=answer["text"],
+        )
+
+    async def promote(self, node: str, *, force: bool = False) -> None:
+        """Force a side. A blank one first gets the application's first data."""
+        if not force or node == self._witness:
+            raise OperationFailed("a side takes over by itself if it may, and otherwise only by force")
+        machine = self._machines[node]
+        if (await self._ask(node))["copy"] == Copy.BLANK:
+            await self._application.initialise(machine, _files(machine))
+        if reason := (await self._ask(node, "force", FORCE_S)).get("refused"):
+            raise OperationFailed(f"{node} refuses: {reason}")
+
+    async def compare(self, one: str, other: str) -> int | None:
+        """Prefer the later generation, and within it the primary. Nothing says what an inconsistent side holds."""
+        ranks = []
+        for node in (one, other):
+            answer = await self._ask(node)
+            if answer["copy"] == Copy.INCONSISTENT:
+                return None
+            record = Record(*answer["record"]) if answer["record"] and answer["copy"] != Copy.BLANK else None
+            ranks.append(
+                (record.generation, record.primary == self._machines[node].address) if record else (0, False)
+            )
+        return (ranks[0] > ranks[1]) - (ranks[0] < ranks[1])
+
+    async def open_copy(self, node: str) -> None:
+        """Start the application on a copy of the secondary's files, as they were between two changes."""
+        machine = self._machines[node]
+        copy = self._folders[node] = f"{await self._application.home(machine)}/copy"
+
+        async def copy_at_rest() -> bool:
+            await output_of(machine, "rm", "-rf", copy)
+            before = (await self._ask(node))["position"]
+            await output_of(machine, "cp", "--archive", _files(machine), copy)
+            return before is not None and before == (await self._ask(node))["position"]
+
+        await until(f"a pause in the changes on {node}", copy_at_rest)
+        await machine.start("application", [*CONFINED, *self._application.command(machine, copy)])
+        await until(
+            f"the application on {node}", lambda: self._application.version(machine), timeout_s=OPEN_S
+        )
+
+    async def inspect(self, node: str) -> Inspection:
+        """Let the application check its files."""
+        return await self._application.inspect(self._machines[node], self._folders[node])
+
+    async def version(self, node: str) -> str:
+        """Name the application and its version."""
+        return f"under {self._options.application} {await self._application.version(self._machines[node])}"
+
+    def client(self, *, process: int, node: str | None = None) -> MemberClient:
+        """Return a client of the application. Without a node, it tries the sides in turn."""
+        if node is not None:
+            return self._application.client(self._machines[node])
+        roaming = RoamingClient(
+            self._application.client, [self._machines[side] for side in self._sides], process
+        )
+        return _CountingClient(roaming, self._ask) if self._options.alone_after_ms else roaming
+
+    async def disconnect(self) -> None:
+        """Close the connections to the mirror."""
+        self._connections.close()
+
+    async def _ask(self, node: str, op: str = "status", timeout_s: float = ANSWER_S) -> dict[str, Any]:
+        address = self._machines[node].address, self.ports["mirror"]
+        try:
+            return await self._connections.ask(
+                address, {"op": op, "secret": self._secret}, timeout_s=timeout_s
+            )
+        except (OSError, UnknownError) as error:
+            raise NodeError(f"{node}: {op}: {str(error) or 'no answer'}") from error
+
+
+class _CountingClient:
+    """Marks a write as degraded unless its side says that no flush has returned alone since the call.
+
+    The application can't tell. A side goes alone only after the witness has recorded that.
+    """
+
+    def __init__(self, client: MemberClient, status: Callable[[str], Awaitable[dict[str, Any]]]) -> None:
+        self._client, self._status = client, status
+        self.get, self.close = client.get, client.close
+
+    async def append(self, key: str, element: int) -> Reply:
+        called_s = time.monotonic()
+        reply = await self._client.append(key, element)
+        try:
+            async with asyncio.timeout(sqlite.CONNECT_S):
+                ago_s = (await self._status(str(reply.node)))["alone_ago_s"]
+        except (NodeError, TimeoutError):
+            ago_s = 0.0
+        return replace(reply, degraded=ago_s <= time.monotonic() - called_s)
+
+
+def _files(machine: Machine) -> str:
+    return f"{machine.directory}/mirror/files"
+
+
+def _source_of(module: str) -> bytes:
+    """Return a module's text without importing it."""
+    spec = importlib.util.find_spec(module)
+    assert spec is not None and spec.origin is not None, "Acked depends on it"
+    return Path(spec.origin).read_bytes()
+
+
+def _check(options: _Options, config: SystemConfig) -> None:
+    if config.mode.value not in tuple(term.Mode):
+        raise SettingError("mode", f"the mirror has no mode {config.mode}", tuple(term.Mode))
+    if len(config.nodes) != 3:
+        raise SettingError("nodes", "the mirror has three nodes: two sides and a witness", ("3",))
+    if config.mode is Mode.ASYNC and options.alone_after_ms:
+        raise SettingError("alone_after_ms", "async never waits for the peer")
+    if options.bug is not None and options.bug not in planted.BUGS:
+        raise SettingError("bug", f"{options.bug!r} is no planted bug of the mirror", tuple(planted.BUGS))
+    for name in ("journal", "synchronous"):
+        if name in config.settings and options.application != "sqlite":
+            raise SettingError(name, f"{name} is a setting of SQLite, not of {options.application}")

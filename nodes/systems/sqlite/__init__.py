@@ -1,0 +1,1 @@
+"""SQLite behind a small server: alone on one machine, or as an application of the file mirror."""

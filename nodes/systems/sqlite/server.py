@@ -1,0 +1,78 @@
+"""Serves the lists in the SQLite database of the working folder. It knows nothing of replication.
+
+    python -m nodes.systems.sqlite.server serve ADDRESS PORT JOURNAL SYNCHRONOUS
+    python -m nodes.systems.sqlite.server check
+
+`check` prints what `integrity_check` finds. The server exits after any error of a write, so that only SQLite's
+recovery decides about that write.
+"""
+
+import contextlib
+import os
+import sqlite3
+import sys
+import threading
+from pathlib import Path
+
+from nodes.mirror import network
+from nodes.mirror.network import Connection, Message
+
+FILE = "acked.db"
+BUSY_S = 3.0
+IDLE_S = 600.0
+
+_SCHEMA = "CREATE TABLE IF NOT EXISTS elements (list, place, element, PRIMARY KEY (list, place))"
+_APPEND = "INSERT INTO elements SELECT :key, count(*), :element FROM elements WHERE list = :key"
+_READ = "SELECT element FROM elements WHERE list = ? ORDER BY place"
+
+
+class Lists:
+    """One connection to the database, which requests use in turn."""
+
+    def __init__(self, journal: str, synchronous: str) -> None:
+        self._lock = threading.Lock()
+        self._database = sqlite3.connect(FILE, isolation_level=None, check_same_thread=False)
+        self._database.executescript(
+            f"PRAGMA synchronous = {synchronous}; PRAGMA journal_mode = {journal}; {_SCHEMA}"
+        )
+        # A killed server may have left a commit that it never flushed. Flush it before a read can show it.
+        for path in (*Path().glob(f"{FILE}-wal"), Path()):
+            file = os.open(path, os.O_RDONLY)
+            os.fsync(file)
+            os.close(file)
+
+    def answer(self, request: Message, connection: Connection) -> Message:
+        """Carry out `append` or `read`."""
+        if not self._lock.acquire(timeout=BUSY_S):
+            return {"refused": "the database is busy"}
+        try:
+            if request["op"] == "append":
+                self._database.execute(_APPEND, request)
+                return {}
+            lists = [[row[0] for row in self._database.execute(_READ, [key])] for key in request["keys"]]
+        except sqlite3.Error as error:
+            sys.stderr.write(f"{request['op']} failed: {error}\n")
+            os._exit(1)
+        finally:
+            self._lock.release()
+        return {"lists": lists, "version": sqlite3.sqlite_version}
+
+
+def damage() -> list[str]:
+    """Return what `integrity_check` finds."""
+    with contextlib.closing(sqlite3.connect(f"file:{FILE}?mode=rw", uri=True)) as database:
+        try:
+            return [line for (line,) in database.execute("PRAGMA integrity_check") if line != "ok"]
+        except sqlite3.DatabaseError as error:
+            if error.sqlite_errorcode & 0xFF not in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
+                raise
+            return [str(error)]
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == "check":
+        sys.stdout.write("\n".join(damage()))
+    else:
+        address, port, *pragmas = sys.argv[2:]
+        answer = Lists(*pragmas).answer
+        network.serve(network.listen((address, int(port))), answer, IDLE_S)

@@ -1,0 +1,67 @@
+"""SQLite on one machine, without any replication (docs/mirror.md)."""
+
+from harness.api import (
+    Cluster,
+    Contract,
+    Inspection,
+    Machine,
+    Mode,
+    NodeStatus,
+    Role,
+    SettingError,
+    SystemConfig,
+    contract_for,
+)
+from nodes.loading import OWN_CODE
+from nodes.systems import own_code
+from nodes.systems.servers import asking, require_mode
+from nodes.systems.sqlite.application import FILES, PORT, Sqlite, SqliteClient, SqliteOptions
+
+
+class SqliteSystem:
+    """One SQLite database behind a small server."""
+
+    name = "sqlite"
+    unsafe_settings = ()
+
+    def __init__(self, config: SystemConfig) -> None:
+        options = SqliteOptions.read(config.settings)
+        require_mode(config, Mode.ASYNC, self.name)
+        if len(config.nodes) != 1:
+            raise SettingError("nodes", f"sqlite has one node, not {len(config.nodes)}", ("1",))
+        self.ports = options.chosen_ports(server=PORT)
+        self._nodes, self._sqlite = config.nodes, Sqlite(options, self.ports["server"])
+
+    def contract(self) -> Contract:
+        """Promise the node's own disk."""
+        return contract_for(Mode.ASYNC, self._nodes)
+
+    async def setup(self, cluster: Cluster) -> None:
+        """Install the server where necessary."""
+        self._machine = cluster.machines[self._nodes[0]]
+        await own_code.install(cluster, OWN_CODE, FILES)
+
+    async def start(self, machine: Machine) -> None:
+        """Start the server."""
+        await machine.start("sqlite", self._sqlite.command(machine, machine.directory))
+
+    async def form(self) -> None:
+        """Do nothing: one node is a cluster."""
+
+    async def status(self, node: str) -> NodeStatus:
+        """Return the primary's role if the server answers."""
+        async with asking(node):
+            await self.version(node)
+        return NodeStatus(role=Role.PRIMARY)
+
+    async def version(self, node: str) -> str:
+        """Ask the server for its version of SQLite."""
+        return await self._sqlite.version(self._machine)
+
+    async def inspect(self, node: str) -> Inspection:
+        """Run `integrity_check`."""
+        return await self._sqlite.inspect(self._machine, self._machine.directory)
+
+    def client(self, *, process: int, node: str | None = None) -> SqliteClient:
+        """Return a client of the only node."""
+        return self._sqlite.client(self._machine)

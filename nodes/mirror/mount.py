@@ -10,6 +10,7 @@ import errno
 import os
 import stat
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NoReturn
@@ -22,6 +23,7 @@ from nodes.mirror.primary import Primary
 
 _DETACH = 2  # MNT_DETACH
 _NOREPLACE = 1  # RENAME_NOREPLACE, which the kernel has checked already
+_UTIME_NOW, _UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
 _END_S = 5.0
 _STATUS = ("st_mode", "st_ino", "st_nlink", "st_uid", "st_gid", "st_size", "st_blocks")
 _SPACE = ("f_bsize", "f_frsize", "f_blocks", "f_bfree", "f_bavail", "f_files", "f_ffree", "f_namemax")
@@ -119,15 +121,14 @@ class Calls:
         self._change("chown", path, uid, gid)
 
     def utimens(self, path: str, times: tuple[int, int]) -> None:
-        """Set a file's times on this side only. libfuse leaves the markers for "now" and "keep" in `times`."""
+        """Set a file's times on this side only."""
         real = self._locate(path)
-        status, keep, now = os.lstat(real), (1 << 30) - 2, (1 << 30) - 1
-        if now in times:
-            os.utime(real)
-        else:
-            old = status.st_atime_ns, status.st_mtime_ns
-            accessed, modified = (was if new == keep else new for was, new in zip(old, times, strict=True))
-            os.utime(real, ns=(accessed, modified))
+        status, now_ns = os.lstat(real), time.time_ns()
+        accessed, modified = (
+            {_UTIME_NOW: now_ns, _UTIME_OMIT: old}.get(new, new)
+            for old, new in zip((status.st_atime_ns, status.st_mtime_ns), times, strict=True)
+        )
+        os.utime(real, ns=(accessed, modified))
 
     def link(self, *_: object) -> NoReturn:
         raise PermissionError(errno.EPERM, "only regular files and folders are mirrored")

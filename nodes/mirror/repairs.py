@@ -64,7 +64,7 @@ class Repairs:
         """Note a change of the application, which may move or remove a file that is not yet compared."""
         if change.call == "unlink":
             self._pending.pop(change.path, None)
-        elif change.call == "rename":
+        elif change.call == "rename" and change.arguments != (change.path,):
             old, (new,) = change.path, change.arguments
             self._pending.pop(new, None)
             for path in [path for path in self._pending if path == old or path.startswith(f"{old}/")]:

@@ -92,6 +92,8 @@ class Term:
         limit_s = 0.0 if self._rules.mode is Mode.ASYNC else self._rules.alone_after_s
         if self.alone or limit_s is None:
             return False
+        if self._marker is not None and not self.in_sync:  # a short limit would void every marker
+            limit_s = max(limit_s, self._rules.takeover_s)
         return any(at > self._copied and now_s >= since_s + limit_s for at, since_s in self._waiting.items())
 
     def go_alone(self) -> None:
@@ -109,7 +111,9 @@ class Term:
     @property
     def wants_marker(self) -> bool:
         """Whether the peer has nearly caught up, so that flushes can wait for it again."""
-        return self._marker is None and self._goal is not None and self._confirmed >= self._goal
+        if self._marker is not None or self._goal is None or self._confirmed < self._goal:
+            return False
+        return not self.alone or all(at > self._goal for at in self._waiting)  # those have waited long enough
 
     def mark(self, position: int) -> None:
         """Note that the marker is in the stream."""

@@ -147,6 +147,18 @@ def test_what_others_may_take_along_knows_only_itself_and_the_standard_library(
     assert found == []
 
 
+def test_the_mirror_knows_only_fuse_and_the_framing_of_the_store() -> None:
+    known = {
+        "nodes.mirror",
+        "nodes.reference.text",
+        "nodes.reference.wire",
+        "mfusepy",
+        *sys.stdlib_module_names,
+    }
+    modules_of_it = [module for module in modules() if within(module, {"nodes.mirror"})]
+    assert [name for module in modules_of_it for name in imports(module) if not within(name, known)] == []
+
+
 def test_what_is_sent_to_machines_knows_only_the_standard_library() -> None:
     """It runs with Python alone; of ours, all that it imports is sent along."""
     folders = {"nodes.linux", "nodes.agent", "nodes.injectors"}

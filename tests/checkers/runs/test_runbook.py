@@ -1,10 +1,12 @@
 """An operator who follows the runbook excuses no loss of what he could have kept."""
 
 import pytest
+from msgspec.structs import replace
 from recorded_runs import NODES, STOPPED, Script
 from test_durability import judged
 
-from harness.api.contract import Mode
+from harness.api import runbook
+from harness.api.contract import Failover, Mode
 from harness.api.events import Cause
 
 COPIES = {
@@ -58,3 +60,22 @@ def test_lost_disks_are_an_excuse_as_ever(mode):
 def test_without_reports_the_promoted_node_shows_that_he_reached_no_holder(mode):
     ruling, _, _ = rescued(mode, wiped=COPIES[mode][1:], reached=("n2", "n3"), reports=False)
     assert ruling == "permitted"
+
+
+@pytest.mark.parametrize(
+    "fault,counted,needed",
+    [
+        ("flush-error", ("n3",), True),
+        ("disk-loss", ("n3",), True),
+        ("disk-loss", ("n2", "n3"), False),
+        ("kill", (), False),
+    ],
+)
+def test_a_system_that_repairs_in_place_needs_an_operator_once_disk_faults_leave_no_whole_copy(
+    fault, counted, needed
+):
+    script = Script(Mode.SYNC, ("n1", "n2"), failover=Failover.WITNESS)
+    script.episode(fault, "n1", at=300, until=900)
+    contract = replace(script.contract, repairs_in_place=True)
+    assert (runbook.reason(contract, script.episodes, (), counted=counted) is not None) is needed
+    assert runbook.reason(script.contract, script.episodes, (), counted=counted) is None

@@ -385,3 +385,33 @@ def test_a_foreign_file_system_is_not_pulled_down(tmp_path: Path) -> None:
     (elsewhere / str(disk.directory).lstrip("/")).symlink_to("/dev/shm")
     with pytest.raises(HarnessError, match="is not"):
         disk.lose_power(elsewhere)
+
+
+HANGING_MOUNT = """
+import os, subprocess, sys, threading, mfusepy
+class Hanging:
+    use_ns = True
+    def init(self, path):
+        subprocess.Popen(["stat", point + "/file"])
+    def getattr(self, path, handle=None):
+        print("asked", flush=True)
+        threading.Event().wait()
+os.mkdir(point := os.environ["HOME"] + "/mount")
+mfusepy.FUSE(Hanging(), point, foreground=True)
+"""
+
+
+async def outlasts_a_hanging_mount(cluster: LocalCluster) -> None:
+    machine, lines = cluster.machines["n1"], Lines()
+    await machine.start("fuse", [sys.executable, "-c", HANGING_MOUNT], on_line=lines)
+    await lines.wait_for(b"asked")
+    assert isinstance(machine, Pausable)
+    await machine.pause()
+    assert await machine.stopped()
+    async with asyncio.timeout(60):
+        await as_power(cluster).cut_power()
+    assert not await machine.alive()
+
+
+def test_a_pause_and_a_power_cut_end_although_a_mount_on_the_disk_hangs(tmp_path: Path) -> None:
+    on_cluster(outlasts_a_hanging_mount, tmp_path, machines=1)

@@ -1,4 +1,4 @@
-"""The contracts that follow from the settings of NATS, etcd, ZooKeeper, Redis, Valkey and Litestream."""
+"""The contracts that follow from the settings of NATS, etcd, ZooKeeper, Redis, Valkey, Litestream and the mirror."""
 
 import asyncio
 from unittest.mock import AsyncMock, Mock
@@ -28,6 +28,8 @@ def contract(name, mode, nodes, settings):
         (("redis", "semi_sync_memory", 3, {"failover": "automatic"}), 2, Failover.AUTOMATIC, Reads.RECENT),
         (("valkey", "semi_sync_memory", 3, {"wait": 2}), 3, Failover.MANUAL, Reads.STALE),
         (("litestream", "async", 1, {}), 1, Failover.AUTOMATIC, Reads.RECENT),
+        (("mirror", "sync", 3, {}), 2, Failover.WITNESS, Reads.LINEARIZABLE),
+        (("mirror", "async", 3, {"application": "postgresql"}), 1, Failover.WITNESS, Reads.RECENT),
     ],
 )
 def test_the_contract_follows_from_the_settings(scenario, copies, failover, reads):
@@ -50,6 +52,11 @@ def test_the_contract_follows_from_the_settings(scenario, copies, failover, read
         (("redis", "semi_sync_memory", 3, {"wait": 3}), "wait"),
         (("redis", "async", 3, {"parameters": {"save": "1 1\nbind *"}}), "parameters"),
         (("litestream", "async", 3, {}), "nodes"),
+        (("mirror", "quorum", 3, {}), "mode"),
+        (("mirror", "sync", 2, {}), "nodes"),
+        (("mirror", "async", 3, {"alone_after_ms": 5}), "alone_after_ms"),
+        (("mirror", "sync", 3, {"bug": "half-is-a-quorum"}), "bug"),
+        (("mirror", "sync", 3, {"application": "postgresql", "journal": "wal"}), "journal"),
         (("etcd", "quorum", 3, {"ports": {"client": 2380}}), "ports"),
         (("etcd", "quorum", 3, {"ports": {"server": 1}}), "ports"),
         (("redis", "async", 3, {"ports": {"server": 65536}}), "ports"),

@@ -1,0 +1,103 @@
+"""The file mirror as a system under test, on local machines."""
+
+import json
+import os
+import sqlite3
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from effort import sample
+
+from nodes.planted import variant
+from nodes.planted.mirror import BUGS
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.root,
+    pytest.mark.skipif(os.geteuid() != 0, reason="power cuts need root"),
+]
+
+
+def acked(folder: Path, *arguments: str) -> dict[str, Any]:
+    argv = [sys.executable, "-m", "harness", *arguments, "--json"]
+    result: dict[str, Any] = json.loads(
+        subprocess.run(argv, cwd=folder, stdout=subprocess.PIPE, check=False).stdout
+    )
+    return result
+
+
+def cell(folder: Path, mode: str, failure: str, **settings: object) -> dict[str, Any]:
+    changes = (f"--set=settings.{name}={value}" for name, value in settings.items())
+    options = f"--mode={mode}", f"--failure={failure}", "--no-shrink"
+    (found,) = acked(folder, "verify", "--system=mirror", *options, *changes)["cells"]
+    return dict(found["example"])
+
+
+@pytest.mark.parametrize(
+    "mode,failure,application,loses",
+    sample(
+        [
+            ("sync", "flush-pending", "sqlite", False),
+            ("sync", "all-lose-power", "postgresql", False),
+            ("semi_sync_memory", "flush-pending", "sqlite", True),
+            ("async", "primary-cut-off", "sqlite", True),
+            ("async", "primary-cut-off", "postgresql", True),
+        ],
+        [("sync", "flush-pending", "sqlite", False), ("async", "primary-cut-off", "postgresql", True)],
+    ),
+)
+def test_each_mode_loses_only_what_it_may(
+    tmp_path: Path, mode: str, failure: str, application: str, loses: bool
+) -> None:
+    run = cell(tmp_path, mode, failure, application=application)
+    assert (run["verdict"], run["lost"] > 0) == ("holds", loses), run
+    assert "integrity" in {check["checker"] for check in run["checks"]}
+
+
+def test_commits_of_a_side_that_is_alone_are_counted(tmp_path: Path) -> None:
+    run = cell(tmp_path, "sync", "replicas-down", alone_after_ms=200)
+    assert (run["verdict"], run["lost"] > 0) == ("holds", True), run
+    (results,) = tmp_path.glob("runs/2*/cells/sync-replicas-down/results.json")
+    (figures,) = (
+        each["figures"]
+        for each in json.loads(results.read_text())["checks"]
+        if each["checker"] == "durability"
+    )
+    assert figures["lost"] <= figures["degraded"] < figures["acknowledged"]
+
+
+def test_the_matrix_finds_a_secondary_that_confirms_too_early(tmp_path: Path) -> None:
+    run = cell(tmp_path, "sync", "flush-pending", bug="flush-returns-before-the-other-disk")
+    assert (run["verdict"], run["forbidden"] > 0) == ("violated", True), run
+
+
+@pytest.mark.long
+def test_the_search_finds_every_planted_bug(tmp_path: Path) -> None:
+    result = acked(tmp_path, "selftest", "--system=mirror", "--no-shrink", "--seeds=10")
+    assert (result["found"], result["accused"]) == (len(BUGS), 0)
+
+
+@pytest.mark.parametrize("name", BUGS)
+def test_each_planted_bug_fits_the_source(name: str) -> None:
+    (edit,) = BUGS[name].edits
+    assert edit.after in Path(variant.code_of(name), "nodes", "mirror", edit.module).read_text()
+
+
+def test_sqlite_loses_its_last_commit_without_any_mirror(tmp_path: Path) -> None:
+    result = acked(tmp_path, "run", "24a-sqlite-rollback-journal-full")
+    assert (result["verdict"], result["lost"] > 0) == ("violated", True)
+
+
+def test_the_check_of_sqlite_finds_an_index_that_lacks_rows(tmp_path: Path) -> None:
+    database = sqlite3.connect(tmp_path / "acked.db", isolation_level=None)
+    database.execute("CREATE TABLE t (a PRIMARY KEY)")
+    before = (tmp_path / "acked.db").read_bytes()
+    database.execute("INSERT INTO t VALUES ('x')")
+    database.close()
+    argv = [sys.executable, "-m", "nodes.systems.sqlite.server", "check"]
+    assert subprocess.check_output(argv, cwd=tmp_path) == b""
+    (tmp_path / "acked.db").write_bytes((tmp_path / "acked.db").read_bytes()[:-4096] + before[-4096:])
+    assert b"missing from index" in subprocess.check_output(argv, cwd=tmp_path)

@@ -1,0 +1,117 @@
+"""Repairs make any copy equal to the primary's folder, whatever the application changes meanwhile."""
+
+import contextlib
+import os
+import stat
+import tempfile
+from collections.abc import Iterable
+from pathlib import Path
+
+import pytest
+from effort import size
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from mirror_pair import tree
+
+from nodes.mirror.folder import BLOCK, Change, Folder, block_hash
+from nodes.mirror.repairs import Repairs
+
+PATHS = st.sampled_from(["/f", "/g", "/d", "/d/f", "/e", "/e/f"])
+PLACES = st.sampled_from([0, 5, BLOCK - 1, BLOCK, 17 * BLOCK])
+OWNER = os.geteuid(), os.getegid()
+CHANGES = st.one_of(
+    st.tuples(st.just("write"), PATHS, st.tuples(PLACES), st.sampled_from([b"x", b"yy", b"\0"])),
+    st.tuples(st.just("truncate"), PATHS, st.tuples(PLACES)),
+    st.tuples(st.just("rename"), PATHS, st.tuples(PATHS)),
+    st.tuples(st.sampled_from(["unlink", "rmdir"]), PATHS),
+    st.tuples(st.just("chmod"), PATHS, st.just((0o750,))),
+    st.tuples(
+        st.just("create"),
+        PATHS,
+        st.sampled_from([(kind | 0o700, *OWNER) for kind in (stat.S_IFDIR, stat.S_IFREG)]),
+    ),
+).map(lambda fields: Change(*fields))
+
+
+def folder(root: Path, content: bytes = b"", changes: Iterable[Change] = ()) -> Folder:
+    (root / "d").mkdir(parents=True)
+    for name in ("f", "g", "d/f"):
+        (root / name).write_bytes(content + name.encode())
+    made = Folder(root, lambda: pytest.fail("a flush failed"))
+    for change in changes:
+        with contextlib.suppress(OSError):
+            made.apply(change)
+    return made
+
+
+def compare(ours: Folder, theirs: Folder) -> Repairs:
+    entries = theirs.entries()
+    hashes = {path: b"".join(map(block_hash, theirs.blocks(path))) for path in entries if entries[path].size}
+    return Repairs(ours, entries, hashes)
+
+
+@settings(max_examples=size(100, 5000))
+@given(st.lists(CHANGES), st.lists(CHANGES), st.lists(st.none() | CHANGES, min_size=5))
+def test_any_copy_becomes_equal_while_the_application_works(
+    own: list[Change], other: list[Change], meanwhile: list[Change | None]
+) -> None:
+    with tempfile.TemporaryDirectory() as name:
+        ours, theirs = folder(Path(name, "a"), b"new", own), folder(Path(name, "b"), b"old", other)
+        repairs = compare(ours, theirs)
+        sent = list(repairs.first)
+        for change in meanwhile:
+            if change is None:
+                sent += [] if repairs.done else repairs.step()
+                continue
+            with contextlib.suppress(OSError):
+                ours.apply(change)
+                repairs.follow(change)
+                sent.append(change)
+        while not repairs.done:
+            sent += repairs.step()
+        for change in sent:
+            theirs.apply(change)
+        assert tree(Path(name, "b")) == tree(Path(name, "a"))
+
+
+def test_only_the_blocks_that_differ_are_sent(tmp_path: Path) -> None:
+    content = os.urandom(40 * BLOCK)
+    ours = folder(tmp_path / "a", content, [Change("write", "/g", (33 * BLOCK + 5,), b"changed")])
+    repairs = compare(ours, folder(tmp_path / "b", content))
+    sent = list(repairs.first)
+    while not repairs.done:
+        sent += repairs.step()
+    assert [(*change[:3], len(change.data)) for change in sent] == [("write", "/g", (33 * BLOCK,), BLOCK)]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        Change("unlink", "/../outside"),
+        Change("unlink", "/d/../../outside"),
+        Change("unlink", "-outside"),
+        Change("rename", "/f", ("/../outside",)),
+        Change("symlink", "/link", ("..",)),
+    ],
+)
+def test_no_change_reaches_beyond_the_folder(tmp_path: Path, change: Change) -> None:
+    for name in ("outside", "a-outside"):
+        (tmp_path / name).write_text("mine")
+    made, before = folder(tmp_path / "a"), tree(tmp_path)
+    with pytest.raises(OSError, match=r"leaves the folder|unknown call"):
+        made.apply(change)
+    assert tree(tmp_path) == before
+
+
+def test_a_link_in_the_folder_is_refused_by_its_name(tmp_path: Path) -> None:
+    made = folder(tmp_path)
+    (tmp_path / "d" / "link").symlink_to("/etc")
+    with pytest.raises(OSError, match=r"can't be mirrored.*d/link"):
+        made.entries()
+
+
+def test_a_failed_flush_is_reported_before_it_is_raised(tmp_path: Path) -> None:
+    failures: list[bool] = []
+    with Path(os.devnull).open("rb") as unflushable, pytest.raises(OSError, match="Invalid argument"):
+        Folder(tmp_path, lambda: failures.append(True)).flush(unflushable.fileno(), data_only=True)
+    assert failures == [True]

@@ -1,0 +1,269 @@
+"""The pure core under crashes, cuts and late messages. A file is a set of numbers, and each write adds one."""
+
+from collections import deque
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Any
+
+from effort import size
+from hypothesis import settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
+
+from nodes.mirror.side import Copy, Saved, Side, Stream
+from nodes.mirror.term import Mode, Rules, Term
+from nodes.mirror.witness import Request, Witness
+
+GARBAGE = -1
+"""In a file whose repairs are half done."""
+
+SIDES = st.sampled_from("ab")
+PATHS = st.sampled_from(["a>w", "w>a", "b>w", "w>b", "a>b", "b>a", "a>disk", "b>disk"])
+ALL_RULES = (
+    Rules(Mode.SYNC),
+    Rules(Mode.SYNC, alone_after_s=0.2),
+    Rules(Mode.SEMI_SYNC_MEMORY),
+    Rules(Mode.SEMI_SYNC_MEMORY, alone_after_s=0.2),
+    Rules(Mode.ASYNC),
+)
+
+
+@dataclass
+class Link:
+    """One connection. What was sent before a break may still arrive."""
+
+    stream: Stream
+    down: deque[tuple[str, int, Any]] = field(default_factory=deque)
+    up: deque[tuple[int, float]] = field(default_factory=deque)
+    sent_s: float = 0.0
+    flushing: bool = False
+
+
+@dataclass
+class Host:
+    """A side's machine, and what its threads keep."""
+
+    side: Side
+    saved: Saved = field(default_factory=Saved)
+    memory: set[int] = field(default_factory=set)
+    disk: set[int] = field(default_factory=set)
+    asked: tuple[Request, float] | None = None
+    term: Term | None = None
+    position: int = 0
+    flushes: dict[int, int] = field(default_factory=dict)
+    link: Link | None = None
+    followed: Link | None = None
+
+
+class World:
+    """Two sides and a witness. Each tick does what the mirror's threads do, on the paths that are not `held`."""
+
+    def __init__(self, rules: Rules) -> None:
+        self.rules, self.now_s, self.numbers = rules, 0.0, count()
+        self.hosts = {name: Host(Side(name, rules, Saved(), 0)) for name in "ab"}
+        self.witness = self.new_witness(None)
+        self.held: set[str] = set()
+        self.requests: list[tuple[Request, float]] = []
+        self.replies: list[tuple[Request, float, Any]] = []
+        self.acknowledged: set[int] = set()
+        self.given_up: set[int] = set()
+        self.hosts["a"].side.force(0)
+
+    def new_witness(self, record: Any) -> Witness:
+        nonce = str(next(self.numbers))
+        return Witness(record, nonce=nonce, takeover_s=self.rules.takeover_s, now_s=self.now_s)
+
+    def tick(self) -> None:
+        self.now_s += self.rules.heartbeat_s
+        for name, peer in ("ab", "ba"):
+            host = self.hosts[name]
+            self.ask(name, host)
+            if f"{name}>disk" not in self.held:
+                host.saved = host.side.wanted
+                host.side.saved(host.saved)
+            self.lead(name, host, self.hosts[peer])
+            self.follow(name, peer, host)
+        assert sum(host.side.term(self.now_s) is not None for host in self.hosts.values()) <= 1
+
+    def ask(self, name: str, host: Host) -> None:
+        if host.asked is None or self.now_s > host.asked[1] + self.rules.lease_s:
+            host.asked = host.side.request(self.now_s), self.now_s
+            self.requests.append(host.asked)
+        for each in [each for each in self.requests if each[0].side == name and f"{name}>w" not in self.held]:
+            self.requests.remove(each)
+            self.replies.append((*each, self.witness.answer(each[0], self.now_s)))
+        for request, asked_s, reply in self.replies if f"w>{name}" not in self.held else ():
+            if host.asked and request is host.asked[0]:
+                host.side.hear(request, reply, asked_s=asked_s, now_s=self.now_s)
+                host.asked = None
+        self.replies = self.replies[-20:]
+
+    def lead(self, name: str, host: Host, peer: Host) -> None:
+        side, term = host.side, host.side.term(self.now_s)
+        if term is not host.term:
+            host.term, host.link, host.flushes = term, None, {}
+            if term is not None:
+                host.disk = set(host.memory)
+                side.flushed_for(term, self.now_s)
+        if term is None or side.durable is None or side.durable.copy is not Copy.WHOLE:
+            return
+        assert GARBAGE not in host.memory
+        assert self.rules.mode is Mode.ASYNC or self.acknowledged <= host.memory
+        assert not self.given_up & host.memory
+        self.stream(name, host, peer, term)
+        if not host.flushes:
+            host.memory.add(number := next(self.numbers))
+            host.disk = set(host.memory)
+            host.flushes[position := self.send(host, "flush", number)] = number
+            term.begin_flush(position, self.now_s)
+        for position, number in list(host.flushes.items()):
+            if term.end_flush(position, self.now_s):
+                del host.flushes[position]
+                self.acknowledge(number, host, peer)
+
+    def acknowledge(self, number: int, host: Host, peer: Host) -> None:
+        self.given_up |= self.acknowledged - host.memory
+        self.acknowledged.add(number)
+        if host.term and host.term.alone:
+            assert self.rules.mode is Mode.ASYNC or self.rules.alone_after_s
+            assert self.witness.record is None or not self.witness.record.in_sync
+
+    def stream(self, name: str, host: Host, peer: Host, term: Term) -> None:
+        record = host.side.wanted.acted
+        assert record is not None
+        if host.link is None and f"{name}>{peer.side.name}" not in self.held:
+            if stream := peer.side.accept(record, self.now_s):
+                host.link = peer.followed = Link(stream)
+                if host.memory != peer.memory:
+                    self.send(host, "repair", host.memory | {GARBAGE})
+                    self.send(host, "repair", set(host.memory))
+                term.repaired(self.send(host, "repaired"))
+        if (link := host.link) is None:
+            return
+        link.down.append(("heartbeat", host.position, self.now_s))
+        while link.up and f"{peer.side.name}>{name}" not in self.held:
+            position, sent_s = link.up.popleft()
+            term.renew(sent_s, self.now_s)
+            term.confirm(position)
+            if term.wants_marker:
+                term.mark(self.send(host, "marker"))
+        if not link.up and peer.side.stream is not link.stream:
+            self.hang_up(host)
+
+    def hang_up(self, host: Host) -> None:
+        if host.term and host.link:
+            host.term.disconnect()
+        host.link = None
+
+    def send(self, host: Host, op: str, value: Any = None) -> int:
+        host.position += 1
+        if host.link:
+            host.link.down.append((op, host.position, value))
+        return host.position
+
+    def follow(self, name: str, peer: str, host: Host) -> None:
+        side, link = host.side, host.followed
+        if link is None or side.stream is not link.stream:
+            return
+        if self.now_s > link.sent_s + 2 * self.rules.takeover_s > 2 * self.rules.takeover_s or (
+            not link.down and self.hosts[peer].link is not link
+        ):
+            side.stream = None
+            return
+        disk_works = f"{name}>disk" not in self.held
+        if link.flushing and disk_works:
+            host.disk, link.flushing = set(host.memory), False
+        while link.down and not link.flushing and f"{peer}>{name}" not in self.held:
+            op, position, value = link.down[0]
+            if op == "heartbeat":
+                side.promise(self.now_s)
+                link.sent_s = value
+            elif op == "marker":
+                if not disk_works:
+                    return
+                host.disk = set(host.memory)
+                side.end_repairs()
+            elif op != "repaired" and not link.stream.marked:
+                side.begin_repairs()
+            elif op == "flush" and self.rules.mode is Mode.SYNC and not disk_works:
+                return
+            if op != "heartbeat" and side.durable != side.wanted:
+                return
+            link.down.popleft()
+            if op == "repair":
+                host.disk = set(value)  # the kernel may write anything back
+                host.memory = set(value)
+                return
+            if op == "flush":
+                host.memory.add(value)
+                link.flushing = self.rules.mode is not Mode.SYNC
+                host.disk = host.disk if link.flushing else set(host.memory)
+            link.up.append((position, link.sent_s))
+
+    def restart(self, name: str, *, power: bool, wipe: bool) -> None:
+        old = self.hosts[name]
+        saved = Saved() if wipe else old.saved.after_power_cut() if power else old.side.wanted
+        disk = set() if wipe else old.disk
+        memory = set(disk) if power or wipe else old.memory
+        on_disk = saved if power or wipe else old.saved
+        self.hosts[name] = Host(Side(name, self.rules, saved, self.now_s), on_disk, memory, disk)
+
+
+class Faults(RuleBasedStateMachine):
+    """Each rule is a fault, or lets time pass. The world asserts the promises as it goes."""
+
+    @initialize(rules=st.sampled_from(ALL_RULES))
+    def start(self, rules: Rules) -> None:
+        self.world, self.ruined = World(rules), False
+        self.wait(20)
+        assert self.world.acknowledged
+
+    @rule(ticks=st.sampled_from([1, 2, 3, 5, 9, 14, 30]))
+    def wait(self, ticks: int) -> None:
+        for _ in range(ticks):
+            self.world.tick()
+
+    @rule(paths=st.sets(PATHS), ticks=st.sampled_from([1, 4, 14, 30]))
+    def hold(self, paths: set[str], ticks: int) -> None:
+        self.world.held = paths
+        self.wait(ticks)
+
+    @rule()
+    def lose_messages(self) -> None:
+        self.world.requests, self.world.replies = [], []
+
+    @rule(name=SIDES)
+    def break_stream(self, name: str) -> None:
+        self.world.hang_up(self.world.hosts[name])
+
+    @rule(name=SIDES, power=st.booleans())
+    def crash(self, name: str, power: bool) -> None:
+        self.world.restart(name, power=power, wipe=False)
+
+    @rule(name=SIDES)
+    def wipe(self, name: str) -> None:
+        self.world.restart(name, power=True, wipe=True)
+        self.ruined = True
+
+    @rule(name=SIDES)
+    def fail_flush(self, name: str) -> None:
+        host = self.world.hosts[name]
+        host.side.flush_failed()
+        host.memory = set(host.disk)
+        self.ruined = True
+
+    @rule(wipe=st.booleans())
+    def restart_witness(self, wipe: bool) -> None:
+        self.world.witness = self.world.new_witness(None if wipe else self.world.witness.record)
+
+    def teardown(self) -> None:
+        """Writes resume once everything is healed, unless a disk has failed."""
+        if hasattr(self, "world"):
+            self.hold(set(), 70)
+            before = len(self.world.acknowledged)
+            self.wait(10)
+            assert self.ruined or len(self.world.acknowledged) > before
+
+
+TestFaults = Faults.TestCase
+TestFaults.settings = settings(max_examples=size(150, 5000), stateful_step_count=25)

@@ -1,0 +1,92 @@
+"""A real mirror on loopback addresses. Each process has its own mounts, so a killed test leaves none."""
+
+import contextlib
+import json
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from waiting import wait_until
+
+from nodes.mirror.network import Connection
+
+A, B, WITNESS = "127.0.0.1", "127.0.0.2", "127.0.0.3"
+SECRET = "0123456789abcdef"  # noqa: S105
+
+
+class Pair:
+    """Two sides and their witness, below one folder. `fields` go into their files."""
+
+    def __init__(self, folder: Path, **fields: Any) -> None:
+        with socket.create_server((A, 0)) as free:
+            self.port: int = free.getsockname()[1]
+        self.folder = folder
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        # The long lease keeps a busy host from deposing the primary.
+        self.fields = {"application": ["sleep", "infinity"], "lease_ms": 4000, **fields}
+
+    def file(self, name: str) -> Path:
+        home = self.folder / name
+        home.mkdir(exist_ok=True)
+        fields = {"sides": [A, B], "witness": WITNESS, "port": self.port, "secret": SECRET, **self.fields}
+        fields |= {"data": str(home / "data"), "mount": str(home / "mount")}
+        (home / "mirror.toml").write_text("".join(f"{k} = {json.dumps(v)}\n" for k, v in fields.items()))
+        return home / "mirror.toml"
+
+    def start(self, *names: str) -> None:
+        for name in names:
+            argv = [sys.executable, "-m", "nodes.mirror", str(self.file(name)), "serve", name]
+            self.processes[name] = subprocess.Popen(
+                ["setpriv", "--pdeathsig=KILL", "unshare", "--mount", *argv]
+            )
+        wait_until(lambda: all(map(self.ask, names)), "the machines answer")
+
+    def kill(self, *names: str) -> None:
+        for name in names:
+            process = self.processes.pop(name)
+            process.kill()
+            process.wait()
+
+    def ask(self, name: str, op: str = "status") -> dict[str, Any]:
+        """Return a machine's answer, or nothing."""
+        with contextlib.suppress(OSError), contextlib.closing(Connection.open((name, self.port), 20)) as line:
+            return line.ask({"op": op, "secret": SECRET})
+        return {}
+
+    def await_state(self, name: str, text: str) -> None:
+        wait_until(lambda: self.ask(name).get("text") == text, f"{name} is {text}")
+
+    def mount(self, name: str) -> Path:
+        """Return the mount of a side, once it is there."""
+        pid = self.processes[name].pid
+        wait_until(lambda: "acked-mirror" in Path(f"/proc/{pid}/mounts").read_text(), f"{name} mounts")
+        return Path(f"/proc/{pid}/root{self.folder}/{name}/mount")
+
+    def files(self, name: str) -> Path:
+        return self.folder / name / "data" / "files"
+
+
+@contextlib.contextmanager
+def running(folder: Path, **fields: Any) -> Iterator[Pair]:
+    """Yield a pair in which A leads, and B is in sync."""
+    pair = Pair(folder, **fields)
+    try:
+        pair.start(A, B, WITNESS)
+        assert pair.ask(A, "force")
+        pair.await_state(B, "secondary")
+        yield pair
+    finally:
+        pair.kill(*list(pair.processes))
+
+
+def tree(folder: Path) -> dict[str, tuple[int, int, int, bytes | None]]:
+    """Return the mode, owner, group and content of everything in a folder."""
+    found = {}
+    for path in folder.rglob("*"):
+        status = path.lstat()
+        content = path.read_bytes() if path.is_file() else None
+        found[str(path.relative_to(folder))] = (status.st_mode, status.st_uid, status.st_gid, content)
+    return found

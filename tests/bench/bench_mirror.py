@@ -24,13 +24,13 @@ from waiting import wait_until
 COMMITS = 1000
 MB, GB = 1 << 20, 1 << 30
 
-SQLITE = f"""
+SQLITE = """
 import sqlite3, sys, time
 written = lambda: int(open("/proc/self/io").read().split()[3])
 database = sqlite3.connect(sys.argv[1] + ".db", isolation_level=None)
-database.executescript(f"PRAGMA journal_mode={{sys.argv[1]}}; PRAGMA synchronous=EXTRA; CREATE TABLE t (a)")
+database.executescript(f"PRAGMA journal_mode={sys.argv[1]}; PRAGMA synchronous=EXTRA; CREATE TABLE t (a)")
 before, began_s = written(), time.perf_counter()
-for _ in range({COMMITS}):
+for _ in range(int(sys.argv[2])):
     database.execute("INSERT INTO t VALUES (randomblob(100))")
 print(time.perf_counter() - began_s, written() - before)
 """
@@ -55,7 +55,7 @@ def inside(pair: Pair, folder: Path, *argv: str) -> list[str]:
 def sqlite(journal: str, pair: Pair, folder: Path) -> tuple[float, int, int]:
     before = sent()
     seconds, written = subprocess.check_output(
-        inside(pair, folder, sys.executable, "-c", SQLITE, journal)
+        inside(pair, folder, sys.executable, "-c", SQLITE, journal, str(COMMITS))
     ).split()
     return float(seconds), int(written), sent() - before
 

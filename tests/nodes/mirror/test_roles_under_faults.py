@@ -131,13 +131,13 @@ class World:
     def stream(self, name: str, host: Host, peer: Host, term: Term) -> None:
         record = host.side.wanted.acted
         assert record is not None
-        if host.link is None and f"{name}>{peer.side.name}" not in self.held:
-            if stream := peer.side.accept(record, self.now_s):
-                host.link = peer.followed = Link(stream)
-                if host.memory != peer.memory:
-                    self.send(host, "repair", host.memory | {GARBAGE})
-                    self.send(host, "repair", set(host.memory))
-                term.repaired(self.send(host, "repaired"))
+        connects = host.link is None and f"{name}>{peer.side.name}" not in self.held
+        if connects and (stream := peer.side.accept(record, self.now_s)):
+            host.link = peer.followed = Link(stream)
+            if host.memory != peer.memory:
+                self.send(host, "repair", host.memory | {GARBAGE})
+                self.send(host, "repair", set(host.memory))
+            term.repaired(self.send(host, "repaired"))
         if (link := host.link) is None:
             return
         link.down.append(("heartbeat", host.position, self.now_s))

@@ -1,4 +1,4 @@
-"""The contracts that follow from the settings of NATS, etcd, ZooKeeper, Redis, Valkey, Litestream and the mirror."""
+"""The contracts that follow from the settings of the real systems without SQL servers, and of the mirror."""
 
 import asyncio
 from unittest.mock import AsyncMock, Mock

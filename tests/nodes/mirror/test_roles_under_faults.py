@@ -18,7 +18,20 @@ GARBAGE = -1
 """In a file whose repairs are half done."""
 
 SIDES = st.sampled_from("ab")
-PATHS = st.sampled_from(["a>w", "w>a", "b>w", "w>b", "a>b", "b>a", "a>disk", "b>disk"])
+PAIR, A_TO_WITNESS, B_TO_WITNESS = {"a>b", "b>a"}, {"a>w", "w>a"}, {"b>w", "w>b"}
+CUTS = st.sampled_from(
+    [
+        PAIR,
+        PAIR | A_TO_WITNESS,
+        PAIR | B_TO_WITNESS,
+        *({path} for path in ("a>w", "w>a", "b>w", "w>b", "a>b", "b>a", "a>disk", "b>disk")),
+    ]
+)
+HELD = st.builds(set.union, CUTS, CUTS) | CUTS | st.just(set())
+TICKS = st.sampled_from([1, 2, 4, 9, 16, 30])
+FAULTS = st.sampled_from(
+    ["none"] * 6 + ["kill", "power", "hang up", "lose messages", "witness"] * 2 + ["blank witness", "wipe", "flush"]
+)
 ALL_RULES = (
     Rules(Mode.SYNC),
     Rules(Mode.SYNC, alone_after_s=0.2),
@@ -210,60 +223,45 @@ class World:
 
 
 class Faults(RuleBasedStateMachine):
-    """Each rule is a fault, or lets time pass. The world asserts the promises as it goes."""
+    """Each step strikes a fault, and then holds messages back for a while. The world asserts the promises as it goes."""
 
     @initialize(rules=st.sampled_from(ALL_RULES))
     def start(self, rules: Rules) -> None:
         self.world, self.ruined = World(rules), False
-        self.wait(20)
+        self.wait(set(), 20)
         assert self.world.acknowledged
 
-    @rule(ticks=st.sampled_from([1, 2, 3, 5, 9, 14, 30]))
-    def wait(self, ticks: int) -> None:
+    @rule(fault=FAULTS, name=SIDES, held=HELD, ticks=TICKS)
+    def strike(self, fault: str, name: str, held: set[str], ticks: int) -> None:
+        world, host = self.world, self.world.hosts[name]
+        match fault:
+            case "kill" | "power" | "wipe":
+                world.restart(name, power=fault != "kill", wipe=fault == "wipe")
+            case "witness" | "blank witness":
+                world.witness = world.new_witness(world.witness.record if fault == "witness" else None)
+            case "hang up":
+                world.hang_up(host)
+            case "lose messages":
+                world.requests, world.replies = [], []
+            case "flush":
+                host.side.flush_failed()
+                host.memory = set(host.disk)
+        self.ruined |= fault in ("wipe", "flush")
+        self.wait(held, ticks)
+
+    def wait(self, held: set[str], ticks: int) -> None:
+        self.world.held = held
         for _ in range(ticks):
             self.world.tick()
-
-    @rule(paths=st.sets(PATHS), ticks=st.sampled_from([1, 4, 14, 30]))
-    def hold(self, paths: set[str], ticks: int) -> None:
-        self.world.held = paths
-        self.wait(ticks)
-
-    @rule()
-    def lose_messages(self) -> None:
-        self.world.requests, self.world.replies = [], []
-
-    @rule(name=SIDES)
-    def break_stream(self, name: str) -> None:
-        self.world.hang_up(self.world.hosts[name])
-
-    @rule(name=SIDES, power=st.booleans())
-    def crash(self, name: str, power: bool) -> None:
-        self.world.restart(name, power=power, wipe=False)
-
-    @rule(name=SIDES)
-    def wipe(self, name: str) -> None:
-        self.world.restart(name, power=True, wipe=True)
-        self.ruined = True
-
-    @rule(name=SIDES)
-    def fail_flush(self, name: str) -> None:
-        host = self.world.hosts[name]
-        host.side.flush_failed()
-        host.memory = set(host.disk)
-        self.ruined = True
-
-    @rule(wipe=st.booleans())
-    def restart_witness(self, wipe: bool) -> None:
-        self.world.witness = self.world.new_witness(None if wipe else self.world.witness.record)
 
     def teardown(self) -> None:
         """Writes resume once everything is healed, unless a disk has failed."""
         if hasattr(self, "world"):
-            self.hold(set(), 70)
+            self.wait(set(), 70)
             before = len(self.world.acknowledged)
-            self.wait(10)
+            self.wait(set(), 10)
             assert self.ruined or len(self.world.acknowledged) > before
 
 
 TestFaults = Faults.TestCase
-TestFaults.settings = settings(max_examples=size(150, 5000), stateful_step_count=25)
+TestFaults.settings = settings(max_examples=size(200, 20_000), stateful_step_count=12)

@@ -26,7 +26,7 @@ class Integrity:
         damaged = {node: each for node, each in run.inspections.items() if each.damage}
         if not damaged:
             return result_of(self.name, f"{tools} found no damage on {names(run.inspections)}")
-        struck = runbook.struck(run.episodes, UNSOUND_DISK)
+        struck = [node for node in runbook.struck(run.episodes, UNSOUND_DISK) if node in run.contract.nodes]
         excuse = f"a fault damaged the disk of {names(struck)}" if struck else undeclared.why(run)
         findings = []
         for node, each in damaged.items():

@@ -19,6 +19,7 @@ import platform
 import signal
 import socket
 import stat
+import struct
 import sys
 from collections.abc import Collection
 from contextlib import suppress
@@ -30,6 +31,8 @@ _MARKED_TRAP = signal.SIGTRAP | 0x80
 _EVENT_STOP = 128
 _WALL = 0x4000_0000
 _ENTRY, _EXIT = 1, 2
+_AT_FDCWD, _AT_STATX_DONT_SYNC, _STATX_TYPE_AND_INO = -100, 0x4000, 0x101
+_STATX = struct.Struct("=28xH2xQ216x")
 
 _WRITES, _FLUSHES = "write", "flush"
 _CALLS = {
@@ -135,12 +138,11 @@ class Trap:
             return "flush"
         if kind is None:
             return None
-        opened = f"/proc/{thread}/fd/{info.arguments[0]}"
         try:
-            found = Path(opened).stat()
-            if stat.S_ISREG(found.st_mode):
+            mode, inode = _mode_and_inode(f"/proc/{thread}/fd/{info.arguments[0]}")
+            if stat.S_ISREG(mode):
                 return "write"
-            return self._peer(thread, found.st_ino) if stat.S_ISSOCK(found.st_mode) else None
+            return self._peer(thread, inode) if stat.S_ISSOCK(mode) else None
         except OSError:
             return None  # closed by another thread meanwhile
 
@@ -153,6 +155,15 @@ class Trap:
                     if fields[9] == str(inode):
                         return self._peers.get(fields[2].partition(":")[0])
         return None
+
+
+def _mode_and_inode(path: str) -> tuple[int, int]:
+    """Return what the kernel knows of a file. A plain `stat` could ask a FUSE server that this tracer holds."""
+    found = ctypes.create_string_buffer(_STATX.size)
+    if _libc.statx(_AT_FDCWD, path.encode(), _AT_STATX_DONT_SYNC, _STATX_TYPE_AND_INO, found):
+        raise OSError(ctypes.get_errno(), "statx")
+    mode, inode = _STATX.unpack(found.raw)
+    return mode, inode
 
 
 def _proc_forms(address: str) -> tuple[str, ...]:

@@ -2,6 +2,7 @@
 
 import subprocess
 import time
+from collections.abc import Callable
 
 from nodes.mirror.node import Node
 from nodes.mirror.primary import Primary
@@ -12,14 +13,15 @@ CONFINED = ("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--ipc", "--kill-
 """The application is process 1 of its own namespace. Its processes end with it, and it ends with the mirror."""
 
 
-def keep_running(node: Node, primary: Primary) -> None:
+def keep_running(node: Node, primary: Primary, is_mounted: Callable[[], bool]) -> None:
     """Start the application in the mount, and again whenever it exits. Kill it when the term is over.
 
-    The mirror's own process must never enter the mount, because it would wait for itself.
+    It never starts in the bare folder that an `umount` leaves. The mirror's own process must never enter the
+    mount, because it would wait for itself.
     """
     settings, pause_s = node.settings, node.settings.rules.heartbeat_s / 2
     argv = (*CONFINED, f"--wd={settings.mount}", "--", *settings.application)
-    while primary.lasts():
+    while primary.lasts() and is_mounted():
         again_s = time.monotonic() + RESTART_S
         with subprocess.Popen(argv, stdin=subprocess.DEVNULL) as process:
             node.log.say("application", "started")

@@ -20,6 +20,7 @@ BLOCK = 1 << 16
 
 HASH_BYTES = 16
 
+_PATH_MAX = 4096
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -81,6 +82,10 @@ class Folder:
             case "rmdir", []:
                 real.rmdir()
             case "rename", [new]:
+                if real.is_dir() and len(new) > len(change.path):  # no path inside may get too long to use
+                    for path in real.rglob("*"):
+                        if len(bytes(Path(self.locate(new), path.relative_to(real)))) >= _PATH_MAX:
+                            raise OSError(errno.ENAMETOOLONG, os.strerror(errno.ENAMETOOLONG))
                 real.rename(self.locate(new))
             case "truncate", [size]:
                 os.truncate(real, size)

@@ -24,6 +24,8 @@ from nodes.mirror.primary import Primary
 _DETACH = 2  # MNT_DETACH
 _NOREPLACE = 1  # RENAME_NOREPLACE, which the kernel has checked already
 _UTIME_NOW, _UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
+_THREADS = 1000
+"""Each waiting flush takes a thread, and reads need one, too."""
 _END_S = 5.0
 _STATUS = ("st_mode", "st_ino", "st_nlink", "st_uid", "st_gid", "st_size", "st_blocks")
 _SPACE = ("f_bsize", "f_frsize", "f_blocks", "f_bfree", "f_bavail", "f_files", "f_ffree", "f_namemax")
@@ -69,7 +71,7 @@ class Calls:
         return self._open(path, os.O_RDONLY)
 
     def create(self, path: str, mode: int, flags: int) -> int:
-        self._change("create", path, stat.S_IFREG | mode, *mfusepy.fuse_get_context()[:2])
+        self._create(path, stat.S_IFREG | mode)
         return self._open(path, os.O_RDWR)
 
     def release(self, path: str | None, file: int) -> None:
@@ -103,7 +105,7 @@ class Calls:
         self.fsync(path, False, file)
 
     def mkdir(self, path: str, mode: int) -> None:
-        self._change("create", path, stat.S_IFDIR | mode, *mfusepy.fuse_get_context()[:2])
+        self._create(path, stat.S_IFDIR | mode)
 
     def unlink(self, path: str) -> None:
         self._change("unlink", path)
@@ -144,6 +146,12 @@ class Calls:
         self.files.add(file)
         return file
 
+    def _create(self, path: str, mode: int) -> None:
+        uid, gid, _ = mfusepy.fuse_get_context()
+        if (parent := Path(self._locate(path)).parent.stat()).st_mode & stat.S_ISGID:
+            gid, mode = parent.st_gid, mode | (stat.S_ISGID if stat.S_ISDIR(mode) else 0)
+        self._change("create", path, mode, uid, gid)
+
     def _change(self, call: str, path: str | None, *arguments: int | str) -> None:
         if path is not None:
             change = Change(call, path, arguments)
@@ -157,11 +165,20 @@ class _Fuse(mfusepy.FUSE):  # type: ignore[misc]  # mfusepy has no types
         """Refuse the flags that mfusepy would drop. A swap would otherwise destroy one of the files."""
         return -errno.EINVAL if flags & ~_NOREPLACE else super().rename_fuse_3(old, new, flags)
 
+    def truncate_fuse_3(self, path: bytes | None, length: int, file: Any) -> Any:
+        """Pass the open file on, because a removed one has no path."""
+        return self.ftruncate(path, length, file)
+
+
+def is_mounted(point: Path) -> bool:
+    """Return whether a mirror has mounted this folder, even a dead one."""
+    escaped = "".join(f"\\{ord(each):03o}" if each in " \t\n\\" else each for each in str(point))
+    return f"\nacked-mirror {escaped} " in "\n" + os.fsdecode(Path("/proc/self/mounts").read_bytes())
+
 
 def unmount(point: Path) -> None:
-    """Detach what a mirror has mounted, even a dead one. Any other file system stays."""
-    escaped = "".join(f"\\{ord(each):03o}" if each in " \t\n\\" else each for each in str(point))
-    if f"\nacked-mirror {escaped} " in "\n" + os.fsdecode(Path("/proc/self/mounts").read_bytes()):
+    """Detach what a mirror has mounted. Any other file system stays."""
+    if is_mounted(point):
         ctypes.CDLL(None).umount2(bytes(point), _DETACH)
 
 
@@ -171,7 +188,11 @@ def mounted(primary: Primary, point: Path) -> Iterator[None]:
     calls, ended = Calls(primary), threading.Event()
 
     def run() -> None:
-        options = dict.fromkeys(("foreground", "allow_other", "default_permissions", "use_ino"), True)
+        options: dict[str, int] = dict.fromkeys(
+            ("foreground", "allow_other", "default_permissions", "use_ino"), True
+        )
+        if (mfusepy.fuse_version_major, mfusepy.fuse_version_minor) >= (3, 12):
+            options["max_threads"] = _THREADS
         with contextlib.suppress(RuntimeError):  # libfuse has printed the reason
             # Without `hard_remove`, a rename onto an open file would take two steps, and a crash could part them.
             _Fuse(calls, str(point), fsname="acked-mirror", hard_remove=True, max_idle_threads=16, **options)

@@ -4,6 +4,7 @@ import contextlib
 import socket
 import struct
 import threading
+import time
 from collections import deque
 from collections.abc import Callable
 from typing import Any
@@ -114,4 +115,8 @@ def serve(
         free.release()
 
     while free.acquire():
-        spawn(converse, listener.accept()[0])
+        try:
+            spawn(converse, listener.accept()[0])
+        except OSError:  # no descriptor is left, or the caller has gone
+            free.release()
+            time.sleep(0.1)

@@ -58,9 +58,12 @@ class Node:
         self.position: int | None = None
         self.alone_s = time.monotonic()
         self._file, self._boot = StateFile(settings.data), state_file.boot()
+        files = settings.data / "files"
+        if not files.exists():  # whatever the state says, this side has no copy
+            self._file.write([*Saved(), self._boot])
+            files.mkdir()
         self.side = Side(name, settings.rules, self._load(), time.monotonic())
-        (settings.data / "files").mkdir(exist_ok=True)
-        self.folder = Folder(settings.data / "files", self._flush_failed)
+        self.folder = Folder(files, self._flush_failed)
 
     def await_saved(self, lasts: Callable[[], bool]) -> None:
         """Wait, with the lock, until the side's state is on its disk. Raises OSError if the role ends first."""

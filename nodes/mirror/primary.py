@@ -81,18 +81,12 @@ class Primary:
                 node.alone_s = time.monotonic()
 
     def keep_streaming(self) -> None:
-        """Connect to the peer again after each break, until the term is over."""
-        node, name = self._node, self._node.side.name
-        peer = node.settings.peer_of(name), node.settings.port
-        while self.lasts():
-            try:
-                with contextlib.closing(
-                    Connection.open(peer, self._rules.takeover_s, source=name)
-                ) as connection:
-                    self._stream(connection)
-            except BROKEN as error:
-                node.log.say("stream", error)
-            time.sleep(self._rules.heartbeat_s)
+        """Send changes to the peer, until the term is over."""
+        self._keep_connected("stream", self._stream)
+
+    def keep_renewing(self) -> None:
+        """Ask the peer for the lease, until the term is over. In the stream, a request could wait behind data."""
+        self._keep_connected("lease", self._renew)
 
     def close(self) -> None:
         """End the term, and wait until none of its threads can change a file."""
@@ -101,6 +95,28 @@ class Primary:
             self._break(self._link)
         with self._order:
             self._node.position = None
+
+    def _keep_connected(self, subject: str, use: Callable[[Connection], None]) -> None:
+        node, name = self._node, self._node.side.name
+        peer = node.settings.peer_of(name), node.settings.port
+        while self.lasts():
+            try:
+                with contextlib.closing(
+                    Connection.open(peer, self._rules.takeover_s, source=name)
+                ) as connection:
+                    use(connection)
+            except BROKEN as error:
+                node.log.say(subject, error)
+            time.sleep(self._rules.heartbeat_s)
+
+    def _renew(self, connection: Connection) -> None:
+        request = {"op": "renew", "generation": self._term.generation, **greeting(self._node.settings)}
+        while self.lasts():
+            asked_s = time.monotonic()
+            if connection.ask(request)["renewed"]:
+                with self._node.lock:
+                    self._term.renew(asked_s, time.monotonic())
+            time.sleep(self._rules.heartbeat_s)
 
     def _stream(self, connection: Connection) -> None:
         """Read the peer's survey and its confirmations, until the connection breaks."""
@@ -128,7 +144,6 @@ class Primary:
         term = self._term
         with self._node.lock:
             if self._link is link:
-                term.renew(message["sent_s"], time.monotonic())
                 term.confirm(message["position"])
                 self._confirmed.notify_all()
                 if term.wants_marker:
@@ -140,9 +155,8 @@ class Primary:
             while self._link is link:
                 with self._node.lock:
                     self._filled.wait_for(lambda: link.urgent, due_s - time.monotonic())
-                    if (now_s := time.monotonic()) >= due_s and self.lasts():
-                        link.queue += frame({"op": "heartbeat", "sent_s": now_s})
-                    if now_s >= due_s:
+                    if (now_s := time.monotonic()) >= due_s:
+                        link.queue += frame({"op": "heartbeat"})
                         due_s = now_s + self._rules.heartbeat_s
                     batch, link.queue, link.urgent = bytes(link.queue), bytearray(), False
                     self._drained.notify_all()

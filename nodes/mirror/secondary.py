@@ -25,8 +25,6 @@ class Secondary:
     def __init__(self, node: Node, stream: Stream, connection: Connection) -> None:
         self._node, self._stream, self._connection = node, stream, connection
         self._position = self._confirmed = -1
-        self._sent_s = 0.0
-        """The primary's time in its last heartbeat."""
         self._repairing = False
 
     def follow(self) -> NoReturn:
@@ -39,10 +37,6 @@ class Secondary:
                 message, data = self._connection.receive()
                 self._require()
                 if message["op"] == "heartbeat":
-                    with node.lock:
-                        self._require()
-                        node.side.promise(time.monotonic())
-                    self._sent_s = message["sent_s"]
                     self._confirm()
                 else:
                     self._position = message.get("position", self._position + 1)
@@ -95,7 +89,7 @@ class Secondary:
         self._connection.send(self._confirmation())
 
     def _confirmation(self) -> bytes:
-        return frame({"op": "confirm", "position": self._confirmed, "sent_s": self._sent_s})
+        return frame({"op": "confirm", "position": self._confirmed})
 
     def _keep_confirming(self) -> None:
         """Show that this side lives while its disk keeps it busy."""

@@ -87,8 +87,9 @@ class SideServer:
             with node.role, contextlib.closing(Primary(node, term)) as primary:
                 if self._prepare(term, primary):
                     spawn(primary.keep_streaming)
+                    spawn(primary.keep_renewing)
                     with mount.mounted(primary, point):
-                        application.keep_running(node, primary)
+                        application.keep_running(node, primary, lambda: mount.is_mounted(point))
 
     def _prepare(self, term: Term, primary: Primary) -> bool:
         """Flush what the application will read. Return whether this side is still the primary."""
@@ -141,6 +142,9 @@ class SideServer:
                 return self._force()
             case "stream" if connection.source == self._settings.peer_of(self._side.name):
                 return self._follow(record_of(message["record"]), connection)
+            case "renew" if connection.source == self._settings.peer_of(self._side.name):
+                with self._node.lock:
+                    return {"renewed": self._side.promise(message["generation"], time.monotonic())}
         return {"refused": "only the peer may send a stream"}
 
     def _status(self) -> Message:

@@ -9,7 +9,9 @@ from typing import Any
 
 from nodes.mirror.term import Mode, Rules
 
-PORT = 7500
+PORT = 740
+"""Only root can listen there, so no other user can pose as a mirror that is down."""
+
 SHORTEST_SECRET = 16
 
 
@@ -87,7 +89,7 @@ def read(path: Path) -> Settings:
             raise ValueError(f"{name} must be {allowed}")
     if len({*given["sides"], given["witness"]}) != 3:
         raise ValueError("sides and witness must be three different addresses")
-    data, mount = Path(given["data"]).resolve(), Path(given["mount"])
+    data, mount = Path(given["data"]).resolve(), Path(given["mount"]).resolve()
     if data.is_relative_to(mount) or mount.is_relative_to(data):
         raise ValueError("data and mount must not contain each other")
     return Settings(

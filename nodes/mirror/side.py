@@ -147,9 +147,12 @@ class Side:
         self.wanted, self.stream = self.wanted._replace(acted=record), Stream(record.generation)
         return self.stream
 
-    def promise(self, now_s: float) -> None:
-        """Note a heartbeat of the stream. Its answer renews the primary's lease."""
+    def promise(self, generation: int, now_s: float) -> bool:
+        """Renew the lease of a primary if this side follows it. Return whether it does."""
+        if self.stream is None or self.stream.generation != generation:
+            return False
         self._promised_s = now_s + self._rules.takeover_s
+        return True
 
     def begin_repairs(self) -> None:
         """Give up the copy. No file may change until that is saved."""

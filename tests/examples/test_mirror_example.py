@@ -22,7 +22,7 @@ def test_the_counter_goes_on_after_a_takeover(tmp_path: Path) -> None:
 
     def blocks(language: str, machine: int) -> list[str]:
         text = PAGE.replace("10.0.0.", "127.0.0.").replace("/srv", f"{tmp_path}/{machine}")
-        text = text.replace("python3", sys.executable).replace("7500", str(port))
+        text = text.replace("python3", sys.executable).replace("740", str(port))
         return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
 
     def serve(machine: int) -> subprocess.Popen[bytes]:

@@ -1,5 +1,6 @@
 """An unmodified PostgreSQL as an application of the mirror. It has no standby, and knows of none."""
 
+import re
 import secrets
 
 import psycopg
@@ -14,7 +15,8 @@ from nodes.systems.sql.connections import AdminPool
 
 _SMALL = ("shared_buffers=32MB", "min_wal_size=4MB", "max_wal_size=32MB", "unix_socket_directories=")
 _DAMAGED = 2
-"""pg_amcheck's exit status when it has found damage."""
+"""pg_amcheck's exit status when it has found damage, or when a query has failed."""
+_INTERRUPTED = re.compile("FATAL|canceling statement|closed the connection|connection to server")
 
 
 class Postgres:
@@ -81,7 +83,7 @@ class Postgres:
         argv = (f"{self._programs[machine.name]}/pg_amcheck", "--heapallindexed", self._address(machine))
         done = await machine.run(argv, timeout_s=COMMAND_S, env={"PGPASSWORD": self._password})
         lines = (done.stdout + done.stderr).decode(errors="replace").splitlines()
-        if done.returncode not in (0, _DAMAGED):
+        if done.returncode not in (0, _DAMAGED) or any(map(_INTERRUPTED.search, lines)):
             raise NodeError(f"{machine.name}: pg_amcheck failed: {' '.join(lines[:2])}")
         return Inspection(by="pg_amcheck", damage=tuple(lines) if done.returncode else ())
 

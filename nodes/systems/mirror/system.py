@@ -193,7 +193,7 @@ class MirrorSystem:
     async def open_copy(self, node: str) -> None:
         """Start the application on a copy of the secondary's files, as they were between two changes."""
         machine = self._machines[node]
-        copy = self._folders[node] = f"{await self._application.home(machine)}/copy"
+        copy = f"{await self._application.home(machine)}/copy"
 
         async def copy_at_rest() -> bool:
             await output_of(machine, "rm", "-rf", copy)
@@ -202,6 +202,7 @@ class MirrorSystem:
             return before is not None and before == (await self._ask(node))["position"]
 
         await until(f"a pause in the changes on {node}", copy_at_rest)
+        self._folders[node] = copy
         await machine.start("application", [*CONFINED, *self._application.command(machine, copy)])
         await until(
             f"the application on {node}", lambda: self._application.version(machine), timeout_s=OPEN_S

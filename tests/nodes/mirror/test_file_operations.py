@@ -87,6 +87,10 @@ def machine(mount: Path, copy: Path, plain: Path) -> type[RuleBasedStateMachine]
         def truncate(self, path: str, length: int) -> None:
             self.do(lambda files: os.truncate(files.root / path, length))
 
+        @rule(slot=SLOTS, length=OFFSETS)
+        def truncate_open_file(self, slot: int, length: int) -> None:
+            self.do(lambda files: os.ftruncate(files.file(slot), length))
+
         @rule(path=PATHS)
         def make_folder(self, path: str) -> None:
             self.do(lambda files: (files.root / path).mkdir(0o750))
@@ -99,7 +103,11 @@ def machine(mount: Path, copy: Path, plain: Path) -> type[RuleBasedStateMachine]
         def rename(self, old: str, new: str) -> None:
             self.do(lambda files: (files.root / old).rename(files.root / new) and None)
 
-        @rule(path=PATHS, mode=st.sampled_from([0o700, 0o444]), owner=st.sampled_from([(7, -1), (-1, 8)]))
+        @rule(
+            path=PATHS,
+            mode=st.sampled_from([0o700, 0o444, 0o2770]),
+            owner=st.sampled_from([(7, -1), (-1, 8)]),
+        )
         def give_away(self, path: str, mode: int, owner: tuple[int, int]) -> None:
             self.do(lambda files: (files.root / path).chmod(mode))
             self.do(lambda files: os.chown(files.root / path, *owner))

@@ -141,6 +141,37 @@ def test_a_stale_side_starts_only_by_force(tmp_path: Path) -> None:
         assert tree(pair.files(A)) == {}
 
 
+def test_a_side_whose_files_are_gone_is_blank(tmp_path: Path) -> None:
+    with running(tmp_path) as pair:
+        pair.kill(A, B)
+        pair.files(B).rmdir()
+        pair.start(B)
+        assert pair.ask(B)["text"] == "waiting (its copy is blank)"
+
+
+def test_the_application_never_starts_in_the_bare_folder(tmp_path: Path) -> None:
+    with running(tmp_path, application=["sh", "-c", "echo ran >> log; sync log"]) as pair:
+        wait_until((pair.files(B) / "log").exists, "the first run")
+        point = tmp_path / A / "mount"
+        subprocess.run(["nsenter", "-t", str(pair.processes[A].pid), "-m", "umount", "-l", point], check=True)
+        before = (pair.files(B) / "log").stat().st_size
+        wait_until(lambda: (pair.files(B) / "log").stat().st_size > before + 4, "two more runs")
+        assert list(point.iterdir()) == []
+
+
+def test_reads_go_on_while_many_flushes_wait(pair: Pair) -> None:
+    mount, files = pair.mount(A), pair.files(A)
+    with ThreadPoolExecutor(21) as threads:
+        pair.processes[B].send_signal(signal.SIGSTOP)
+        try:
+            flushes = [threads.submit(commit, mount / f"many-{number}", b"x") for number in range(20)]
+            wait_until(lambda: sum(path.stat().st_size for path in files.glob("many-*")) == 20, "all writes")
+            assert threads.submit(os.listdir, mount).result(60)
+        finally:
+            pair.processes[B].send_signal(signal.SIGCONT)
+        assert [flush.result(60) for flush in flushes] == [None] * 20
+
+
 def test_a_side_with_a_damaged_state_is_never_promoted(tmp_path: Path) -> None:
     pair = Pair(tmp_path)
     pair.files(A).mkdir(parents=True)

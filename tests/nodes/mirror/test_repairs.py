@@ -103,6 +103,15 @@ def test_no_change_reaches_beyond_the_folder(tmp_path: Path, change: Change) -> 
     assert tree(tmp_path) == before
 
 
+def test_no_rename_makes_a_path_too_long_to_use(tmp_path: Path) -> None:
+    made, deep = folder(tmp_path), "/".join(["x" * 250] * 9)
+    for top in ("one", "two"):
+        (tmp_path / top / deep).mkdir(parents=True)
+    with pytest.raises(OSError, match="too long"):
+        made.apply(Change("rename", "/one", (f"/two/{deep}/one",)))
+    assert f"/one/{deep}" in made.entries()
+
+
 def test_a_link_in_the_folder_is_refused_by_its_name(tmp_path: Path) -> None:
     made = folder(tmp_path)
     (tmp_path / "d" / "link").symlink_to("/etc")

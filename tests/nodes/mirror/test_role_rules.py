@@ -22,7 +22,9 @@ def test_of_going_alone_and_taking_over_only_the_first_succeeds(order: tuple[Rec
 
 
 @pytest.mark.parametrize("nonce,restored", [("old", None), ("new", FIRST)])
-def test_a_blank_witness_learns_only_from_requests_that_were_made_for_it(nonce: str, restored: Record | None) -> None:
+def test_a_blank_witness_learns_only_from_requests_that_were_made_for_it(
+    nonce: str, restored: Record | None
+) -> None:
     witness = Witness(None, nonce="new", takeover_s=1, now_s=0)
     assert [witness.answer(request(side, nonce=nonce), 1).record for side in "ab"] == [None, restored]
 
@@ -31,7 +33,9 @@ def test_a_side_does_not_take_over_while_its_own_answer_may_keep_the_lease_alive
     side = Side("b", RULES, Saved(Copy.WHOLE, FIRST), 0)
     side.hear(side.request(0), Reply(FIRST, "new"), asked_s=0, now_s=0)
     assert side.request(1).proposal is None
-    side.promise(5)
+    side.accept(FIRST, 5)
+    assert (side.promise(2, 5), side.promise(1, 5)) == (False, True)
+    side.stream = None
     assert side.request(6).proposal is None
     assert side.request(7).proposal == TAKEN
 

@@ -30,7 +30,9 @@ CUTS = st.sampled_from(
 HELD = st.builds(set.union, CUTS, CUTS) | CUTS | st.just(set())
 TICKS = st.sampled_from([1, 2, 4, 9, 16, 30])
 FAULTS = st.sampled_from(
-    ["none"] * 6 + ["kill", "power", "hang up", "lose messages", "witness"] * 2 + ["blank witness", "wipe", "flush"]
+    ["none"] * 6
+    + ["kill", "power", "hang up", "lose messages", "witness"] * 2
+    + ["blank witness", "wipe", "flush"]
 )
 ALL_RULES = (
     Rules(Mode.SYNC),
@@ -189,8 +191,7 @@ class World:
         while link.down and not link.flushing and f"{peer}>{name}" not in self.held:
             op, position, value = link.down[0]
             if op == "heartbeat":
-                side.promise(self.now_s)
-                link.sent_s = value
+                link.sent_s = value if side.promise(link.stream.generation, self.now_s) else link.sent_s
             elif op == "marker":
                 if not disk_works:
                     return
@@ -223,7 +224,7 @@ class World:
 
 
 class Faults(RuleBasedStateMachine):
-    """Each step strikes a fault, and then holds messages back for a while. The world asserts the promises as it goes."""
+    """Each step strikes a fault, and then holds messages back. The world asserts the promises as it goes."""
 
     @initialize(rules=st.sampled_from(ALL_RULES))
     def start(self, rules: Rules) -> None:

@@ -58,9 +58,11 @@ _BUGS = (
         summary="The primary goes on alone without recording that at the witness.",
         edits=(
             Edit(
-                "side.py",
-                "proposal = known._replace(version=known.version + 1, in_sync=False)",
-                "term.go_alone()",
+                "term.py",
+                "        if self.lasts(now_s) and (self.alone or",
+                "        if self.wants_to_be_alone(now_s):\n"
+                "            self.go_alone()\n"
+                "        if self.lasts(now_s) and (self.alone or",
             ),
         ),
         where=_ALONE,

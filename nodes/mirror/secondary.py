@@ -5,7 +5,9 @@ left on the primary's disk. That holds from the marker on. Before it, the copy i
 """
 
 import contextlib
+import errno
 import time
+from collections.abc import Iterator
 from itertools import islice
 from typing import NoReturn
 
@@ -46,9 +48,8 @@ class Secondary:
             node.position = None
 
     def _survey(self) -> None:
-        folder = self._node.folder
-        for path, entry in folder.reload().items():
-            hashes = map(block_hash, folder.blocks(path) if entry.size else ())
+        for path, entry in self._node.folder.reload().items():
+            hashes = self._hashes(path) if entry.size else iter(())
             while True:
                 some = list(islice(hashes, _HASHES))
                 self._connection.send(frame({"op": "entry", "path": path, "entry": entry}, b"".join(some)))
@@ -56,16 +57,29 @@ class Secondary:
                     break
         self._connection.send(frame({"op": "surveyed"}))
 
+    def _hashes(self, path: str) -> Iterator[bytes]:
+        """Yield the hashes of a file. A file that the disk can't read is removed, so the next stream sends it."""
+        try:
+            yield from map(block_hash, self._node.folder.blocks(path))
+        except OSError as error:
+            if error.errno == errno.EIO:
+                self._begin_repairs()
+                self._node.folder.apply(Change("unlink", path))
+            raise
+
+    def _begin_repairs(self) -> None:
+        with self._node.lock:
+            self._require()
+            self._node.side.begin_repairs()
+            self._node.await_saved(self._lasts)
+        self._repairing = True
+
     def _repeat(self, message: Message, data: bytes) -> None:
         node = self._node
         match message["op"]:
             case "change":
                 if not (self._stream.marked or self._repairing):
-                    with node.lock:
-                        self._require()
-                        node.side.begin_repairs()
-                        node.await_saved(self._lasts)
-                    self._repairing = True
+                    self._begin_repairs()
                 call, path, arguments = message["change"]
                 node.folder.apply(Change(call, path, arguments, data))
             case "flush" if self._stream.marked:

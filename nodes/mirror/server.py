@@ -160,6 +160,7 @@ class SideServer:
                 "record": side.wanted.acted,
                 "copy": side.wanted.copy,
                 "current": flaw is None,
+                "attempts": side.attempts,
                 "position": node.position,
                 "alone_ago_s": now_s - node.alone_s,
             }

@@ -66,6 +66,8 @@ class Side:
         self.wanted = saved
         self.durable: Saved | None = None  # the state may have come from the page cache
         self.stream: Stream | None = None
+        self.attempts = 0
+        """The number of streams that this side has accepted since the last marker."""
         self.forced = False
         self._rules = rules
         self._term: Term | None = None
@@ -145,6 +147,7 @@ class Side:
         if self.term(now_s) or self.forced or (known and record.generation < known.generation):
             return None
         self.wanted, self.stream = self.wanted._replace(acted=record), Stream(record.generation)
+        self.attempts += 1
         return self.stream
 
     def promise(self, generation: int, now_s: float) -> bool:
@@ -161,7 +164,7 @@ class Side:
     def end_repairs(self) -> None:
         """Note that all files are flushed, up to the marker. It may be confirmed once that is saved."""
         assert self.stream is not None, "the marker came in a stream"
-        self.stream.marked = True
+        self.stream.marked, self.attempts = True, 0
         self.wanted = self.wanted._replace(
             copy=Copy.WHOLE, volatile=self._rules.mode is Mode.SEMI_SYNC_MEMORY
         )

@@ -49,8 +49,8 @@ _BUGS = (
                 "if self.wanted.copy not in (Copy.WHOLE, Copy.INCONSISTENT):",
             ),
         ),
-        where=Where(modes=(Mode.ASYNC,), settings={"journal": "delete"}),
-        needs=("disk-full", "pause"),  # a full disk keeps the repairs half done
+        where=Where(modes=(Mode.SEMI_SYNC_MEMORY,)),
+        needs=("flush-error", "kill"),
     ),
     Bug(
         name="alone-without-the-witness",

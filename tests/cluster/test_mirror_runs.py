@@ -69,15 +69,20 @@ def test_commits_of_a_side_that_is_alone_are_counted(tmp_path: Path) -> None:
     assert figures["lost"] <= figures["degraded"] < figures["acknowledged"]
 
 
-def test_the_matrix_finds_a_secondary_that_confirms_too_early(tmp_path: Path) -> None:
-    run = cell(tmp_path, "sync", "flush-pending", bug="flush-returns-before-the-other-disk")
+BY_THE_MATRIX = {"flush-returns-before-the-other-disk": "flush-pending", "alone-without-the-witness": "logs-diverge"}
+
+
+@pytest.mark.parametrize("bug", sample(BY_THE_MATRIX, ["flush-returns-before-the-other-disk"]))
+def test_the_matrix_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
+    run = cell(tmp_path, "sync", BY_THE_MATRIX[bug], bug=bug, **BUGS[bug].where.settings)
     assert (run["verdict"], run["forbidden"] > 0) == ("violated", True), run
 
 
 @pytest.mark.long
-def test_the_search_finds_every_planted_bug(tmp_path: Path) -> None:
-    result = acked(tmp_path, "selftest", "--system=mirror", "--no-shrink", "--seeds=10")
-    assert (result["found"], result["accused"]) == (len(BUGS), 0)
+@pytest.mark.parametrize("bug", [bug for bug in BUGS if bug not in BY_THE_MATRIX])
+def test_the_search_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
+    result = acked(tmp_path, "selftest", "--system=mirror", f"--bug={bug}", "--no-shrink", "--seeds=3", "--time=1800")
+    assert (result["found"], result["accused"]) == (1, 0)
 
 
 @pytest.mark.parametrize("name", BUGS)

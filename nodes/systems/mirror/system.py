@@ -46,6 +46,8 @@ from nodes.systems.sqlite import application as sqlite
 
 ANSWER_S = 1.0
 FORCE_S = 10.0
+ATTEMPTS = 3
+"""A resynchronisation that has begun more often than this does not count as progress."""
 OPEN_S = 60.0
 """How long an application may take to recover on the secondary's files."""
 
@@ -163,7 +165,7 @@ class MirrorSystem:
             applied=position,
             degraded=state == State.ALONE and self._mode is not Mode.ASYNC,
             counts=answer["current"],
-            joining=(node,) if state == State.RESYNCHRONISING else (),
+            joining=(node,) if state == State.RESYNCHRONISING and answer["attempts"] <= ATTEMPTS else (),
             note=answer["text"],
         )
 

@@ -197,7 +197,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        system: [postgresql, mariadb, redis, valkey, nats, etcd, zookeeper, litestream]
+        system: [postgresql, mysql, mariadb, redis, valkey, nats, etcd, zookeeper, litestream]
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
       - uses: actions/checkout@v7

@@ -29,7 +29,7 @@ SOON_S = (0.02, 0.1, 0.3)
 
 
 class Strike(Struct, frozen=True, kw_only=True):
-    """One drawn injection. Without `for_s`, the search chooses the duration."""
+    """One injection. Without `for_s`, Acked chooses the duration."""
 
     target: str | None = None
     options: Mapping[str, Any] = {}
@@ -125,6 +125,27 @@ class Column(Struct, frozen=True, kw_only=True):
     place: int = 0
     seeded: bool = False
     """The fault has the option `seed`, and each cell draws a value for it."""
+
+
+class OwnFailure(Struct, frozen=True, kw_only=True):
+    """A failure in which the primary is lost: `what` happens, and it `asks` a question.
+
+    `before` and `after` are faults by name. The first begin while the clients still write, and last until the
+    primary is lost. The others strike right after that loss, and heal before an operator promotes a replica.
+    """
+
+    what: str
+    asks: str
+    before: Mapping[str, Strike] = {}
+    after: Mapping[str, Strike] = {}
+
+
+@runtime_checkable
+class HasFailures(Protocol):
+    """The class of a system that adds failures to the matrix, because only it has what they attack."""
+
+    failures: Mapping[str, OwnFailure]
+    """By name. A built-in failure keeps its name."""
 
 
 class DefaultMatrix(Struct, frozen=True, kw_only=True):

@@ -9,13 +9,14 @@ from harness.report import summary_text
 from harness.report.overview import EXPECTATIONS
 from harness.text import plural
 from harness.verdict import Verdict
-from harness.verify.failures import FAILURES, NONE
+from harness.verify.failures import NONE, of_system
 
 
 def of(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> LossesByMode | None:
     """Return the answer, or None if no failure was planned."""
     by_name = {cell.name: cell for cell in cells}
-    runs = [run for run in planned if run.fault in FAILURES]
+    failures = {name: each for run in planned for name, each in of_system(run.scenario.system).items()}
+    runs = [run for run in planned if run.fault in failures]
     several = len({run.scenario.machines for run in runs}) > 1
     rows: dict[str, dict[str, CellResult]] = {}
     for run in runs:
@@ -26,7 +27,7 @@ def of(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> LossesByMo
     named = {run.fault for run in runs}
     return LossesByMode(
         sentences=tuple(_sentence(mode, row) for mode, row in rows.items()),
-        failures={name: (each.what, each.asks) for name, each in FAILURES.items() if name in named},
+        failures={name: (each.what, each.asks) for name, each in failures.items() if name in named},
     )
 
 

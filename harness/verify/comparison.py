@@ -18,7 +18,7 @@ from harness.report.summary_text import milliseconds
 from harness.scenario.scenario import Condition, FaultStep, Scenario
 from harness.text import plural
 from harness.verdict import Verdict
-from harness.verify.failures import FAILURES
+from harness.verify import failures
 from harness.verify.matrix import Plan, seed_of
 
 MODES = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY, Mode.SEMI_SYNC, Mode.SYNC)
@@ -106,7 +106,11 @@ class _ModeRuns(Struct, frozen=True):
             (cell, result)
             for cell, result in self.matrix
             if result.lost
-            or (result.failovers and cell.fault in FAILURES and result.verdict is Verdict.HOLDS)
+            or (
+                result.failovers
+                and cell.fault in failures.of_system(cell.scenario.system)
+                and result.verdict is Verdict.HOLDS
+            )
         ]
         if not found:
             raise _Unmeasured("no cell with a failover was judged")

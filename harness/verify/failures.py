@@ -8,10 +8,14 @@ and the disk are gone before any other fault heals.
 """
 
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from harness import plugins
 from harness.api.contract import Contract, Failover
+from harness.api.planning import HasFailures, OwnFailure
 from harness.api.runbook import PROMOTE
 from harness.api.system import MOST_ADVANCED
 from harness.scenario.scenario import Condition, FaultStep
@@ -77,6 +81,26 @@ class Failure(Struct, frozen=True, kw_only=True):
     """Clients wait at least this long for an answer."""
     small_files: bool = False
     """The system runs with its `crash_settings`, if it has any, so that it soon needs more room."""
+
+
+def of_system(system: str) -> Mapping[str, Failure]:
+    """Return the built-in failures, and then those that the system adds. Raises UsageError or PluginError."""
+    maker = plugins.load("acked.systems", system)
+    own = {
+        name: Failure(what=each.what, asks=each.asks, steps=partial(_own, each), nodes=2, failover=True)
+        for name, each in (maker.failures if isinstance(maker, HasFailures) else {}).items()
+        if name not in FAILURES
+    }
+    return {**FAILURES, **own}
+
+
+def _own(failure: OwnFailure, pace: Pace) -> Iterator[FaultStep]:
+    end_s = _after_loss_s(pace.calm_s)
+    for faults, at_s, for_s in ((failure.before, 0.0, end_s), (failure.after, end_s, BEAT_S)):
+        for fault, strike in faults.items():
+            step = FaultStep(fault=fault, target=strike.target, at_s=at_s, options=strike.options)
+            yield replace(step, for_s=strike.for_s or for_s)
+    yield from _primary_lost(pace, pace.calm_s)
 
 
 def _nothing(pace: Pace) -> Iterator[FaultStep]:
@@ -249,4 +273,4 @@ FAILURES: Mapping[str, Failure] = {
         small_files=True,
     ),
 }
-"""The default columns of the matrix, by name."""
+"""The columns of every system's matrix, by name."""

@@ -21,7 +21,7 @@ from harness.scenario import assembly
 from harness.scenario.planned_faults import in_matrix, ours
 from harness.scenario.problems import InvalidValue, hint
 from harness.scenario.scenario import Condition, FaultStep, Scenario
-from harness.verify import timers
+from harness.verify import failures, timers
 from harness.verify.failures import FAILURES, Failure, Pace
 
 NO_FAILOVER = "the system needs an operator to fail over, but has no `promote` method"
@@ -73,8 +73,9 @@ class MatrixColumn(Struct, frozen=True):
 
 def columns(plan: Plan) -> list[MatrixColumn]:
     """Return the columns of a plan; raises UsageError for unknown names."""
-    refuse_unknown("failure", plan.failures, tuple(FAILURES))
-    found = [MatrixColumn(name) for name in (FAILURES if plan.by_default else plan.failures)]
+    offered = tuple(failures.of_system(plan.system))
+    refuse_unknown("failure", plan.failures, offered)
+    found = [MatrixColumn(name) for name in (offered if plan.by_default else plan.failures)]
     usual = (name for name, column in in_matrix().items() if column.usual and ours(name))
     for fault in usual if plan.by_default and plan.full else plan.faults:
         try:
@@ -101,7 +102,7 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
     """Return why a cluster can't have a column, or None if it can."""
     if column.variant:
         return None
-    failure, system = FAILURES[column.name], assembly.system(cluster)
+    failure, system = failures.of_system(cluster.system)[column.name], assembly.system(cluster)
     contract = assembly.contract(system)
     if len(contract.nodes) < failure.nodes:
         return f"it takes {failure.nodes} nodes with data"
@@ -115,7 +116,7 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     if column.variant:
         return
     yield from timers.describe(cluster)
-    if small := _small_files(cluster, FAILURES[column.name]):
+    if small := _small_files(cluster, failures.of_system(cluster.system)[column.name]):
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
         yield f"{column.name} ran with {named}, so that the system soon needs more room."
     if assembly.contract(assembly.system(cluster)).failover is Failover.MANUAL:
@@ -131,7 +132,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int) -> Scenario:
     if column.variant:
         steps, what = (_single(column.name, column.variant, cluster.time_limit_s, seed),), column.title
         return replace(cluster, seed=seed, faults=steps, description=f"Mode {cluster.mode} under {what}.")
-    failure, cluster = FAILURES[column.name], timers.shorten(cluster)
+    failure, cluster = failures.of_system(cluster.system)[column.name], timers.shorten(cluster)
     pace = Pace(
         contract=assembly.contract(assembly.system(cluster)),
         calm_s=cluster.time_limit_s / 4,

@@ -21,8 +21,7 @@ from harness.scenario import scenario_file
 from harness.scenario.overrides import Override
 from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import Scenario
-from harness.verify import answer, comparison, matrix
-from harness.verify.failures import FAILURES
+from harness.verify import answer, comparison, failures, matrix
 from harness.verify.matrix import MatrixColumn, Plan
 
 
@@ -191,7 +190,9 @@ def _without_failover(
 
 
 def _why_no_failover(runs: Sequence[PlannedRun], wanted: Sequence[PlannedRun]) -> str:
-    losing = [name for name, failure in FAILURES.items() if failure.failover]
+    losing = [
+        name for name, failure in failures.of_system(runs[0].scenario.system).items() if failure.failover
+    ]
     if tried := [run.name for run in runs if run.fault in losing]:
         return f"no node took over: see {', '.join(tried)}"
     if any(run.fault in losing and run.scenario.mode is runs[0].scenario.mode for run in wanted):

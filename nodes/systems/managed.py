@@ -21,7 +21,7 @@ from typing_extensions import override
 
 from harness import api
 from harness.api import Mode, NodeError, NodeStatus, Role, SettingError, UsageError
-from nodes.systems.mariadb import client as mariadb
+from nodes.systems.mysql import client as mysql
 from nodes.systems.postgresql import client as postgresql
 from nodes.systems.sql.connections import WAIT_S, AdminPool, SqlClient
 
@@ -69,9 +69,9 @@ _POSTGRESQL = _Dialect(
 )
 _MARIADB = _Dialect(
     parse=_mariadb_parameters,
-    connect=lambda url, table: mariadb.MariaDBClient(_mariadb_parameters(url), table=table),
+    connect=lambda url, table: mysql.MySQLClient(_mariadb_parameters(url), table=table),
     error=aiomysql.Error,
-    create_table=mariadb.CREATE_TABLE,
+    create_table=mysql.CREATE_TABLE,
     identity="SELECT CONCAT(@@hostname, ' id ', @@server_id, '|', NOW() - INTERVAL variable_value + 0 SECOND,"
     " '|', variable_value) FROM information_schema.global_status WHERE variable_name = 'UPTIME'"
     " AND CONCAT(@@read_only) IN ('0', 'OFF')",

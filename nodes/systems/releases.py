@@ -77,18 +77,17 @@ class Build:
         self._servers: dict[str, tuple[Machine, str]] = {}
         # Look now. Once an ordinary user's run is in its user namespace, root and strangers have the same id.
         self._release: Release | AckedError | None = None
+        spare = [] if version or folder or SOURCES[system].debian else _versions(system)
+        self._spare = _look_up(system, spare[-1]) if spare else None
         if version is not None:
-            missing = MissingError(f"{system} {version} is not installed: {how_to_install(system, version)}")
-            try:
-                self._release = installed(system, version) or missing
-            except AckedError as error:
-                self._release = error
+            self._release = _look_up(system, version)
 
     async def program(self, machine: Machine, name: str) -> str:
         """Return the path of a program on a machine; call this in `setup`, for the server first.
 
         Without `version` and `build` the program is the machine's own: `name` is on its PATH or is an absolute
-        path. Otherwise only the last part of `name` counts, which may be a pattern, and a machine that does not
+        path. If it has none of a server that Debian lacks, the newest installed release takes its place.
+        Otherwise only the last part of `name` counts, which may be a pattern, and a machine that does not
         see this host's files gets a copy of the build.
 
         Raises MissingError with the command that installs what is missing.
@@ -96,8 +95,13 @@ class Build:
         if (folder := self._folder()) is None:
             found = await machine.run(["sh", "-c", 'command -v "$1"', "sh", name])
             path = found.stdout.decode().strip() or name
-            if not (path.startswith("/") and await machine.exists(path)):
-                raise MissingError(f"{machine.name} has no {name}: {how_to_install(self._system)}")
+            if not (path.startswith("/") and await machine.exists(path)) or await self._is_namesake(
+                machine, path
+            ):
+                if self._spare is None:
+                    raise MissingError(f"{machine.name} has no {name}: {how_to_install(self._system)}")
+                self._release = self._spare
+                return await self.program(machine, name)
         else:
             name = PurePosixPath(name).name
             matches = (each for place in ("bin/", "", "lib/") for each in sorted(folder.glob(place + name)))
@@ -141,6 +145,11 @@ class Build:
         return origin(
             source=f"the Debian package {package}" if package else f"{path}, which no Debian package owns"
         )
+
+    async def _is_namesake(self, machine: Machine, path: str) -> bool:
+        if (namesake := SOURCES[self._system].namesake) is None:
+            return False
+        return (await output_of(machine, "realpath", path)).endswith(f"/{namesake}\n".encode())
 
     def _folder(self) -> Path | None:
         if isinstance(self._release, AckedError):
@@ -203,12 +212,13 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
         program = source.programs[0]
         packaged = glob.glob(f"{source.debian_folder}/{program}") if source.debian_folder else []  # noqa: PTH207
         own = max(packaged, default=None) or shutil.which(program, path=search_path())
-        patterns = (f"{glob.escape(str(root))}/{name}-*" for root in roots() if name == system)
-        versions = sorted({path.rpartition("-")[2] for each in patterns for path in glob.glob(each)})  # noqa: PTH207
+        own = None if own and Path(own).resolve().name == source.namesake else own
+        versions = _versions(name) if name == system else []
         version = None
         if settings is not None and name == system:
             version = settings.get("version")
-            own, versions = (None, [version]) if version else (settings.get("build", own), [])
+            spare = [] if own or source.debian or "build" in settings else versions[-1:]
+            own, versions = (None, [version]) if version else (settings.get("build", own), spare)
         try:
             builds = [
                 *filter(None, [own]),
@@ -221,6 +231,22 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
             yield Check(
                 name, bool(builds), ", ".join(builds) or f"{missing}: {how_to_install(name, version)}"
             )
+
+
+def _versions(system: str) -> list[str]:
+    """Return the versions that have a folder among the releases, the newest last."""
+    patterns = (f"{glob.escape(str(root))}/{system}-*" for root in roots())
+    found = {path.rpartition("-")[2] for each in patterns for path in glob.glob(each)}  # noqa: PTH207
+    return sorted(filter(VERSION.fullmatch, found), key=lambda each: [*map(int, each.split("."))])
+
+
+def _look_up(system: str, version: str) -> Release | AckedError:
+    """Return a release, or the error that a run raises once it needs the release."""
+    missing = MissingError(f"{system} {version} is not installed: {how_to_install(system, version)}")
+    try:
+        return installed(system, version) or missing
+    except AckedError as error:
+        return error
 
 
 async def _copy(folder: Path, machine: Machine, remote: str) -> None:

@@ -21,6 +21,8 @@ class ServerSource(Struct, frozen=True, kw_only=True):
     """The releases that cases need and conda-forge lacks, with the SHA-256 of the wheels for x86-64 and ARM."""
     suggested: str = ""
     """A release on conda-forge, for a server that Debian 12 lacks."""
+    namesake: str | None = None
+    """Another server, whose package links this server's name to its own program."""
 
 
 SOURCES = {
@@ -54,6 +56,7 @@ SOURCES = {
         },
     ),
     "mariadb": ServerSource(programs=("mariadbd",), debian="mariadb-server"),
+    "mysql": ServerSource(programs=("mysqld",), conda="mysql-server", suggested="8.4.2", namesake="mariadbd"),
     "nats": ServerSource(
         programs=("nats-server",),
         debian="nats-server",
@@ -100,4 +103,4 @@ def how_to_install(system: str, version: str | None = None) -> str:
         return f"run `{acked_command('system', 'install', system, version, *options)}`"
     if source.debian is not None:
         return f"run `apt-get install {source.debian}`"
-    return f'{how_to_install(system, source.suggested)}, and set `version: "{source.suggested}"`'
+    return how_to_install(system, source.suggested)

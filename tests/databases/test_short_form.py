@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -35,10 +36,12 @@ def test_the_short_form_comes_out_as_documented_and_is_not_run_twice(tmp_path: P
     assert all(f"## {name}" in (tmp_path / "page.md").read_text() for name in first)
 
 
-def test_a_release_from_conda_forge_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("ACKED_RELEASES", str(tmp_path / "releases"))
-    acked = [sys.executable, "-m", "harness"]
-    subprocess.run([*acked, "system", "install", "litestream", "0.5.10"], check=True)
-    case = ["run", "23b-litestream-release-before", "--set", "settings.version=0.5.10", "--json"]
-    done = subprocess.run([*acked, *case], cwd=tmp_path, stdout=subprocess.PIPE, check=True)
-    assert "conda-forge" in json.loads(done.stdout)["server"]["source"]
+def test_mysql_from_conda_forge_loses_writes_after_its_time_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with tempfile.TemporaryDirectory(dir="/opt") as releases:  # a server that gives up root must reach it
+        Path(releases).chmod(0o755)
+        monkeypatch.setenv("ACKED_RELEASES", releases)
+        case = [sys.executable, "-m", "harness", "calibrate", "--install", "10c-*", "--json"]
+        (cell,) = json.loads(subprocess.check_output(case, cwd=tmp_path))["cells"]
+    assert (cell["example"]["verdict"], cell["row"]["version"]) == ("violated", "8.4.2")

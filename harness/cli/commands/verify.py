@@ -19,8 +19,7 @@ from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import PluginError, UsageError
 from harness.scenario import assembly, scenario_file
-from harness.verify import matrix
-from harness.verify.failures import FAILURES
+from harness.verify import failures, matrix
 from harness.verify.matrix import Plan
 from harness.verify.verification import Verification
 
@@ -91,6 +90,7 @@ def _narrowed(plan: Plan) -> tuple[Plan, Sequence[str]]:
     """Let the kind of machines choose what the user has left open. That leaves out the cells for latency."""
     try:
         kinds = [plugins.load("acked.machines", name) for name in plan.machines]
+        offered = tuple(failures.of_system(plan.system))
     except UsageError:  # `Verification` reports it, with the option's name
         return plan, ()
     kind = next((each for each in kinds if isinstance(each, ChoosesMatrix)), None)
@@ -99,7 +99,7 @@ def _narrowed(plan: Plan) -> tuple[Plan, Sequence[str]]:
     default = kind.default_matrix()
     fewer = (default.failures and plan.by_default and not plan.full) or (default.modes and not plan.modes)
     if plan.by_default and not plan.full:
-        plan = replace(plan, failures=default.failures or tuple(FAILURES))
+        plan = replace(plan, failures=default.failures or offered)
     plan = replace(
         plan, modes=plan.modes or default.modes, time_limit_s=default.time_limit_s or plan.time_limit_s
     )

@@ -8,10 +8,10 @@ from harness.api import Machine, NodeError, Process
 from nodes.systems.postgresql.client import PostgresClient
 from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, PostgresNode, packaged_program
 from nodes.systems.sql.connections import WAIT_S, AdminPool
-from nodes.systems.sql.system import SqlServer
+from nodes.systems.sql.system import BackedUpServer
 
 
-class PostgresServer(PostgresNode, SqlServer):
+class PostgresServer(PostgresNode, BackedUpServer):
     """Keeps its cluster in the folder `data`. Each start writes the configuration anew and undoes ALTER SYSTEM."""
 
     @override

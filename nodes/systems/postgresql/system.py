@@ -7,7 +7,7 @@ from nodes.systems.postgresql.server import PostgresServer
 from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
 from nodes.systems.servers import FAILOVER_AFTER_S, FailoverAfter
 from nodes.systems.sql.settings import FailoverKind
-from nodes.systems.sql.system import BACKUP_OPERATIONS, SqlSystem
+from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpSystem
 
 _OPERATIONS = {**BACKUP_OPERATIONS, "cancel_waits": (), "empty_standby_names": ()}
 
@@ -17,7 +17,7 @@ class _Options(PostgresOptions, frozen=True):
     failover_after_s: FailoverAfter = FAILOVER_AFTER_S
 
 
-class PostgresSystem(SqlSystem[PostgresServer]):
+class PostgresSystem(BackedUpSystem[PostgresServer]):
     """PostgreSQL 13 or newer. docs/databases/postgresql.md describes the settings."""
 
     name = "postgresql"

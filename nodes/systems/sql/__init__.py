@@ -1,1 +1,1 @@
-"""What the adapters of PostgreSQL and MariaDB share."""
+"""What the adapters of PostgreSQL, MySQL and MariaDB share."""

@@ -30,18 +30,15 @@ class ServiceAccount:
 
     async def run(self, *argv: str, stdin: str = "") -> str:
         """Run a command and return its output; raises NodeError if the command fails."""
-        done = await self.machine.run(
-            self._command(argv), stdin=stdin.encode(), timeout_s=COMMAND_S, env=self._env
-        )
-        if done.returncode != 0:
-            lines = (done.stderr or done.stdout).decode(errors="replace").splitlines()
-            reason = " ".join(" ".join(lines[:4]).split()) or f"status {done.returncode}"
-            if done.returncode == _CANNOT_RUN:
-                reason += (
-                    f" (the user {self._user} must be able to reach and run it: move it, to /opt for example)"
-                )
-            raise NodeError(f"{self.machine.name}: {argv[0]} failed: {reason}")
-        return done.stdout.decode(errors="replace").strip()
+        return (await self._output(argv, stdin.encode())).decode(errors="replace").strip()
+
+    async def pack(self, path: str) -> bytes:
+        """Return a folder below `home` as an archive."""
+        return await self._output(("tar", "--create", "--use-compress-program=gzip -1", "--file=-", path))
+
+    async def unpack(self, archive: bytes) -> None:
+        """Put a folder that `pack` has returned below `home`, without flushing it."""
+        await self._output(("tar", "--extract", "--gzip", "--file=-"), archive)
 
     async def write(self, path: str, text: str) -> None:
         """Write a file below `home`, without flushing it."""
@@ -65,6 +62,18 @@ class ServiceAccount:
             raise MissingError(f"{self.machine.name} can't kill single processes")
         for name in names:
             await self.machine.find_processes(name, kill=True)
+
+    async def _output(self, argv: tuple[str, ...], stdin: bytes = b"") -> bytes:
+        done = await self.machine.run(self._command(argv), stdin=stdin, timeout_s=COMMAND_S, env=self._env)
+        if done.returncode != 0:
+            lines = (done.stderr or done.stdout).decode(errors="replace").splitlines()
+            reason = " ".join(" ".join(lines[:4]).split()) or f"status {done.returncode}"
+            if done.returncode == _CANNOT_RUN:
+                reason += (
+                    f" (the user {self._user} must be able to reach and run it: move it, to /opt for example)"
+                )
+            raise NodeError(f"{self.machine.name}: {argv[0]} failed: {reason}")
+        return done.stdout
 
     def _command(self, argv: tuple[str, ...]) -> list[str]:
         user = ["setpriv", f"--reuid={self._user}", f"--regid={self._user}", "--clear-groups"]

@@ -26,7 +26,7 @@ from nodes.systems.sql.settings import require_users
 
 
 class SqlServer(ReplicatedServer, Protocol):
-    """A server that can also report its status, and take and restore backups."""
+    """A server that can also report its status."""
 
     account: ServiceAccount
     admin: AdminPool
@@ -40,6 +40,10 @@ class SqlServer(ReplicatedServer, Protocol):
     async def status(self) -> NodeStatus:
         """Return the server's role and positions."""
 
+
+class BackedUpServer(SqlServer, Protocol):
+    """A server that can also take and restore backups."""
+
     async def back_up(self, source: Machine, name: str) -> None:
         """Copy the data of the running server on `source` to `name`, in this server's home."""
 
@@ -48,6 +52,7 @@ class SqlServer(ReplicatedServer, Protocol):
 
 
 ServerT = TypeVar("ServerT", bound=SqlServer)
+BackedUpT = TypeVar("BackedUpT", bound=BackedUpServer)
 
 BACKUP_OPERATIONS: Mapping[str, Collection[Effect]] = {
     "back_up": (),
@@ -57,10 +62,9 @@ BACKUP_OPERATIONS: Mapping[str, Collection[Effect]] = {
 
 
 class SqlSystem(abc.ABC, Generic[ServerT]):
-    """Implements `System`, `Promotes`, `Compares` and `Operable` for the servers that a subclass makes."""
+    """Implements `System`, `Promotes` and `Compares` for the servers that a subclass makes."""
 
     name: str
-    operations = BACKUP_OPERATIONS
 
     def __init__(self, contract: Contract, silence_s: float) -> None:
         self._contract = contract
@@ -122,6 +126,18 @@ class SqlSystem(abc.ABC, Generic[ServerT]):
         """Compare how much of the log two nodes have received."""
         return await self._group.compare(one, other)
 
+    async def disconnect(self) -> None:
+        """Stop watching, and drop the operator's connections."""
+        if self._servers:
+            await self._group.disconnect()
+        await together(server.admin.close() for server in self._servers.values())
+
+
+class BackedUpSystem(SqlSystem[BackedUpT]):
+    """Also implements `Operable`, with an operator's backups and clones."""
+
+    operations = BACKUP_OPERATIONS
+
     async def back_up(self, node: str) -> str:
         """Take a backup of the primary, and keep it on `node`."""
         primary = self._servers[self._group.primary]
@@ -152,9 +168,3 @@ class SqlSystem(abc.ABC, Generic[ServerT]):
 
         position = await self._group.replace_data(node, copy)
         return f"restarted from a clone of {primary.machine.name}, and answers at position {position}"
-
-    async def disconnect(self) -> None:
-        """Stop watching, and drop the operator's connections."""
-        if self._servers:
-            await self._group.disconnect()
-        await together(server.admin.close() for server in self._servers.values())

@@ -205,3 +205,14 @@ def test_a_named_mode_that_the_system_lacks_is_skipped_with_the_reason() -> None
     assert "quorum" in lacking.skipped and offered.skipped is None
     with pytest.raises(ScenarioError, match="quorum"):
         cells(system="etcd", modes=SYNC)
+
+
+def test_a_system_adds_its_own_failures_around_the_loss_of_the_primary() -> None:
+    runs = Verification(Plan(system="mariadb", modes=(Mode.SEMI_SYNC,))).runs
+    faults = {run.fault: run.scenario.faults for run in runs if run.fault}
+    assert list(faults) == [*FAILURES, "late-replicas-restart", "late-replicas-lose-power"]
+    late, *loss, restart, promotion = faults["late-replicas-restart"]
+    assert [each.fault for each in (late, *loss, restart)] == ["operate", "power-cut", "disk-loss", "kill"]
+    assert restart.at_s + (restart.for_s or 0) < promotion.at_s
+    with pytest.raises(UsageError, match="unknown failure"):
+        Verification(Plan(failures=("late-replicas-restart",)))

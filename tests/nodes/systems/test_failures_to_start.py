@@ -11,7 +11,7 @@ from harness import plugins
 from harness.api import Mode, OperationFailed, SystemConfig
 from nodes.output import reason_among
 from nodes.systems.etcd import EtcdClient
-from nodes.systems.mariadb.client import MariaDBClient
+from nodes.systems.mysql.client import MySQLClient
 from nodes.systems.nats.client import NatsClient
 from nodes.systems.zookeeper import ZooKeeperClient
 
@@ -62,7 +62,7 @@ def test_the_reason_may_be_on_standard_output(tmp_path):
 
 
 def mariadb_client(machine, *, port):
-    return MariaDBClient({"host": machine.address, "port": port}, node=machine.name)
+    return MySQLClient({"host": machine.address, "port": port}, node=machine.name)
 
 
 @pytest.mark.parametrize("connect", [EtcdClient, NatsClient, ZooKeeperClient, mariadb_client])

@@ -12,10 +12,12 @@ import tarfile
 import zipfile
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
+from harness.api import Completed
 from harness.cli.command_line import main
 from harness.errors import FolderError, MissingError, SettingError
 from harness.verify import calibration
@@ -85,11 +87,11 @@ def install_from_channel(folder, **changes):
     return subprocess.run(command, capture_output=True, text=True, check=False, umask=0o027)
 
 
-def put_release(root):
-    folder = root / "nats-1.2.3"
+def put_release(root, name="nats-1.2.3", program="nats-server"):
+    folder = root / name
     for each in (root.parent, root, folder, folder / "bin"):
-        each.mkdir(mode=0o755)
-    (folder / "bin/nats-server").touch(0o755)
+        each.mkdir(mode=0o755, exist_ok=True)
+    (folder / "bin" / program).touch(0o755)
     (folder / releases.RECORD).touch(0o644)
     (folder / releases.RECORD).write_text(json.dumps({"package": "p", "sha256": "0", "folder": str(folder)}))
     return folder
@@ -256,3 +258,17 @@ def test_a_build_has_its_programs_at_the_top_or_in_bin(tmp_path, path):
     (tmp_path / "bin").mkdir()
     (tmp_path / path).touch()
     assert server(build=str(tmp_path)) == str(tmp_path / path)
+
+
+@pytest.mark.parametrize(("own", "used"), [("mysqld", "sbin/mysqld"), ("mariadbd", "8.10.0/bin/mysqld")])
+def test_the_newest_release_serves_a_machine_whose_mysqld_is_mariadb(root, own, used):
+    for version in ("8.4.2", "8.10.0"):
+        put_release(root, f"mysql-{version}", "mysqld")
+
+    async def run(argv, **_):
+        return Completed(
+            returncode=0, stdout=f"/sbin/{own if argv[0] == 'realpath' else 'mysqld'}\n".encode(), stderr=b""
+        )
+
+    machine = SimpleNamespace(name="n1", run=run, exists=AsyncMock(return_value=True))
+    assert asyncio.run(Build("mysql", {}).program(machine, "mysqld")).endswith(used)

@@ -8,7 +8,7 @@ import pytest
 from local_cluster import on_cluster, until
 
 from harness.api import Mode, NodeError, OperationFailed, Role, SystemConfig, together
-from nodes.systems.mariadb.system import MariaDBSystem
+from nodes.systems.mysql.mariadb import MariaDBSystem
 from nodes.systems.postgresql.system import PostgresSystem
 
 pytestmark = [

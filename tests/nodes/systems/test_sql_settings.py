@@ -19,8 +19,8 @@ from harness.api import (
     SystemConfig,
     Visibility,
 )
-from nodes.systems.mariadb import client as mariadb
-from nodes.systems.mariadb.system import MariaDBSystem
+from nodes.systems.mysql import client as mysql
+from nodes.systems.mysql.mariadb import MariaDBSystem
 from nodes.systems.postgresql import client as postgresql
 from nodes.systems.postgresql.node import PostgresNode
 from nodes.systems.postgresql.patroni import PatroniSystem
@@ -125,11 +125,11 @@ def test_wrong_settings_are_refused(system, mode, settings, message):
         (postgresql, psycopg.errors.DiskFull(), None),
         (postgresql, psycopg.OperationalError("server closed the connection"), None),
         (postgresql, TimeoutError(), None),
-        (mariadb, aiomysql.OperationalError(1290, "read-only"), OperationFailed),
-        (mariadb, aiomysql.ProgrammingError(1146, "no such table"), DoesNotExist),
-        (mariadb, aiomysql.OperationalError(1180, "error during COMMIT"), None),
-        (mariadb, aiomysql.OperationalError(2013, "lost connection"), None),
-        (mariadb, TimeoutError(), None),
+        (mysql, aiomysql.OperationalError(1290, "read-only"), OperationFailed),
+        (mysql, aiomysql.ProgrammingError(1146, "no such table"), DoesNotExist),
+        (mysql, aiomysql.OperationalError(1180, "error during COMMIT"), None),
+        (mysql, aiomysql.OperationalError(2013, "lost connection"), None),
+        (mysql, TimeoutError(), None),
     ],
 )
 def test_only_a_rollback_is_a_definite_failure(client, error, failure):
@@ -143,7 +143,7 @@ def test_a_write_without_a_connection_has_failed():
         host, port = closed.getsockname()
         for client in (
             postgresql.PostgresClient(f"host={host} port={port}"),
-            mariadb.MariaDBClient({"host": host, "port": port}),
+            mysql.MySQLClient({"host": host, "port": port}),
         ):
             with pytest.raises(OperationFailed):
                 asyncio.run(client.append("key", 1))

@@ -1,8 +1,8 @@
-"""A MariaDB client that needs only connection parameters, and reports honest outcomes.
+"""A client of MySQL or MariaDB that needs only connection parameters, and reports honest outcomes.
 
 Each operation is one statement in autocommit mode, sent once. An operation has failed if there was no connection,
-or if the server rolled it back. After any other error the outcome is unknown. No reply is ever degraded: MariaDB
-does not inform a client when it stops waiting for replicas.
+or if the server rolled it back. After any other error the outcome is unknown. No reply is ever degraded: neither
+server informs a client when it stops waiting for replicas.
 """
 
 from collections.abc import Mapping, Sequence
@@ -32,7 +32,7 @@ _ROLLED_BACK = (
 )
 
 
-class MariaDBClient:
+class MySQLClient:
     """A client of the server that `parameters` describe: aiomysql's `host`, `port`, `user`, `password`, `db`.
 
     Replies name `node` as their sender. `table` is pasted into statements, so it must be a trusted name.

@@ -1,1 +1,0 @@
-"""MariaDB with asynchronous or semi-synchronous replication, and failover by GTID."""

@@ -1,0 +1,71 @@
+"""The system `mysql`. A position is the number of GTIDs in a set.
+
+A new or diverged node starts empty, and replays the primary's whole binary log. That needs no program but the
+server, and it works while the primary's commits wait for a replica.
+"""
+
+import re
+from typing import Any
+
+from typing_extensions import override
+
+from harness.api import Machine
+from nodes.systems.mysql.server import BinlogServer
+from nodes.systems.mysql.settings import MYSQL
+from nodes.systems.mysql.system import BinlogSystem
+
+_APPLIED = "SELECT GTID_SUBSET(%s, @@gtid_executed)"
+
+
+class MySQLServer(BinlogServer):
+    """The server of one node."""
+
+    user = "daemon"  # every Linux has it, and conda-forge's package creates no user
+    programs = ("mysqld",)
+
+    @override
+    async def clone(self, primary: Machine) -> None:
+        await self.account.run("rm", "-rf", "data")  # the disk has no room for two folders
+        await self._unpack_empty()
+        await self.account.replace_folder("data", "new")
+
+    @override
+    async def _initialize(self, *options: str) -> None:
+        quick = ("--innodb-flush-method=nosync", "--auto-generate-certs=off")
+        schema = f"--init-file={self.account.home}/schema.sql"
+        await self._run("mysqld", "--initialize-insecure", *options, *quick, schema)
+        await self.account.run("rm", "new/auto.cnf")  # each copy draws its own UUID
+
+    @override
+    async def _logged(self) -> int:
+        return _count(await self.admin.value("SELECT @@gtid_executed"))
+
+    @override
+    async def _replicated(self, link: dict[str, Any]) -> tuple[int, int]:
+        applied = await self.admin.value("SELECT @@gtid_executed")
+        waiting = await self.admin.value("SELECT GTID_SUBTRACT(%s, %s)", link["Retrieved_Gtid_Set"], applied)
+        return _count(applied), _count(applied) + _count(waiting)
+
+    @override
+    async def _apply_relay_log(self) -> None:
+        received = (await self.link())["Retrieved_Gtid_Set"]
+        await self.admin.wait_for("the relay log to be applied", _APPLIED, received)
+
+    @override
+    def _change_source(self, source: dict[str, Any]) -> str:
+        source = source | {"auto_position": 1, "retry_count": 86400}
+        options = ", ".join(f"source_{name} = {value!r}" for name, value in source.items())
+        return f"CHANGE REPLICATION SOURCE TO {options}, get_source_public_key = 1"
+
+
+class MySQLSystem(BinlogSystem[MySQLServer]):
+    """MySQL 8.0.26 or newer. docs/databases/mysql.md describes the settings."""
+
+    name = "mysql"
+    _dialect = MYSQL
+    _server = MySQLServer
+
+
+def _count(gtids: str) -> int:
+    """Return the size of a set of GTIDs, such as `UUID:1-5:7,UUID:1`."""
+    return sum(int(last or first) - int(first) + 1 for first, last in re.findall(r":(\d+)(?:-(\d+))?", gtids))

@@ -1,0 +1,188 @@
+"""What the servers of MySQL and MariaDB have in common: how they are initialized, started and promoted."""
+
+import abc
+import asyncio
+from typing import Any
+
+import aiomysql
+from typing_extensions import override
+
+from harness.api import Machine, NodeStatus, Process, Role
+from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
+from nodes.systems.mysql.settings import CONNECT_RETRY_S, BinlogSettings
+from nodes.systems.sql.account import ServiceAccount
+from nodes.systems.sql.connections import WAIT_S, AdminPool
+from nodes.systems.sql.system import SqlServer
+
+_SCHEMA = """FLUSH PRIVILEGES;
+CREATE DATABASE acked;
+CREATE USER operator IDENTIFIED BY '{password}';
+GRANT ALL ON *.* TO operator;
+CREATE USER acked IDENTIFIED BY '{password}' WITH MAX_USER_CONNECTIONS 120;
+GRANT SELECT, INSERT, UPDATE ON acked.* TO acked;
+{table};
+"""
+
+
+class EmptyFolder:
+    """A freshly initialized data folder, as an archive. The servers of a run share it, because it takes long."""
+
+    def __init__(self) -> None:
+        self.lock = asyncio.Lock()
+        self.archive = b""
+
+
+class BinlogServer(SqlServer):
+    """Keeps its files in the folder `data`. It starts read-only, and replicates only when asked to."""
+
+    user: str
+    programs: tuple[str, ...]
+    """The server comes first."""
+
+    def __init__(self, machine: Machine, settings: BinlogSettings, password: str, empty: EmptyFolder) -> None:
+        self.machine = machine
+        self.account = ServiceAccount(machine, self.user, {"MYSQL_PWD": password})
+        self._port = settings.ports["server"]
+        self._login = {"host": machine.address, "port": self._port, "password": password}
+        operator = self._login | {"user": "operator", "init_command": "SET sql_notes = 0"}
+        self.admin = AdminPool(machine.name, lambda: MySQLClient(operator), aiomysql.Error)
+        self._settings = settings
+        self._password = password
+        self._empty = empty
+        self._paths: dict[str, str] = {}
+
+    async def set_up(self) -> None:
+        """Find the programs, and create the empty database. Raises MissingError or NodeError."""
+        for name in self.programs:
+            self._paths[name] = await self._settings.build.program(self.machine, name)
+        await self.account.make_home()
+        await self._unpack_empty()
+        await self.account.replace_folder("data", "new")
+
+    @override
+    async def version(self) -> str:
+        return str(await self.admin.value("SELECT SUBSTRING_INDEX(@@version, '-', 1)"))
+
+    @override
+    def client(self) -> MySQLClient:
+        return MySQLClient(self._login | {"user": "acked", "db": "acked"}, node=self.machine.name)
+
+    @override
+    async def has_data(self) -> bool:
+        return await self.account.has("data")
+
+    @override
+    async def start(self, primary: Machine) -> Process:
+        await self.admin.close()
+        acknowledges = self._settings.semi_sync and primary is not self.machine
+        address = (f"--bind-address={self.machine.address}", f"--port={self._port}")
+        return await self._launch("data", *address, f"--{self._settings.replica}_enabled={acknowledges:d}")
+
+    @override
+    async def kill(self) -> None:
+        await self.account.kill(self.programs[0])
+
+    @override
+    async def status(self) -> NodeStatus:
+        if await self.admin.value("SELECT @@read_only") in (0, "OFF"):
+            waits = await self.admin.execute(f"SHOW GLOBAL STATUS LIKE '{self._settings.source}_status'")
+            logged, degraded = await self._logged(), self._settings.semi_sync and waits[0]["Value"] != "ON"
+            return NodeStatus(role=Role.PRIMARY, applied=logged, flushed=logged, degraded=degraded)
+        if link := await self.link():
+            applied, received = await self._replicated(link)
+            note = link["Last_SQL_Error"] or link["Last_IO_Error"]
+            return NodeStatus(role=Role.REPLICA, applied=applied, flushed=received, note=note)
+        return NodeStatus(role=Role.UNKNOWN, flushed=await self._logged(), note="read-only")
+
+    @override
+    async def position(self) -> int:
+        return (await self.status()).flushed or 0
+
+    @override
+    async def detach(self) -> None:
+        # MariaDB deletes the relay log if a thread starts while both are stopped. So the order matters.
+        await self.execute("START REPLICA SQL_THREAD", "STOP REPLICA IO_THREAD")
+        await self._apply_relay_log()
+
+    @override
+    async def promote(self) -> None:
+        waits = f"SET GLOBAL {self._settings.source}_enabled = {self._settings.semi_sync:d}"
+        await self.execute("STOP REPLICA", "RESET REPLICA ALL", waits, "SET GLOBAL read_only = 0")
+
+    @override
+    async def follow(self, primary: Machine) -> None:
+        if (await self.link()).get("Source_Host") != primary.address:
+            source = {
+                "host": primary.address,
+                "port": self._port,
+                "user": "operator",
+                "password": self._password,
+                "connect_retry": CONNECT_RETRY_S,
+            }
+            await self.execute("STOP REPLICA", "RESET REPLICA ALL", self._change_source(source))
+        await self.execute("START REPLICA")  # as the server does by default when it restarts
+
+    async def link(self) -> dict[str, Any]:
+        """Return the status of the link to the primary, with MySQL's names. It is empty if there is no link."""
+        return {
+            name.replace("Master", "Source").replace("Slave", "Replica"): value
+            for row in await self.admin.execute("SHOW REPLICA STATUS")
+            for name, value in row.items()
+        }
+
+    async def execute(self, *statements: str) -> None:
+        """Send an operator's statements, one after the other."""
+        for statement in statements:
+            await self.admin.execute(statement, timeout_s=WAIT_S)
+
+    @abc.abstractmethod
+    async def _initialize(self, *options: str) -> None:
+        """Create the data folder that the options name, and run the file `schema.sql` in it."""
+
+    @abc.abstractmethod
+    async def _logged(self) -> int:
+        """Return the position of the server's own binary log."""
+
+    @abc.abstractmethod
+    async def _replicated(self, link: dict[str, Any]) -> tuple[int, int]:
+        """Return the positions that a replica has applied and received."""
+
+    @abc.abstractmethod
+    async def _apply_relay_log(self) -> None:
+        """Wait until a detached replica has applied all that it has received."""
+
+    @abc.abstractmethod
+    def _change_source(self, source: dict[str, Any]) -> str:
+        """Return the statement with which a replica follows `source` by GTID."""
+
+    async def _unpack_empty(self) -> None:
+        """Make the folder `new`, with the accounts and the empty table."""
+        await self.account.run("rm", "-rf", "new")
+        async with self._empty.lock:
+            if not self._empty.archive:
+                table = CREATE_TABLE.format(table=f"acked.{TABLE}")
+                await self.account.write("schema.sql", _SCHEMA.format(password=self._password, table=table))
+                innodb = (option for option in self._parameters() if option.startswith("--innodb"))
+                await self._initialize(*self._folders("new"), *innodb)
+                self._empty.archive = await self.account.pack("new")
+                return
+        await self.account.unpack(self._empty.archive)
+
+    async def _launch(self, folder: str, *options: str) -> Process:
+        return await self.account.start(
+            self.programs[0],
+            *(self._paths[self.programs[0]], "--no-defaults", *self._folders(folder), *self._parameters()),
+            f"--server-id={self._settings.contract.nodes.index(self.machine.name) + 1}",
+            f"--socket={self.account.home}/socket",
+            *("--read-only", *self._settings.dialect.options, *options),
+        )
+
+    async def _run(self, program: str, *options: str, stdin: str = "") -> str:
+        return await self.account.run(self._paths[program], "--no-defaults", *options, stdin=stdin)
+
+    def _folders(self, data: str) -> tuple[str, str]:
+        # Local machines share /tmp and have equal process ids, so temporary tables would collide there.
+        return f"--datadir={self.account.home}/{data}", f"--tmpdir={self.account.home}"
+
+    def _parameters(self) -> list[str]:
+        return [f"--{name}={value}" for name, value in self._settings.parameters.items()]

@@ -1,0 +1,57 @@
+10c-mysql-semi-sync-timeout:
+  setting: semi-sync, rpl_semi_sync_source_timeout=500
+  fault: the primary is cut off and killed; the most advanced replica is promoted
+  documented: After the time-out the source reverts to asynchronous replication.
+  source: https://dev.mysql.com/doc/refman/8.4/en/replication-semisync.html
+  verdict: violated
+  loses: true
+
+11c-mysql-after-commit:
+  setting: semi-sync, AFTER_COMMIT; reads are believed to last
+  fault: the primary is cut off and killed; the most advanced replica is promoted
+  documented: With AFTER_COMMIT other clients can see a transaction before a replica has acknowledged it.
+  source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-source.html
+  verdict: violated
+  loses: false
+  checker: phantom
+
+11d-mysql-after-sync:
+  setting: semi-sync, AFTER_SYNC, no time-out, all logs flushed
+  fault: the primary is cut off and killed; the most advanced replica is promoted
+  documented: With AFTER_SYNC all clients see a transaction only after a replica has acknowledged it.
+  source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-source.html
+  verdict: holds
+  loses: false
+
+12c-mysql-relay-log-unflushed:
+  setting: semi-sync, sync_relay_log=10000 (the default)
+  fault: the primary and its lagging replica lose power; the replica is promoted
+  documented: A replica flushes its relay log only after every sync_relay_log events.
+  source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html
+  verdict: violated
+  loses: true
+  tries: 3
+
+12d-mysql-relay-log-flushed:
+  setting: semi-sync, sync_relay_log=1
+  fault: the primary and its lagging replica lose power; the replica is promoted
+  documented: With sync_relay_log=1 a replica flushes each event.
+  source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html
+  verdict: holds
+  loses: false
+
+13d-mysql-relay-log-kept:
+  setting: semi-sync, all logs flushed, relay_log_recovery=0 (the default)
+  fault: the primary dies; its lagging replica restarts and is promoted
+  documented: An acknowledged transaction is in a replica's relay log.
+  source: https://dev.mysql.com/doc/refman/8.4/en/replication-semisync.html
+  verdict: holds
+  loses: false
+
+13e-mysql-relay-log-recovery:
+  setting: semi-sync, all logs flushed, relay_log_recovery=1
+  fault: the primary dies; its lagging replica restarts and is promoted
+  documented: With relay_log_recovery a replica begins a new relay log when it starts, and fetches the rest from the source.
+  source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html
+  verdict: violated
+  loses: true

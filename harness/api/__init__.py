@@ -29,6 +29,15 @@ from harness.api.checker import (
     violation,
 )
 from harness.api.client_program import ClientProgram, ProgramClient
+from harness.api.configuration import (
+    ConfigLine,
+    Configuration,
+    KnowsRisks,
+    ReadsConfig,
+    Risk,
+    ServerSetting,
+    ShowsSettings,
+)
 from harness.api.contract import Contract, Failover, Mode, Permit, Promise, Reads, Visibility, contract_for
 from harness.api.controls import (
     ClockReading,

@@ -11,6 +11,7 @@ from typing import Any, Protocol, runtime_checkable
 
 from msgspec import Struct
 
+from harness.api.configuration import Configuration
 from harness.api.contract import Contract, Mode
 from harness.api.episode import Effect
 from harness.api.events import NodeEvent
@@ -25,13 +26,15 @@ LEAST_ADVANCED = "least-advanced"
 class SystemConfig(Struct, frozen=True, kw_only=True):
     """The scenario's input for a system. The system must refuse unknown `settings`.
 
-    `nodes` are the machine names, in order. Use `seed` for any random choice.
+    `nodes` are the machine names, in order. Use `seed` for any random choice. Only a system that is `ReadsConfig`
+    gets a `configuration`.
     """
 
     mode: Mode
     nodes: tuple[str, ...]
     settings: Mapping[str, Any]
     seed: int
+    configuration: Configuration | None = None
 
 
 class Role(enum.StrEnum):

@@ -19,7 +19,7 @@ Callback = Callable[..., int]
 
 
 class BatchOptions(NamedTuple):
-    """What the user chose. `changes` are those of `--set`, and `shrink` is None if the command decides."""
+    """What the user chose. `changes` come from `--config` and `--set`. A `shrink` of None leaves that open."""
 
     system: str | None
     machines: tuple[str, ...]
@@ -85,7 +85,9 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
         @options.as_json
         @functools.wraps(command)
         def with_options(*, assignments: tuple[str, ...], **others: Any) -> int:
-            others["changes"] = tuple(map(overrides.of_set, assignments))
+            files = others.pop("config_files", None)  # of `options.config`, which only some commands have
+            config = [overrides.of_value("--config", "config", files)] if files else []
+            others["changes"] = (*config, *map(overrides.of_set, assignments))
             others["system"] = others["system"] and plugins.resolve_path(others["system"], Path())
             others["machines"] = tuple(dict.fromkeys(others["machines"]))
             return command(batch=BatchOptions(*map(others.pop, BatchOptions._fields)), **others)

@@ -6,6 +6,7 @@ import shlex
 import sys
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 from harness import files, ownership
 from harness.batch import batch_folder, failed_suite, processes
 from harness.batch.attempts import Attempts
-from harness.batch.host_checks import require_host
+from harness.batch.host_checks import require_host, trial_folder
 from harness.batch.records import NIGHTLY, Batch, Shard
 from harness.batch.retention import KeepPolicy, Pruner
 from harness.batch.runner import Runner, RunnerSettings
@@ -31,7 +32,9 @@ from harness.record import run_folder
 from harness.record.batch_result import BATCH_FILE, BatchResult, CellState, Section
 from harness.report import batch_reports, batch_text, junit, markdown, sequence_text
 from harness.report.html import REPORT_FILE
-from harness.scenario import assembly
+from harness.run import probe
+from harness.scenario import assembly, overrides, scenario_file
+from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
 from harness.scratch import hold
 from harness.text import plural
@@ -110,6 +113,30 @@ def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) ->
         on_hosts = chosen.hosts and assembly.runs_on_hosts(each.machines)
         assembly.machine_kind(each, chosen.hosts.hosts if chosen.hosts and on_hosts else None)
     return DaskWorkers.connect(chosen.scheduler) if chosen.scheduler else None
+
+
+def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]:
+    """Return the change that adds the server's answers to a scenario's configuration, if it lacks them.
+
+    Raises UsageError if the server refuses the configuration, and another AckedError if it can't start.
+    """
+    if scenario.config is None or scenario.config.answers:
+        return ()
+    hosts = chosen.hosts.hosts if chosen.hosts and assembly.runs_on_hosts(scenario.machines) else None
+    assembly.refuse_folder(assembly.machine_kind(scenario, hosts), chosen.results)
+    steps.provision([(scenario.machines, scenario.nodes)])
+    with trial_folder(chosen.results) as folder:
+        return (overrides.of_value("--config", "config", probe.ask(scenario, hosts, folder)),)
+
+
+def with_answers(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
+    """Ask a server about `--config`, if there is one. Return the options with its answers, and their scenario."""
+    if all(each.path[0] != "config" for each in chosen.changes):
+        return chosen, None
+    named = [overrides.of_option(f"--{key}", key, value) for key, value in fields.items()]
+    parse = partial(scenario_file.parse, "name: config", "--config")
+    changes = (*chosen.changes, *ask_server(parse([*named, *chosen.changes]), chosen))
+    return chosen._replace(changes=changes), parse([*named, *changes])
 
 
 def check_kind(kind: str, chosen: BatchOptions) -> None:

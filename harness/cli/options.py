@@ -42,6 +42,9 @@ input_format = click.option(
 assignments = click.option(
     "--set", "assignments", multiple=True, metavar="KEY=VALUE", help="Change a field: settings.k=2"
 )
+config = click.option(
+    "--config", "config_files", multiple=True, metavar="FILE", help="Use your server's own file (repeatable)."
+)
 third_party = click.option(
     "--third-party", is_flag=True, help="Accept third parties' wheels for releases that conda-forge lacks."
 )

@@ -50,7 +50,9 @@ def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = 
             return with_checks(unjudged(scenario, state, verdict), [check])
         with blaming_damage(run):
             result = _judge(run, scenario, recording.state, killed=killed)
-            return replace(result, system=name, version=state.version, server=state.server)
+            return replace(
+                result, system=name, version=state.version, server=state.server, settings=state.settings
+            )
 
 
 def unjudged(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult:

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from harness.api.checker import CheckResult
+from harness.api.configuration import ServerSetting
 from harness.api.contract import Promise
 from harness.api.episode import Episode
 from harness.api.machine import Death
@@ -91,6 +92,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """The version that the server reported; empty if it reported none."""
     server: ServerOrigin | None = None
     """Where the server of the first primary came from; None if the system does not know."""
+    settings: tuple[ServerSetting, ...] = ()
+    """The first primary's settings that bear on durability, and those that Acked needs."""
     promise: Promise | None = None
     """What the scenario demands beyond the contract of the mode."""
     machines: str = ""

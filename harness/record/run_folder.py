@@ -35,6 +35,7 @@ SCENARIO_FILE = "scenario.json"
 HISTORY_FILE = "history.jsonl"
 EPISODES_FILE = "episodes.jsonl"
 ERROR_FILE = "error.txt"
+CONTRACT_FILE = "contract.json"
 
 RESULTS_FILE = "results.json"
 

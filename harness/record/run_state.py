@@ -5,6 +5,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from harness.api.configuration import ServerSetting
 from harness.api.machine import Death
 from harness.api.system import ServerOrigin
 from harness.history import json_lines
@@ -43,6 +44,7 @@ class RunState(Struct, kw_only=True):
     installed: tuple[str, ...] = ()
     version: str = ""
     server: ServerOrigin | None = None
+    settings: tuple[ServerSetting, ...] = ()
     seconds: Mapping[str, float] = {}
 
 

@@ -8,6 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
+from harness.api.configuration import ServerSetting
 from harness.api.episode import Effect
 from harness.api.machine import Death
 from harness.api.runbook import struck
@@ -84,6 +85,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     system: str = ""
     version: str = ""
     server: ServerOrigin | None = None
+    settings: tuple[ServerSetting, ...] = ()
     fault: str | None = None
     variant: str = ""
     verdict: Verdict

@@ -10,11 +10,13 @@ from harness import files, host, ownership
 from harness.api import (
     Exposed,
     Generator,
+    HasTimers,
     KeepsConnections,
     KeepsLogs,
     KnowsOrigin,
     Machine,
     Reports,
+    ShowsSettings,
     Versioned,
 )
 from harness.api.generators import by_turns, rate, time_limit
@@ -22,7 +24,7 @@ from harness.api.machine import LOG_CUT
 from harness.api.workload import MOST_ATTEMPTS, reserve
 from harness.draws import derive
 from harness.errors import NodeError
-from harness.record.run_folder import LOGS
+from harness.record.run_folder import CONTRACT_FILE, LOGS
 from harness.run import abilities, conditions, final_reads
 from harness.run.clients import ClientRunner
 from harness.run.context import RunContext
@@ -99,6 +101,13 @@ async def _start(run: RunContext) -> None:
             run.state.server = await asyncio.wait_for(system.origin(primary), run.scenario.ready_s)
         except (NodeError, TimeoutError) as error:
             run.warn(f"the origin of the server on {primary} is unknown: {str(error) or 'timed out'}")
+    if isinstance(system, ShowsSettings):
+        try:
+            run.state.settings = run.mask.record(tuple(await system.settings(primary)))
+        except NodeError as error:
+            run.warn(f"{primary} did not show its settings: {error}")
+        timers = system.timers if isinstance(system, HasTimers) else ()
+        files.write_json(run.folder / CONTRACT_FILE, {"contract": system.contract(), "timers": timers})
 
 
 async def _first_write(run: RunContext, session: Session) -> str:

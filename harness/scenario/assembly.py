@@ -111,6 +111,7 @@ def system(scenario: Scenario) -> System:
         nodes=node_names(scenario.nodes),
         settings=scenario.settings,
         seed=scenario.seed,
+        configuration=scenario.config,
     )
     made: System = plugins.make("acked.systems", scenario.system, System, config)
     return made

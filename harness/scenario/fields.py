@@ -82,8 +82,12 @@ class Validator:
         return {key: value for key, value in values.items() if value is not None}
 
     def plugin_name(self, name: str, node: YamlNode) -> str:
-        """Make the path in a plug-in's name absolute. A path on the command line starts at the working folder."""
-        return resolve_path(name, Path() if (node.key_where or node.where).startswith("--") else self.base)
+        """Make the path in a plug-in's name absolute."""
+        return resolve_path(name, self.home(node))
+
+    def home(self, node: YamlNode) -> Path:
+        """Return where the paths of a node start. Those on the command line start at the working folder."""
+        return Path() if (node.key_where or node.where).startswith("--") else self.base
 
     def plugin(
         self, build: Callable[[], T], named: YamlNode, *options: YamlNode, also: Iterable[str] = ()

@@ -7,6 +7,7 @@ the value names the option instead of a line.
 from collections.abc import Sequence
 from dataclasses import replace
 
+import msgspec
 from msgspec import Struct
 
 from harness.scenario import yaml_document
@@ -26,6 +27,12 @@ def of_option(option: str, path: str, value: str | int) -> Override:
     """Return the override for a dedicated option such as `--seed 7`."""
     label = f"{option} {value}"
     return Override(label=label, path=tuple(path.split(".")), node=YamlNode(value, label))
+
+
+def of_value(label: str, path: str, value: object) -> Override:
+    """Return the override that puts any value at `path`, such as a list or a record."""
+    node = yaml_document.read(yaml_document.quote(msgspec.to_builtins(value)), label, lines=False)
+    return Override(label=label, path=tuple(path.split(".")), node=node)
 
 
 def of_set(text: str) -> Override:

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct
 
 from harness import defaults
+from harness.api.configuration import Configuration
 from harness.api.contract import Mode, Promise
 from harness.api.machine import LOG_LIMIT_MB
 
@@ -108,6 +109,7 @@ class Scenario(Struct, frozen=True, kw_only=True):
     machines: str = defaults.MACHINES
     ip: int = 4
     disk_mb: int | None = None
+    config: Configuration | None = None
     settings: Mapping[str, Any] = {}
     promise: Promise | None = None
     workload: str = "append"

@@ -12,9 +12,10 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from harness import plugins
+from harness import defaults, plugins
 from harness.api import OfEpisode
 from harness.api.checker import HasHistoryOptions
+from harness.api.configuration import Configuration, ReadsConfig
 from harness.api.contract import Mode, Promise
 from harness.api.system import System
 from harness.api.workload import Workload
@@ -35,6 +36,7 @@ FIELDS: Mapping[str, Reader[Any] | None] = {
     "machines": fields.text,
     "ip": fields.choice(4, 6),
     "disk_mb": fields.integer(32, 8192),
+    "config": None,
     "settings": fields.mapping,
     "promise": fields.choice(*Promise),
     "workload": None,
@@ -104,8 +106,15 @@ def build(
     # A plug-in sees only valid input, so that one mistake does not cause a second message.
     if validator.valid("machines"):
         validator.plugin(partial(plugins.load, "acked.machines", scenario.machines), root["machines"], root)
-    if validator.valid("system", "mode", "nodes", "settings", "seed"):
+    if validator.valid("system", "mode", "nodes", "config", "settings", "seed"):
         system = validator.plugin(partial(_build_system, scenario), root["system"], root["settings"], root)
+    if system is not None and scenario.config is not None:
+        mode = system.contract().mode
+        if "mode" in root.keys and mode is not scenario.mode:
+            validator.reject(
+                root["mode"], f"the configuration means {mode}, not {scenario.mode}: leave it out"
+            )
+        scenario = replace(scenario, mode=mode)
     if validator.valid("workload"):
         node = root["workload"]
         workload = validator.plugin(partial(assembly.workload, scenario), node, node, also=_WORKLOAD)
@@ -117,8 +126,11 @@ def build(
     return scenario, system, workload
 
 
-def dump(scenario: Scenario) -> str:
-    """Return the scenario as the text of a file that `parse` reads back as an equal scenario."""
+def dump(scenario: Scenario, *, mode: bool = True) -> str:
+    """Return the scenario as the text of a file that `parse` reads back as an equal scenario.
+
+    Without the `mode`, or before a server has been asked, the scenario's configuration chooses it again.
+    """
     workload = {"name": scenario.workload, "clients": scenario.clients, "rate": scenario.rate}
     if scenario.quiet_s:
         workload["quiet_s"] = scenario.quiet_s
@@ -128,6 +140,8 @@ def dump(scenario: Scenario) -> str:
         "faults": [fault_plan.entry(step) for step in scenario.faults],
         "checkers": [{one.name: one.options} if one.options else one.name for one in scenario.checkers],
     }
+    if scenario.config and not (mode and scenario.config.answers):
+        values["mode"] = None
     kept = [name for name in FIELDS if values[name] is not False and values[name] not in (None, "", {}, [])]
     return yaml_document.quote({name: values[name] for name in kept})
 
@@ -143,7 +157,11 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     checkers = (validator.read(node, partial(_read_checker, validator)) for node in root["checkers"].elements)
     values["checkers"] = tuple(filter(None, checkers))
     validator.require(root, "name", "say in a few words what the scenario shows")
-    validator.require(root, "mode", f"allowed: {', '.join(Mode)}")
+    if "config" not in root.keys:
+        validator.require(root, "mode", f"allowed: {', '.join(Mode)}")
+    elif validator.valid("system"):
+        read = partial(_read_config, values.get("system", defaults.SYSTEM), validator)
+        values["config"] = validator.read(root["config"], read)
     scenario = Scenario(**{"name": "unnamed", "mode": Mode.ASYNC, **values})
     least, why = LEAST_NODES.get(scenario.mode, (1, ""))
     if scenario.nodes < least and not assembly.is_endpoints(scenario.machines):
@@ -151,6 +169,21 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
             root["nodes"], f"{scenario.nodes} is too few for {scenario.mode}: at least {least}, {why}"
         )
     return scenario
+
+
+def _read_config(system: str, validator: Validator, node: YamlNode) -> Configuration:
+    """Read the files that a scenario names, or the mapping in which `dump` has kept their harmless part."""
+    try:
+        maker = plugins.load("acked.systems", system)
+        if not isinstance(maker, ReadsConfig):
+            raise InvalidValue(f"{system} reads no configuration file; name a system that does")
+        if isinstance(node.value, dict):
+            return msgspec.convert(node.plain(), Configuration)
+        return maker.read_config(
+            [validator.home(node) / fields.text(each) for each in node.elements or [node]]
+        )
+    except (UsageError, msgspec.ValidationError) as error:
+        raise InvalidValue(str(error)) from error
 
 
 def _read_workload(node: YamlNode, validator: Validator) -> dict[str, Any]:

@@ -99,15 +99,19 @@ class ServerOptions(PortOptions, frozen=True):
 
 def server_parameters(options: ServerOptions, reserved: Collection[str]) -> dict[str, Parameter]:
     """Return the setting `parameters`. The adapter sets the `reserved` parameters itself, so they are refused."""
-    parameters = dict(options.parameters)
-    for name, value in parameters.items():
-        if not re.fullmatch(r"\w[\w.-]*", str(name), re.ASCII):
-            raise SettingError("parameters", f"{name!r} is not the name of a server parameter")
-        if str(name).lower().replace("-", "_") in (each.replace("-", "_") for each in reserved):
-            raise SettingError("parameters", f"Acked sets {name} itself")
-        if not isinstance(value, Parameter) or not str(value).isprintable():
-            raise SettingError("parameters", f"{name} is a number or one line of text, not {value!r}")
-    return parameters
+    for name, value in options.parameters.items():
+        check_parameter(str(name), value, reserved)
+    return dict(options.parameters)
+
+
+def check_parameter(name: str, value: object, reserved: Collection[str]) -> None:
+    """Raise SettingError unless a scenario may give a server this parameter."""
+    if not re.fullmatch(r"\w[\w.-]*", name, re.ASCII):
+        raise SettingError("parameters", f"{name!r} is not the name of a server parameter")
+    if name.lower().replace("-", "_") in (each.replace("-", "_") for each in reserved):
+        raise SettingError("parameters", f"Acked sets {name} itself")
+    if not isinstance(value, Parameter) or not str(value).isprintable():
+        raise SettingError("parameters", f"{name} is a number or one line of text, not {value!r}")
 
 
 def timer_s(

@@ -15,6 +15,7 @@ from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.scenario import assembly
 from harness.search import aims, machines
+from harness.search.drawn_scenarios import NODES
 from harness.search.fuzzing import Fuzzing
 
 DEFAULT_SEEDS = 1000
@@ -35,9 +36,12 @@ REAL_SEEDS = 20
     "--nodes", type=click.IntRange(2, 99), help="Number of nodes in each cluster. [default: random]"
 )
 @click.option("--every-crash", is_flag=True, help="Crash each node at each step of one short run instead.")
+@options.config
 @batch_options.add()
 def command(*, batch: BatchOptions, seeds: int | None, first: int | None, **what: Any) -> int:
     system = batch.system or defaults.SYSTEM
+    kind = batch.one_kind or defaults.MACHINES
+    batch, _ = batches.with_answers(batch, system=system, machines=kind, nodes=what["nodes"] or NODES)
     aim = aims.aim(system=system, machines=batch.one_kind, changes=batch.changes, **what)
     batches.check_kind(aim.machines, batch)
     aim = machines.fit(aim, what["faults"])

@@ -9,6 +9,7 @@ import re
 import socket
 import sys
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -49,6 +50,7 @@ class _Source(NamedTuple):
 @click.option("--seed", type=options.SEED, help="Use this seed instead.")
 @options.repeat
 @click.option("--times", type=options.COUNT, default=1, help="Run this often, each time with the same seed.")
+@options.config
 @options.trust
 @options.exit_codes
 @click.option("--folder", type=options.FOLDER, help="Save the run in this empty folder, not below --results.")
@@ -81,7 +83,7 @@ def command(
         len(sources) == repeat == times == 1 and not any(of_batches) and batch.fail_on is FailOn.INCONCLUSIVE
     )
     try:
-        built = [_build(source, changes, trust=trust) for source in sources]
+        built = [_build(source, changes, batch, trust=trust) for source in sources]
     except PluginError as error:
         raise steps.with_traceback(
             error, steps.new_folder(batch.results, "run", 0, exactly=folder)
@@ -110,12 +112,16 @@ def _source(path: Path, *, trust: bool) -> _Source:
     return _Source(scenario_file.read_text(file), file)
 
 
-def _build(source: _Source, changes: Sequence[Override], *, trust: bool) -> tuple[Scenario, System, Workload]:
-    built = scenario_file.build(source.text, str(source.path), changes, base=source.path.parent)
+def _build(
+    source: _Source, changes: Sequence[Override], batch: BatchOptions, *, trust: bool
+) -> tuple[Scenario, System, Workload]:
+    build = partial(scenario_file.build, source.text, str(source.path), base=source.path.parent)
+    built = build(changes)
     real = not assembly.is_simulator(built[0].machines)
     if source.recorded and real and not trust and assembly.has_unsafe_settings(built[0]):
         raise UsageError(f"{source.path}: a server's settings can run commands, so this run needs --trust")
-    return built
+    answers = batches.ask_server(built[0], batch)
+    return build([*changes, *answers]) if answers else built
 
 
 def _planned(cell: str, scenario: Scenario, repeat: int, times: int) -> Iterator[PlannedRun]:
@@ -141,7 +147,7 @@ def _run_here(
     assembly.refuse_folder(kind, folder or batch.results)
     steps.provision([(scenario.machines, scenario.nodes)])
     folder = steps.new_folder(batch.results, scenario.name, scenario.seed, exactly=folder)
-    if changes or any(name not in text for name in files_named(scenario)):
+    if changes or scenario.config or any(name not in text for name in files_named(scenario)):
         text = scenario_file.dump(scenario)  # the saved copy needs the overrides, and absolute paths
     files.write(folder / "scenario.yaml", text.encode())
     run = Recording(folder, scenario, system, workload)

@@ -53,6 +53,7 @@ _CHOSEN = ("name", "mode", "system", "machines", "seed", "faults")
 @click.option("--seed", type=options.SEED, default=1, help="Each cell's seed derives from this one.")
 @click.option("--expect-no-loss", is_flag=True, help="Treat a permitted loss as a violation, too.")
 @click.option("--full", is_flag=True, help="Add the usual single faults, and the textbook cases.")
+@options.config
 @batch_options.add()
 def command(*, batch: BatchOptions, **what: Any) -> int:
     if refused := next((each for each in batch.changes if each.path[0] in _CHOSEN), None):
@@ -60,6 +61,11 @@ def command(*, batch: BatchOptions, **what: Any) -> int:
     machines = batch.machines or (defaults.ON_HOSTS if batch.hosts else defaults.MACHINES,)
     plan, outline = _plan(system=batch.system or defaults.SYSTEM, machines=machines, **what)
     try:
+        batch, cluster = batches.with_answers(
+            batch, system=plan.system, machines=machines[0], nodes=plan.nodes
+        )
+        if cluster:
+            plan = replace(plan, modes=plan.modes if what["modes"] else (cluster.mode,), expect_no_loss=True)
         suite = Verification(plan, batch.changes)
     except PluginError as error:
         raise steps.with_traceback(error, steps.new_folder(batch.results, "verify", plan.seed)) from error

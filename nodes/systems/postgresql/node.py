@@ -62,6 +62,10 @@ class PostgresNode:
         """Return the version of the running server."""
         return str(await self.admin.value("SELECT split_part(current_setting('server_version'), ' ', 1)"))
 
+    async def show(self) -> dict[str, str]:
+        """Return all parameters of the running server."""
+        return {row["name"]: row["setting"] for row in await self.admin.execute("SHOW ALL")}
+
     def schema(self) -> tuple[str, ...]:
         """Return the statements that create the clients' role and table."""
         return (
@@ -89,7 +93,8 @@ class PostgresNode:
         `synchronous_commit=off` a primary shows commits that it has not flushed, so `applied` is ahead.
         """
         contract = self._settings.contract
-        (row,) = await self.admin.execute(_STATUS, list(contract.nodes))
+        nodes = {name: node for node, name in self._settings.standbys.current.items()}
+        (row,) = await self.admin.execute(_STATUS, list(nodes))
         applied, epoch = row["applied"], row["timeline"] or 0
         if row["standby"]:
             flushed = None if row["received"] is None else max(row["received"], applied)
@@ -99,7 +104,7 @@ class PostgresNode:
             epoch=epoch,
             applied=applied if row["inserted"] is None else record_end(row["inserted"]),
             flushed=applied,
-            replicas=row["replicas"] or {},
+            replicas={nodes[name]: offset for name, offset in (row["replicas"] or {}).items()},
             degraded=row["alone"] and contract.copies > 1,
         )
 

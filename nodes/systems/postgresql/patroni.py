@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import json
 import secrets
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Literal
 
 from msgspec.structs import replace
@@ -22,13 +22,17 @@ from harness.api import (
     Mode,
     NodeError,
     NodeStatus,
+    Risk,
     Role,
+    ServerSetting,
     SettingError,
     SystemConfig,
     Timer,
     cancel_and_wait,
     together,
 )
+from nodes.systems.postgresql import patroni_configuration
+from nodes.systems.postgresql.configuration import NAMES, REFUSAL
 from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, PostgresNode
 from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
 from nodes.systems.releases import Build
@@ -38,6 +42,14 @@ from nodes.systems.sql.settings import require_users
 
 _MODES = (Mode.ASYNC, Mode.SEMI_SYNC)
 _POLL_S = 0.25
+_REJOINING = dict.fromkeys(
+    (
+        "use_pg_rewind",
+        "remove_data_directory_on_rewind_failure",
+        "remove_data_directory_on_diverged_timelines",
+    ),
+    True,
+)
 _OPERATIONS: Mapping[str, Collection[Effect]] = {"cancel_waits": ()}
 
 
@@ -51,20 +63,31 @@ class PatroniSystem:
 
     name = "patroni"
     operations = _OPERATIONS
+    read_config = patroni_configuration.DIALECT.read
+    refusal = REFUSAL
+    failover_by = "Patroni"
+    snippet = staticmethod(patroni_configuration.snippet)
 
     def __init__(self, config: SystemConfig) -> None:
-        if config.mode not in _MODES:
+        options, files = _Options.read(config.settings), config.configuration
+        if config.mode not in _MODES and not files:
             raise SettingError("mode", f"Patroni has no mode {config.mode}", _MODES)
-        options = _Options.read(config.settings)
         self._etcd_v2 = options.etcd_api == "v2"
-        if "synchronous_standby_names" in options.parameters:
-            raise SettingError("parameters", "Patroni sets synchronous_standby_names itself")
+        self._own = patroni_configuration.own_settings(config, options.patroni, options.k, options.parameters)
+        self._dynamic = {name: value for name, (value, _) in self._own.items()}
+        self._chooses = bool(self._dynamic["synchronous_mode"])
+        managed = self._dynamic["synchronous_node_count"] if self._chooses else 0
         self._settings = PostgresSettings(
-            config, options, Failover.AUTOMATIC, api=8008, etcd_client=2379, etcd_peer=2380
+            patroni_configuration.for_postgresql(config, chooses=self._chooses),
+            options,
+            Failover.AUTOMATIC,
+            min(managed, len(config.nodes) - 1) if files else managed,  # Patroni makes do with fewer
+            api=8008,
+            etcd_client=2379,
+            etcd_peer=2380,
         )
         self.origin = self._settings.build.origin
         self.ports = self._settings.ports
-        self._dynamic = _dynamic_configuration(self._settings, options.patroni)
         # The leader renews its key in etcd every loop_wait, and steps down after retry_timeout without etcd.
         self.timers = tuple(
             Timer(f"patroni.{name}", timer_s(self._dynamic, name), 1)
@@ -82,8 +105,23 @@ class PatroniSystem:
         Patroni waits for fewer standbys once it has recorded that in etcd. Its strict mode insists only on one.
         Without a watchdog, only a working Patroni stops a former primary (its manual, "Watchdog support").
         """
-        contract, strict = self._settings.contract, self._dynamic.get("synchronous_mode_strict")
-        return replace(contract, supervised=True, witnessed=contract.copies > (2 if strict else 1))
+        contract, least = self._settings.contract, 2 if self._dynamic["synchronous_mode_strict"] else 1
+        return replace(contract, supervised=True, witnessed=self._chooses and contract.copies > least)
+
+    async def settings(self, node: str) -> Sequence[ServerSetting]:
+        """Return the settings that Patroni got, and those that PostgreSQL shows."""
+        shown = await self._nodes[node].show()
+        if self._chooses:
+            del shown[NAMES]  # it changes during a run
+        own = (
+            ServerSetting(f"patroni.{name}", json.dumps(value), origin)
+            for name, (value, origin) in self._own.items()
+        )
+        return [*own, *self._settings.parameters.describe(shown)]
+
+    def risks(self) -> Iterator[Risk]:
+        """Yield the risks of these settings."""
+        return patroni_configuration.risks(self._dynamic, self._settings.parameters.values)
 
     async def setup(self, cluster: Cluster) -> None:
         """Find the programs on all machines."""
@@ -169,7 +207,7 @@ class PatroniSystem:
         status = await self.status(self._primary)
         names = await self._nodes[self._primary].admin.value("SHOW synchronous_standby_names")
         streaming = status.role is Role.PRIMARY and len(status.replicas) == len(self._nodes) - 1
-        return streaming and not status.degraded and "*" not in names
+        return streaming and not status.degraded and not (self._chooses and "*" in names)
 
     def _endpoint(self, machine: Machine, port: str) -> str:
         return endpoint(machine, self.ports[port])
@@ -193,6 +231,9 @@ class PatroniSystem:
     def _configuration(self, node: PostgresNode) -> dict[str, Any]:
         login = {"username": "postgres", "password": self._password}
         api, server = self._endpoint(node.machine, "api"), self._endpoint(node.machine, "server")
+        parameters = dict(self._settings.parameters.written)
+        if NAMES in parameters:
+            parameters[NAMES] = self._settings.standbys.for_fixed_names()
         options = (option.partition("=") for option in (*INITDB_OPTIONS, "auth=scram-sha-256", "no-sync"))
         return {
             "scope": "acked",
@@ -203,7 +244,7 @@ class PatroniSystem:
             },
             "watchdog": {"mode": "off"},  # a real watchdog would reset the host
             "bootstrap": {
-                "dcs": self._dynamic,
+                "dcs": {**self._dynamic, "postgresql": {**_REJOINING, "parameters": parameters}},
                 "initdb": [{name: value} if value else name for name, _, value in options],
             },
             "postgresql": {
@@ -216,23 +257,3 @@ class PatroniSystem:
                 "basebackup": [{"checkpoint": "fast"}],
             },
         }
-
-
-def _dynamic_configuration(settings: PostgresSettings, overrides: Mapping[str, Any]) -> dict[str, Any]:
-    """Return what Patroni keeps in etcd. The `ttl` is the shortest that current releases of Patroni accept."""
-    parameters = dict(settings.parameters)
-    del parameters["synchronous_standby_names"]
-    standbys = settings.contract.copies - 1
-    derived = {
-        "synchronous_mode": standbys > 0,
-        "synchronous_node_count": max(1, standbys),
-        "postgresql": {
-            "use_pg_rewind": True,
-            "remove_data_directory_on_rewind_failure": True,
-            "remove_data_directory_on_diverged_timelines": True,
-            "parameters": parameters,
-        },
-    }
-    if clashes := sorted(derived.keys() & overrides.keys()):
-        raise SettingError("patroni", f"{clashes[0]} follows from the mode, k and parameters")
-    return {"ttl": 20, "loop_wait": 1, "retry_timeout": 6, **overrides, **derived}

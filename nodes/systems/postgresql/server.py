@@ -1,11 +1,14 @@
 """A PostgreSQL server that Acked itself initializes, starts, clones and promotes."""
 
+from itertools import starmap
+
 import psycopg
 from psycopg import sql
 from typing_extensions import override
 
 from harness.api import Machine, NodeError, Process
 from nodes.systems.postgresql.client import PostgresClient
+from nodes.systems.postgresql.configuration import line
 from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, PostgresNode, packaged_program
 from nodes.systems.sql.connections import WAIT_S, AdminPool
 from nodes.systems.sql.system import SqlServer
@@ -22,14 +25,13 @@ class PostgresServer(PostgresNode, SqlServer):
     async def start(self, primary: Machine) -> Process:
         if not await self.has_data():
             await self._initialize()
-        parameters = self._settings.parameters | {
+        parameters = self._settings.parameters.written | {
             "listen_addresses": self.machine.address,
             "port": str(self._settings.ports["server"]),
-            "cluster_name": self.machine.name,  # also the standby's name in synchronous_standby_names
+            "cluster_name": self.machine.name,
             "primary_conninfo": self._primary_conninfo(primary),
         }
-        lines = (f"{name} = '{_escaped(value)}'\n" for name, value in parameters.items())
-        await self.account.write("data/postgresql.conf", "".join(lines))
+        await self.account.write("data/postgresql.conf", "".join(starmap(line, parameters.items())))
         # After a power cut another process may have the id that is in postmaster.pid.
         await self.account.run("rm", "-f", "data/postmaster.pid", "data/postgresql.auto.conf")
         if primary is not self.machine:
@@ -91,7 +93,9 @@ class PostgresServer(PostgresNode, SqlServer):
     def _primary_conninfo(self, primary: Machine) -> str:
         # No time-out covers the WAL receiver's handshake. Only a probe shows that the primary has lost its power
         # and restarted meanwhile. The high count leaves it to `wal_receiver_timeout` to end a silent connection.
-        return f"{self._address_of(primary)} keepalives_idle=2 keepalives_interval=2 keepalives_count=127"
+        keepalives = "keepalives_idle=2 keepalives_interval=2 keepalives_count=127"
+        name = self._settings.standbys.assign(primary.name)[self.machine.name]
+        return f"{self._address_of(primary)} {keepalives} application_name='{name}'"
 
     async def set_parameter(self, name: str, value: str) -> None:
         """Change a parameter of the running server, and wait until the server shows the new value."""
@@ -117,7 +121,3 @@ class PostgresServer(PostgresNode, SqlServer):
         )
         await self.account.run(*single, stdin="\n".join(statements))
         await self.restore("new")
-
-
-def _escaped(value: str) -> str:
-    return value.replace("\\", "\\\\").replace("'", "''")

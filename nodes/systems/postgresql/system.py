@@ -1,8 +1,19 @@
 """The system `postgresql`: one primary, standbys that stream from it, and what operators do to them."""
 
+from collections.abc import Iterator, Mapping, Sequence
+
 from typing_extensions import override
 
-from harness.api import Failover, Machine, OperationFailed, SystemConfig
+from harness.api import Failover, Machine, OperationFailed, Risk, ServerSetting, SystemConfig, UsageError
+from nodes.systems.postgresql.configuration import (
+    DIALECT,
+    HAZARDS,
+    REFUSAL,
+    UNSEEN,
+    commit_risks,
+    line,
+    standby_risks,
+)
 from nodes.systems.postgresql.server import PostgresServer
 from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
 from nodes.systems.servers import FAILOVER_AFTER_S, FailoverAfter
@@ -22,13 +33,37 @@ class PostgresSystem(SqlSystem[PostgresServer]):
 
     name = "postgresql"
     operations = _OPERATIONS
+    read_config = DIALECT.read
+    refusal = REFUSAL
+    failover_by = ""
 
     def __init__(self, config: SystemConfig) -> None:
         options = _Options.read(config.settings)
         self._settings = PostgresSettings(config, options, Failover(options.failover))
         self.origin = self._settings.build.origin
         self.ports = self._settings.ports
+        self._left_out = config.configuration.left_out if config.configuration else {}
         super().__init__(self._settings.contract, options.failover_after_s)
+
+    async def settings(self, node: str) -> Sequence[ServerSetting]:
+        """Ask a server for its settings. It would refuse an unknown name, even one that Acked has left out."""
+        server = self._servers[node]
+        shown = await server.show()
+        for name in self._left_out.keys() - shown.keys():
+            if "." not in name and await server.admin.value("SELECT current_setting(%s, true) IS NULL", name):
+                raise UsageError(f"{self._left_out[name]}: the server has no parameter {name}")
+        return self._settings.parameters.describe(shown)
+
+    def risks(self) -> Iterator[Risk]:
+        """Yield the risks of these settings."""
+        values = self._settings.parameters.values
+        yield from (*commit_risks(values), *standby_risks(values))
+        yield from HAZARDS if self.contract().copies > 1 else ()
+        yield UNSEEN
+
+    def snippet(self, remedy: Mapping[str, str | int | bool]) -> tuple[str, str]:
+        """Return a remedy as lines for the end of `postgresql.conf`."""
+        return "remedy.conf", "".join(line(path.partition(".")[2], value) for path, value in remedy.items())
 
     async def cancel_waits(self, node: str) -> str:
         """Cancel the commits that wait for a standby."""

@@ -23,7 +23,14 @@ class ReplicaWait(Struct, frozen=True, kw_only=True):
 class RedisClient:
     """A client that stays with the server that `locate` returns, until a command fails there."""
 
-    def __init__(self, locate: Callable[[], Awaitable[Machine]], port: int, wait: ReplicaWait | None) -> None:
+    def __init__(
+        self,
+        locate: Callable[[], Awaitable[Machine]],
+        port: int,
+        wait: ReplicaWait | None,
+        password: str = "",
+    ) -> None:
+        self._password = password
         self._locate = locate
         self._port = port
         self._wait = wait
@@ -60,7 +67,7 @@ class RedisClient:
         if self._connection is None or not self._connection.is_connected:
             try:
                 machine = await self._locate()
-                self._node, self._connection = machine.name, _connection(machine, self._port)
+                self._node, self._connection = machine.name, _connection(machine, self._port, self._password)
                 await _exchange(self._connection, "PING")
             except (NodeError, RedisError) as error:
                 raise OperationFailed(f"can't connect: {error}") from error
@@ -71,9 +78,9 @@ class RedisClient:
             raise OperationFailed(f"{self._node}: {error}") from error
 
 
-async def ask(machine: Machine, port: int, *command: str | int) -> Any:
+async def ask(machine: Machine, port: int, *command: str | int, password: str = "") -> Any:
     """Send a command of the operator over a connection of its own; raises NodeError."""
-    connection = _connection(machine, port)
+    connection = _connection(machine, port, password)
     try:
         async with asking(machine.name, RedisError):
             return await _exchange(connection, *command)
@@ -81,8 +88,15 @@ async def ask(machine: Machine, port: int, *command: str | int) -> Any:
         await connection.disconnect(nowait=True)
 
 
-def _connection(machine: Machine, port: int) -> Connection:
-    return Connection(host=machine.address, port=port, protocol=2, decode_responses=True, socket_timeout=None)
+def _connection(machine: Machine, port: int, password: str) -> Connection:
+    return Connection(
+        host=machine.address,
+        port=port,
+        password=password or None,
+        protocol=2,
+        decode_responses=True,
+        socket_timeout=None,
+    )
 
 
 async def _exchange(connection: Connection, *command: str | int) -> Any:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from harness.api import NodeError, ReplicaGroup
 from nodes.systems.redis.client import ask
-from nodes.systems.redis.server import RedisServer
+from nodes.systems.redis.server import RedisServer, quoted
 from nodes.systems.servers import until, write_file
 
 _SERVICE = "acked"
@@ -46,6 +46,7 @@ class SentinelGroup:
                 f"sentinel monitor {_SERVICE} {primary.address} {server.port} {len(self._servers) // 2 + 1}",
                 f"sentinel down-after-milliseconds {_SERVICE} {self._silence_ms}",
                 f"sentinel failover-timeout {_SERVICE} {2 * self._silence_ms}",
+                *([f"sentinel auth-pass {_SERVICE} {quoted(server.password)}"] if server.password else []),
             )
             await write_file(machine, file, "\n".join(lines) + "\n")
         await machine.start("sentinel", [server.program, file, "--sentinel"])

@@ -1,14 +1,18 @@
 """The Redis server of one node, as a `ReplicatedServer`."""
 
 import json
-from collections.abc import Mapping
+from itertools import starmap
 from typing import Any
 
 from harness.api import Machine, MissingError, NamedProcesses, Process
+from nodes.systems.configuration import Parameters
 from nodes.systems.redis.client import ask
-from nodes.systems.servers import Parameter, output_of, write_file
+from nodes.systems.redis.configuration import line
+from nodes.systems.servers import output_of, write_file
 
 _PROCESS = "server"
+_PASSWORDS = ("requirepass", "masterauth")
+"""Every node can become a replica, so both are the password that the clients use."""
 _COUNT_ELEMENTS = """
 local count = 0
 for _, key in ipairs(redis.call('KEYS', '*')) do count = count + redis.call('LLEN', key) end
@@ -19,15 +23,14 @@ return count
 class RedisServer:
     """One server, with its data and its configuration file in `folder`."""
 
-    def __init__(
-        self, machine: Machine, program: str, port: int, parameters: Mapping[str, Parameter]
-    ) -> None:
+    def __init__(self, machine: Machine, program: str, port: int, parameters: Parameters) -> None:
         self.machine = machine
         self.program = program
         self.port = port
         self.folder = f"{machine.directory}/redis"
         self._file = f"{self.folder}/redis.conf"
         self._parameters = parameters
+        self.password = parameters.written.get("requirepass", "")
 
     async def has_data(self) -> bool:
         """Return whether the disk is still there. A server without persistence starts on it all the same."""
@@ -74,28 +77,22 @@ class RedisServer:
 
     async def ask(self, *command: str | int) -> Any:
         """Send a command of the operator; raises NodeError."""
-        return await ask(self.machine, self.port, *command)
+        return await ask(self.machine, self.port, *command, password=self.password)
 
     async def _configure(self, primary: Machine) -> None:
-        settings = {
+        own = {
             "bind": self.machine.address,
-            "port": self.port,
+            "port": str(self.port),
             "replica-announce-ip": self.machine.address,
-            "protected-mode": "no",
-            "dir": json.dumps(self.folder, ensure_ascii=False),
-            "save": "",
-            "appendonly": "yes",
-            "appendfsync": "always",
-            "repl-diskless-sync-delay": 0,
-            **self._parameters,
+            "dir": quoted(self.folder),
+            **dict.fromkeys(_PASSWORDS, quoted(self.password)),
         }
         if primary.name != self.machine.name:
-            settings["replicaof"] = f"{primary.address} {self.port}"
-        lines = (f"{name} {_text(value)}\n" for name, value in settings.items())
-        await write_file(self.machine, self._file, "".join(lines))
+            own["replicaof"] = f"{primary.address} {self.port}"
+        given = ((each.name, each.value) for each in self._parameters.lines if each.name not in _PASSWORDS)
+        await write_file(self.machine, self._file, "".join(starmap(line, (*own.items(), *given))))
 
 
-def _text(value: Parameter) -> str:
-    if isinstance(value, bool):
-        return "yes" if value else "no"
-    return str(value) or '""'
+def quoted(text: str) -> str:
+    """Return a text as one word of a configuration file."""
+    return json.dumps(text, ensure_ascii=False)

@@ -1,5 +1,6 @@
 """Redis and Valkey: the settings, the contract that follows from them, and the roles of the nodes."""
 
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Literal
 
 from msgspec import Meta
@@ -12,12 +13,16 @@ from harness.api import (
     Machine,
     Mode,
     NodeStatus,
+    Risk,
     Role,
+    ServerSetting,
     SettingError,
     SystemConfig,
     Visibility,
     contract_for,
 )
+from nodes.systems.configuration import Parameters
+from nodes.systems.redis import configuration
 from nodes.systems.redis.client import RedisClient, ReplicaWait
 from nodes.systems.redis.failover import OperatedGroup, SentinelGroup, node_at
 from nodes.systems.redis.server import RedisServer
@@ -28,13 +33,12 @@ from nodes.systems.servers import (
     ServerOptions,
     failover_timers,
     require_mode,
-    server_parameters,
     server_timer,
     timer_s,
     until,
 )
 
-_RESERVED = ("bind", "port", "dir", "replicaof", "slaveof", "daemonize")
+_PRESETS = {"save": "", "appendonly": "yes", "appendfsync": "always"}
 
 
 class _Options(ServerOptions, frozen=True):
@@ -49,37 +53,41 @@ class RedisSystem:
     """A Redis primary and its replicas. The first node is the first primary."""
 
     name = "redis"
+    read_config = configuration.DIALECT.read
+    refusal = configuration.REFUSAL
 
     def __init__(self, config: SystemConfig) -> None:
         options = _Options.read(config.settings)
         self._build = Build(self.name, config.settings)
         self.origin = self._build.origin
-        self._parameters = server_parameters(options, _RESERVED)
+        self._parameters = Parameters(configuration.DIALECT, config, options, _PRESETS)
+        values = self._parameters.values
         self._failover = options.failover
+        self.failover_by = "Sentinel" if self._failover == "sentinel" else ""
         self.ports = options.chosen_ports(
             server=6379, **({"sentinel": 26379} if self._failover == "sentinel" else {})
         )
         # A replica checks its link once a second, and a full copy begins after the primary's delay.
-        self._reconnect_s = 1 + timer_s(self._parameters, "repl-timeout", default="60")
-        self._reconnect_s += timer_s(self._parameters, "repl-diskless-sync-delay")
+        self._reconnect_s = 1 + timer_s(values, "repl-timeout")
+        self._reconnect_s += timer_s(values, "repl-diskless-sync-delay")
         self._silence_s = options.failover_after_s
-        usual_wait = 1 if config.mode is Mode.SEMI_SYNC_MEMORY else 0
+        usual_wait = 1 if config.mode is Mode.SEMI_SYNC_MEMORY and not config.configuration else 0
         self._wait = ReplicaWait(
             replicas=usual_wait if options.wait is None else options.wait,
             timeout_ms=options.wait_ms,
             ignore_count=options.ignore_count,
         )
         self.timers = failover_timers(self._failover, self._silence_s)
-        if self._parameters.keys() & {"min-replicas-to-write", "min-slaves-to-write"}:
-            name = (
-                "min-slaves-max-lag" if "min-slaves-max-lag" in self._parameters else "min-replicas-max-lag"
-            )
-            self.timers += (server_timer(self._parameters, name, default=10),)
+        if values["min-replicas-to-write"] != "0":
+            self.timers += (server_timer(values, "min-replicas-max-lag"),)
         if self._wait.replicas >= len(config.nodes):
             raise SettingError("wait", f"wait must be less than the number of nodes, {len(config.nodes)}")
-        if self._failover == "sentinel":
+        waits = self._wait.replicas and not self._wait.ignore_count and self._failover != "sentinel"
+        if config.configuration:
+            config = replace(config, mode=Mode.SEMI_SYNC_MEMORY if waits else Mode.ASYNC)
+        elif self._failover == "sentinel":
             require_mode(config, Mode.ASYNC, "Sentinel may promote any replica, so it")
-        elif self._wait.replicas and not self._wait.ignore_count:
+        elif waits:
             require_mode(config, Mode.SEMI_SYNC_MEMORY, f"{self.name} with WAIT")
         else:
             require_mode(config, Mode.ASYNC, f"{self.name} without a checked WAIT")
@@ -147,6 +155,21 @@ class RedisSystem:
         info = await self._servers[node].info("server")
         return info.get("valkey_version") or info["redis_version"]
 
+    async def settings(self, node: str) -> Sequence[ServerSetting]:
+        """Ask a server for its settings."""
+        shown = await self._servers[node].ask("CONFIG", "GET", "*")
+        return self._parameters.describe(dict(zip(shown[::2], shown[1::2], strict=True)))
+
+    def risks(self) -> Iterator[Risk]:
+        """Yield the risks of these settings."""
+        waits, sentinel = self._config.mode is not Mode.ASYNC, self._failover == "sentinel"
+        return configuration.risks(self._parameters.values, waits=waits, sentinel=sentinel)
+
+    def snippet(self, remedy: Mapping[str, str | int | bool]) -> tuple[str, str]:
+        """Return a remedy as lines for the end of `redis.conf`."""
+        lines = (configuration.line(path.partition(".")[2], value) for path, value in remedy.items())
+        return "remedy.conf", "".join(lines)
+
     async def promote(self, node: str, *, force: bool = False) -> None:
         """Make `node` the primary. The servers never object, so `force` changes nothing."""
         await self._group.promote(node)
@@ -162,7 +185,10 @@ class RedisSystem:
             informant = self._config.nodes[process % len(self._servers)]
             return self._servers[node or (await self._group.view(informant))[0]].machine
 
-        return RedisClient(locate, self.ports["server"], self._wait if self._wait.replicas else None)
+        password = self._parameters.written.get("requirepass", "")
+        return RedisClient(
+            locate, self.ports["server"], self._wait if self._wait.replicas else None, password
+        )
 
     async def disconnect(self) -> None:
         """Stop watching the primary."""

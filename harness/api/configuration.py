@@ -1,0 +1,113 @@
+"""A user's own configuration: how an adapter reads it, what the server makes of it, and why it loses writes.
+
+1. `ReadsConfig.read_config` turns the user's files into a `Configuration`, which holds nothing that could do harm.
+2. Acked starts one server with it, by `setup` and `start`, and keeps the reply of `ShowsSettings.settings` as the
+   configuration's `answers`.
+3. Each run builds the system with that configuration. The adapter derives mode, contract and timers from the
+answers. 4. `KnowsRisks` explains each loss, and proposes the changes that Acked then tries.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Protocol, runtime_checkable
+
+from msgspec import Struct
+
+
+class ConfigLine(Struct, frozen=True, omit_defaults=True):
+    """An option with its canonical name. `origin` is `file:line`, or else says who chose the value.
+
+    A bare option has the value None. A server may ignore a `loose` option that it does not know.
+    """
+
+    name: str
+    value: str | None
+    origin: str
+    loose: bool = False
+
+
+class ServerSetting(Struct, frozen=True):
+    """A setting as the running server shows it. `written` is the text that Acked gave the server, if any."""
+
+    name: str
+    value: str
+    origin: str
+    written: str | None = None
+
+    def __str__(self) -> str:
+        return f"{self.name} = {self.value or repr('')} ({self.origin})"
+
+
+class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """What Acked keeps of the user's `files`.
+
+    `taken` has the harmless options in their order. `left_out` has only name and origin of the others.
+    `answers` is empty until a server has been asked.
+    """
+
+    files: tuple[str, ...]
+    taken: tuple[ConfigLine, ...] = ()
+    left_out: Mapping[str, str] = {}
+    answers: tuple[ServerSetting, ...] = ()
+
+
+class Risk(Struct, frozen=True, kw_only=True):
+    """A way in which a configuration can lose writes. `effect` is a sentence, and `source` a link that backs it.
+
+    Acked blames the `setting` if one of the `failures` loses writes or has too few copies. It also does so if such
+    a failure goes wrong in another way and a server's log has a line that matches the pattern `log`, which it
+    quotes. A risk that no run has shown is listed under "Not tested", with the `case` of `acked run` that shows
+    it.
+
+    `remedy` has new values for a scenario's settings, by paths such as `parameters.fsync`. It is empty if no
+    setting helps.
+    """
+
+    effect: str
+    setting: str = ""
+    failures: tuple[str, ...] = ()
+    log: str = ""
+    remedy: Mapping[str, str | int | bool] = {}
+    case: str = ""
+    source: str = ""
+
+
+@runtime_checkable
+class ReadsConfig(Protocol):
+    """The class of a system that reads its server's own files. It also is `ShowsSettings` and `KnowsRisks`.
+
+    With `SystemConfig.configuration`, the system ignores `SystemConfig.mode`: its contract names the mode that
+    follows from the settings. `setup` and `start` must also work on a cluster of only the first machine.
+    """
+
+    refusal: str
+    """A pattern for the parts of a server's output that say why it refuses its settings. Group 1 is the text."""
+
+    def read_config(self, files: Sequence[Path]) -> Configuration:
+        """Read files and their includes; later ones win. Raises UsageError, which quotes no text of a file."""
+
+
+@runtime_checkable
+class ShowsSettings(Protocol):
+    """The servers show their settings, which the run records."""
+
+    async def settings(self, node: str) -> Sequence[ServerSetting]:
+        """Ask the first primary for the settings that bear on durability, and for those that Acked needs.
+
+        Raises NodeError while the server does not answer, and UsageError if it would refuse the user's file.
+        """
+
+
+@runtime_checkable
+class KnowsRisks(Protocol):
+    """The system knows how its settings lose writes, and what mends that."""
+
+    @property
+    def failover_by(self) -> str:
+        """Who replaces a primary if the contract's failover is automatic; empty if Acked does."""
+
+    def risks(self) -> Iterable[Risk]:
+        """Yield the risks of these settings, the gravest first."""
+
+    def snippet(self, remedy: Mapping[str, str | int | bool]) -> tuple[str, str]:
+        """Return the name and the text of a file that has a remedy in the server's own syntax."""

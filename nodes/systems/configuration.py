@@ -1,0 +1,199 @@
+"""Reads a user's configuration files, and merges them with Acked's own values and a scenario's `parameters`.
+
+No server ever runs on the user's file. A `Dialect` says which options are harmless, and the adapter writes those
+into a file of its own. Of all other options only the names are kept.
+"""
+
+import os
+import re
+import stat
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from harness.api import ConfigLine, Configuration, ServerSetting, SystemConfig, UsageError
+from nodes.systems.servers import ServerOptions, check_parameter
+
+MOST_BYTES = 1 << 20
+MOST_FILES = 200
+
+FAILOVERS = ("primary-lost", "primary-cut-off", "replicas-down", "replica-lags", "flush-pending")
+"""The failures in which a replica replaces a lost primary."""
+POWER_CUTS = ("all-lose-power", "flush-fails")
+"""The failures in which the primary returns without what it had not flushed."""
+RESTARTS = ("primary-restarts", "disk-fills", *POWER_CUTS)
+"""The failures in which the primary returns without what it had only in its own memory."""
+
+WORD = r"[\w.+-]{1,40}"
+"""The pattern of a choice."""
+
+_PLAIN = r"[+-]?\.?[0-9][0-9.]{0,24} ?[a-z]{0,3}|on|off?|y|yes|n|no|t|true|f|false"
+_NEVER_PLAIN = (
+    r".*(pass|secret|token|auth|ssl|tls|socket).*"
+    r"|(.*[_.-])?(key|user|host|address|port|command|cmd|path|directory)|.*(dir|file|name)"
+)
+"""The names of texts and addresses, whose values may look like numbers: `requirepass 1234`."""
+
+
+class Include(Struct, frozen=True):
+    """A line that includes other files. With a `pattern`, `path` is the folder of those files."""
+
+    path: Path
+    origin: str
+    pattern: str = ""
+    optional: bool = False
+
+
+class Dialect(Struct, frozen=True, kw_only=True):
+    """What Acked knows of one server's options. All patterns match a whole text, and ignore case.
+
+    An option is taken over if it is `durable`, is one of the `texts`, or has no value but a number or a boolean.
+    """
+
+    parse: Callable[[Path, str], Iterable[ConfigLine | Include]]
+    """Takes a file's path and text, and yields lines with canonical names. Raises UsageError."""
+    canonical: Callable[[str], str]
+    """Returns the one spelling of a name."""
+    durable: Mapping[str, str]
+    """The options that bear on durability, with the defaults that count until a server has been asked."""
+    texts: Mapping[str, str]
+    """The pattern of the harmless values, by a pattern of names. A durable option is otherwise a `WORD`."""
+    left_out: str
+    """The pattern of the names that would break the cluster."""
+    needed: Mapping[str, str]
+    """What Acked needs to clone, compare and reach nodes. Only a scenario's `parameters` change it."""
+    reserved: tuple[str, ...]
+    """What the adapter sets for each node. A scenario's `parameters` can't change it."""
+    booleans: tuple[str, str] = ("off", "on")
+
+    def read(self, files: Sequence[Path]) -> Configuration:
+        """Implement `ReadsConfig.read_config`."""
+        taken, left_out, opened = [], {}, list[Path]()
+        for line in (line for file in files for line in self._lines(file, str(file), opened)):
+            if self._is_harmless(line):
+                taken.append(line)
+            else:
+                left_out[line.name] = line.origin
+        return Configuration(files=tuple(map(str, files)), taken=tuple(taken), left_out=left_out)
+
+    def _lines(self, file: Path, named_at: str, opened: list[Path]) -> Iterator[ConfigLine]:
+        opened.append(file)
+        if len(opened) > MOST_FILES:
+            raise UsageError(
+                f"{named_at}: more than {MOST_FILES} files are included; does one include itself?"
+            )
+        for line in self.parse(file, _text_of(file, named_at)):
+            if isinstance(line, ConfigLine):
+                yield line
+                continue
+            for included in _included(line):
+                yield from self._lines(included, f"{line.origin}: the included file", opened)
+
+    def _is_harmless(self, line: ConfigLine) -> bool:
+        """Leaving out a durable option would change the answer, so a strange value of one is refused."""
+        name, value = line.name, line.value
+        pattern = next((values for names, values in self.texts.items() if _matches(names, name)), None)
+        if name in self.durable:
+            if value is None or _matches(pattern or f"{WORD}|{_PLAIN}", value):
+                return True
+            raise UsageError(f"{line.origin}: {name} has a value that Acked does not understand")
+        if name in self.needed or name in self.reserved or _matches(self.left_out, name):
+            return False
+        if pattern is None and _matches(_NEVER_PLAIN, name):
+            return False
+        return value is None or _matches(pattern or _PLAIN, value)
+
+
+class Parameters:
+    """The options of a run's servers. Raises SettingError.
+
+    A scenario's `parameters` go over the user's files, and those over what Acked needs. Acked's `presets` count
+    only without files. In `parameters`, a list repeats an option, and an empty value is a bare option.
+    """
+
+    def __init__(
+        self, dialect: Dialect, config: SystemConfig, options: ServerOptions, presets: Mapping[str, str]
+    ) -> None:
+        self._dialect = dialect
+        files = config.configuration
+        own = [ConfigLine(name, value, "Acked's preset") for name, value in presets.items()]
+        layers = (
+            [ConfigLine(name, value, "Acked") for name, value in dialect.needed.items()],
+            files.taken if files else own,
+            *(self._given(str(name), value) for name, value in options.parameters.items()),
+        )
+        self.lines: list[ConfigLine] = []
+        """What to write into the server's file, in this order."""
+        for layer in layers:
+            replaced = {line.name for line in layer}
+            self.lines = [*(line for line in self.lines if line.name not in replaced), *layer]
+        self.written = {
+            each.name: dialect.booleans[1] if each.value is None else each.value for each in self.lines
+        }
+        """The last value of each option among the `lines`."""
+        answers = files.answers if files else ()
+        current = {each.name: each.value for each in answers if each.written == self.written.get(each.name)}
+        self.values = {**dialect.durable, **self.written, **current}
+        """What to derive a contract from: the server's answer, unless there is none or the option has changed."""
+
+    def describe(self, shown: Mapping[str, str], by_role: Collection[str] = ()) -> Sequence[ServerSetting]:
+        """Implement `ShowsSettings` with what a server has `shown`. The adapter sets the options `by_role`."""
+        origins = {
+            **dict.fromkeys(by_role, "Acked, by the node's role"),
+            **{e.name: e.origin for e in self.lines},
+        }
+        return [
+            ServerSetting(
+                name, shown[name], origins.get(name, "the server's default"), self.written.get(name)
+            )
+            for name in dict.fromkeys((*self._dialect.durable, *self._dialect.needed, *by_role))
+            if name in shown
+        ]
+
+    def _given(self, spelled: str, values: object) -> list[ConfigLine]:
+        dialect, lines = self._dialect, []
+        name, loose = dialect.canonical(spelled), spelled.lower().startswith(("loose-", "loose_"))
+        for value in values if isinstance(values, list | tuple) else [values]:
+            check_parameter(name, "" if value is None else value, dialect.reserved)
+            text = (
+                dialect.booleans[value] if isinstance(value, bool) else None if value is None else str(value)
+            )
+            lines.append(ConfigLine(name, text, "the scenario", loose))
+        return lines
+
+
+def is_on(value: object) -> bool:
+    """Return whether a value is one of the spellings of true."""
+    return _matches("on|1|y|ye|yes|t|tr|tru|true", str(value))
+
+
+def _matches(pattern: str, text: str) -> bool:
+    return re.fullmatch(pattern, text, re.ASCII | re.IGNORECASE) is not None
+
+
+def _included(line: Include) -> list[Path]:
+    try:
+        if line.pattern:
+            return sorted(
+                each
+                for each in line.path.iterdir()
+                if each.match(line.pattern) and not each.name.startswith(".") and not each.is_dir()
+            )
+        return [line.path] if not line.optional or line.path.exists() else []
+    except (OSError, ValueError):
+        raise UsageError(f"{line.origin}: the included files can't be listed; copy them, too") from None
+
+
+def _text_of(file: Path, named_at: str) -> str:
+    try:
+        if not stat.S_ISREG(file.stat().st_mode):
+            raise UsageError(f"{named_at} is not a regular file")
+        with file.open("rb") as opened:
+            data = opened.read(MOST_BYTES + 1)
+    except (OSError, ValueError) as error:
+        reason = os.strerror(error.errno or 0) if isinstance(error, OSError) else "its name is not valid"
+        raise UsageError(f"{named_at} can't be read: {reason}") from None
+    if len(data) > MOST_BYTES:
+        raise UsageError(f"{named_at} has more than {MOST_BYTES:,} bytes")
+    return data.decode("utf-8-sig", errors="replace").replace("\r\n", "\n")

@@ -1,0 +1,168 @@
+"""What Acked knows of `postgresql.conf`: its syntax, the harmless parameters, and how they lose writes."""
+
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from harness.api import ConfigLine, Risk, UsageError
+from nodes.systems.configuration import FAILOVERS, POWER_CUTS, RESTARTS, WORD, Dialect, Include, is_on
+
+NAMES = "synchronous_standby_names"
+LEVEL = "synchronous_commit"
+
+REFUSAL = (
+    r"(?:LOG|FATAL|HINT): +((?:invalid value|unrecognized conf|parameter \"|Available values|Valid units"
+    r"|.*is outside the valid range|.*(?:must|cannot) be |.*requires ).*?)(?: in file .*)?$"
+)
+
+_MANUAL = "https://www.postgresql.org/docs/current/"
+_LINE = re.compile(
+    r"(?P<name>[A-Za-z_][\w.$]{0,127})(?:\s*=\s*|\s+|(?='))"
+    r"(?:'(?P<quoted>(?:[^'\\]|\\.|'')*)'|(?P<bare>[\w.:/+-]+))\s*(?:#.*)?",
+    re.ASCII,
+)
+
+
+def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
+    for number, line in enumerate(map(str.strip, text.split("\n")), 1):
+        if not line or line.startswith("#"):
+            continue
+        origin = f"{file}:{number}"
+        if not (found := _LINE.fullmatch(line)):
+            raise UsageError(f"{origin}: syntax error; expected name = value, with text in single quotes")
+        name = found["name"].lower()
+        value = found["bare"] or re.sub(r"\\(.)|'(')", r"\1\2", found["quoted"])
+        if name in ("include", "include_if_exists", "include_dir"):
+            pattern = "*.conf" if name == "include_dir" else ""
+            yield Include(file.parent / value, origin, pattern, optional=name == "include_if_exists")
+        else:
+            yield ConfigLine(name, value, origin)
+
+
+DIALECT = Dialect(
+    parse=_parse,
+    canonical=lambda name: name.lower().replace("-", "_"),
+    durable={
+        LEVEL: "on",
+        NAMES: "",
+        "fsync": "on",
+        "wal_sync_method": "fdatasync",
+        "full_page_writes": "on",
+        "data_sync_retry": "off",
+        "wal_writer_delay": "200ms",
+        "wal_sender_timeout": "1min",
+        "wal_receiver_timeout": "1min",
+        "wal_retrieve_retry_interval": "5s",
+        "recovery_min_apply_delay": "0",
+    },
+    texts={
+        NAMES: r'[\w\s,()"*$.-]{0,1000}',
+        "wal_compression|recovery_prefetch|recovery_init_sync_method|client_min_messages|track_functions": WORD,
+        "constraint_exclusion|plan_cache_mode|compute_query_id|default_toast_compression": WORD,
+    },
+    left_out=(
+        r".*\..*|(sys)?log_.*|logging_collector|debug_.*|trace_.*|jit.*|lc_.*|bonjour.*|krb_.*|event_source"
+        r"|archive_.*|recovery_target.*|primary_.*|.*_libraries|.*_tablespaces?|exit_on_error|.*_auth_delay"
+        r"|hot_standby|wal_level|max_wal_senders|max_replication_slots|sync_replication_slots|synchronized_.*"
+        r"|(max|reserved)_connections|default_transaction_.*|db_user_namespace|allow_alter_system"
+        r"|huge_page.*|.*_buffers|.*shared_memory.*|max_stack_depth|temp_file_limit|wal_keep_segments"
+        r"|idle_session_timeout"
+    ),
+    needed={
+        # Small enough for a machine's disk of 256 MB.
+        "shared_buffers": "32MB",
+        "min_wal_size": "4MB",
+        "max_wal_size": "32MB",
+        "wal_keep_size": "64MB",
+        # Commits that wait for a standby must not lock the operator out.
+        "superuser_reserved_connections": "15",
+        "unix_socket_directories": "",
+    },
+    reserved=("listen_addresses", "port", "data_directory", "hba_file", "primary_conninfo", "cluster_name"),
+)
+
+
+def commit_level(values: Mapping[str, str]) -> str:
+    """Return `synchronous_commit` as the server would show it."""
+    level = values[LEVEL].lower()
+    return "on" if is_on(level) else "off" if level in ("false", "no", "0") else level
+
+
+def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVERS) -> Iterator[Risk]:
+    """Yield the risks that do not depend on who names the standbys. The `failovers` replace a primary."""
+    level, flushed = commit_level(values), {f"parameters.{LEVEL}": "on"}
+    source = f"{_MANUAL}runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT"
+    if not is_on(values["fsync"]):
+        yield Risk(
+            setting="fsync",
+            effect="No server flushes anything, so a power cut loses commits and can ruin the database.",
+            failures=(*POWER_CUTS, "flush-pending"),
+            log=r"PANIC: |invalid (primary )?checkpoint|invalid page in block|could not read block",
+            remedy={"parameters.fsync": "on"},
+            source=f"{_MANUAL}runtime-config-wal.html#GUC-FSYNC",
+        )
+    if level == "off":
+        effect = "A commit returns before any server has written it."
+        yield Risk(setting=LEVEL, effect=effect, failures=RESTARTS + failovers, remedy=flushed, source=source)
+    if level == "local":
+        effect = "A commit waits for no standby, even if standbys are named."
+        yield Risk(setting=LEVEL, effect=effect, failures=failovers, remedy=flushed, source=source)
+    if level == "remote_write":
+        effect = "A standby confirms a commit before it has flushed it."
+        yield Risk(setting=LEVEL, effect=effect, failures=("flush-pending",), remedy=flushed, source=source)
+    if is_on(values["data_sync_retry"]):
+        yield Risk(
+            setting="data_sync_retry",
+            effect="The server repeats a failed flush, although Linux may have dropped the data.",
+            failures=("flush-fails",),
+            log="could not fsync file",
+            remedy={"parameters.data_sync_retry": "off"},
+            source=f"{_MANUAL}runtime-config-error-handling.html#GUC-DATA-SYNC-RETRY",
+        )
+    if not is_on(values["full_page_writes"]):
+        yield Risk(
+            setting="full_page_writes",
+            effect="Recovery can't mend a page that a power cut has torn. These runs tear no page.",
+            remedy={"parameters.full_page_writes": "on"},
+            source=f"{_MANUAL}runtime-config-wal.html#GUC-FULL-PAGE-WRITES",
+        )
+
+
+def standby_risks(values: Mapping[str, str]) -> Iterator[Risk]:
+    """Yield the risks of `synchronous_standby_names`."""
+    source = f"{_MANUAL}warm-standby.html#SYNCHRONOUS-REPLICATION"
+    if not values[NAMES].strip():
+        yield Risk(
+            setting=NAMES,
+            effect=f"No standby is named, so a commit waits for none, whatever {LEVEL} says.",
+            failures=FAILOVERS,
+            remedy={f"parameters.{NAMES}": "ANY 1 (*)"},
+            source=source,
+        )
+    elif "*" in values[NAMES]:
+        effect = "Any client of replication may confirm a commit, even one that can't be promoted."
+        yield Risk(setting=NAMES, effect=effect, source=source)
+
+
+HAZARDS = (
+    Risk(
+        effect="If somebody cancels the wait for a standby, the commit succeeds with only a warning.",
+        case="02a-postgresql-cancelled-wait",
+    ),
+    Risk(effect="A driver's query time-out cancels that wait, too.", case="02b-postgresql-driver-timeout"),
+    Risk(
+        effect="An operator may promote a standby that lacks a commit.", case="04a-postgresql-wrong-standby"
+    ),
+)
+"""What a person or a client can do to synchronous replication."""
+
+UNSEEN = Risk(
+    effect="Acked did not see postgresql.auto.conf, unless you named it, nor the settings of roles, databases and "
+    f"sessions. Each of them can change {LEVEL}."
+)
+
+
+def line(name: str, value: object) -> str:
+    """Return a line of `postgresql.conf`."""
+    escaped = str(value).replace("\\", "\\\\").replace("'", "''")
+    return f"{name} = '{escaped}'\n"

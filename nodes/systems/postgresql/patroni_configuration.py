@@ -1,0 +1,170 @@
+"""What Acked knows of Patroni's file: its timers, its replication mode, and how they lose writes.
+
+Patroni's own settings are called `patroni.NAME` here. PostgreSQL's parameters keep their names.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import yaml
+from msgspec.structs import replace
+
+from harness.api import ConfigLine, Mode, Risk, SettingError, SystemConfig, UsageError
+from nodes.systems.configuration import FAILOVERS, RESTARTS, Include, is_on
+from nodes.systems.postgresql import configuration
+from nodes.systems.postgresql.configuration import NAMES
+
+_OWN = "patroni."
+_MANUAL = "https://patroni.readthedocs.io/en/latest/replication_modes.html"
+_FAILOVERS = (*FAILOVERS, *RESTARTS, "primary-paused", "logs-diverge")
+
+_DEFAULTS = {
+    "synchronous_mode": False,
+    "synchronous_mode_strict": False,
+    "synchronous_node_count": 1,
+    "maximum_lag_on_failover": 1048576,
+    "check_timeline": False,
+    "failsafe_mode": False,
+    "ttl": 30,
+    "loop_wait": 10,
+    "retry_timeout": 10,
+}
+_PRESETS = {"ttl": 20, "loop_wait": 1, "retry_timeout": 6}
+"""The `ttl` is the shortest that current releases of Patroni accept."""
+
+_TAKEN = (
+    *_DEFAULTS,
+    "maximum_lag_on_syncnode",
+    *(f"{role}_{what}_timeout" for role in ("master", "primary") for what in ("start", "stop")),
+)
+
+
+def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
+    """Read `patroni.yml`, the output of `patronictl show-config`, or a `postgresql.conf`."""
+    if file.suffix == ".conf":
+        yield from configuration.DIALECT.parse(file, text)
+        return
+    try:
+        top = _entries(yaml.compose(text, yaml.SafeLoader))
+        bootstrap, local = _entries(top.pop("bootstrap", None)), _entries(top.get("postgresql"))
+        whole = bool(bootstrap or top.keys() & {"scope", "name", "restapi"})
+        dynamic = _entries(bootstrap.pop("dcs", None)) if whole else top
+        shared = _entries(dynamic.get("postgresql"))
+        parameters = _entries(shared.pop("parameters", None)) | _entries(local.pop("parameters", None))
+    except (yaml.YAMLError, RecursionError) as error:
+        mark = getattr(error, "problem_mark", None)
+        raise UsageError(f"{file}:{mark.line + 1 if mark else 1}: this is not valid YAML") from None
+    if not top and not dynamic:
+        raise UsageError(f"{file}: Patroni's file is a mapping of settings")
+    tables = {_OWN: dynamic, "": parameters, "postgresql.": shared | local, "bootstrap.": bootstrap}
+    for prefix, table in (tables | {"local.": top} if whole else tables).items():
+        for name, node in table.items():
+            if name != "postgresql" and node.tag != "tag:yaml.org,2002:null":
+                value = node.value if isinstance(node, yaml.ScalarNode) else "{}"
+                yield ConfigLine(prefix + name.lower(), value, f"{file}:{node.start_mark.line + 1}")
+
+
+def _entries(node: yaml.Node | None) -> dict[str, yaml.Node]:
+    if not isinstance(node, yaml.MappingNode):
+        return {}
+    yaml.constructor.SafeConstructor().flatten_mapping(node)
+    named = (pair for pair in node.value if isinstance(pair[0], yaml.ScalarNode))
+    return {key.value: value for key, value in named if re.fullmatch(r"[\w.-]{1,128}", key.value, re.ASCII)}
+
+
+DIALECT = replace(
+    configuration.DIALECT,
+    parse=_parse,
+    durable={**configuration.DIALECT.durable, **{_OWN + name: "" for name in _TAKEN}},
+    texts={**configuration.DIALECT.texts, r"patroni\..*": "-?[0-9]{1,18}|on|off|yes|no|true|false|quorum"},
+)
+
+
+def own_settings(
+    config: SystemConfig, given: Mapping[str, Any], k: int | None, parameters: Mapping[str, Any]
+) -> dict[str, tuple[Any, str]]:
+    """Return value and origin of each of Patroni's own settings. Raises SettingError.
+
+    Without a file the mode decides whether Patroni chooses standbys, unless the `parameters` name them.
+    """
+    own: dict[str, tuple[Any, str]] = {
+        name: (value, "Patroni's default") for name, value in _DEFAULTS.items()
+    }
+    if config.configuration:
+        lines = (line for line in config.configuration.taken if line.name.startswith(_OWN))
+        own |= {line.name.removeprefix(_OWN): (line.value, line.origin) for line in lines}
+    else:
+        chooses = config.mode is not Mode.ASYNC and NAMES not in parameters
+        presets = {**_PRESETS, "synchronous_mode": chooses, "synchronous_node_count": k or 1}
+        own |= {name: (value, "Acked's preset") for name, value in presets.items()}
+    own |= {name: (value, "the scenario") for name, value in given.items()}
+    if "postgresql" in own:
+        raise SettingError("patroni", "put PostgreSQL's parameters into the setting parameters")
+    return {name: (_typed(name, value, origin), origin) for name, (value, origin) in own.items()}
+
+
+def _typed(name: str, value: Any, origin: str) -> Any:
+    if isinstance(_DEFAULTS.get(name), bool):
+        return value if value == "quorum" else is_on(value)
+    if name in _TAKEN and not re.fullmatch(r"-?[0-9]+", str(value)):
+        raise SettingError("patroni", f"{name} is a whole number ({origin})")
+    return int(value) if name in _TAKEN else value
+
+
+def for_postgresql(config: SystemConfig, *, chooses: bool) -> SystemConfig:
+    """Return the configuration without Patroni's own settings. If Patroni `chooses` standbys, it ignores names."""
+    if not (files := config.configuration):
+        return config
+    taken = (
+        line
+        for line in files.taken
+        if not line.name.startswith(_OWN) and not (chooses and line.name == NAMES)
+    )
+    return replace(config, configuration=replace(files, taken=tuple(taken)))
+
+
+def risks(own: Mapping[str, Any], values: Mapping[str, str]) -> Iterator[Risk]:
+    """Yield the risks of Patroni's `own` settings, and of the `values` of PostgreSQL's parameters."""
+    yield from configuration.commit_risks(values, _FAILOVERS)
+    strict = {f"{_OWN}synchronous_mode_strict": True}
+    if not own["synchronous_mode"]:
+        yield Risk(
+            setting=f"{_OWN}synchronous_mode",
+            effect="Patroni may promote a standby that lacks commits.",
+            failures=_FAILOVERS,
+            log="promoted self to leader",
+            remedy={f"{_OWN}synchronous_mode": True, **strict},
+            source=f"{_MANUAL}#asynchronous-mode-durability",
+        )
+    elif not own["synchronous_mode_strict"]:
+        yield Risk(
+            setting=f"{_OWN}synchronous_mode_strict",
+            effect="Without a standby, Patroni turns synchronous replication off, and the primary goes on alone.",
+            failures=FAILOVERS,
+            log='"synchronous_standby_names" removed',
+            remedy=strict,
+            source=f"{_MANUAL}#synchronous-mode",
+        )
+    yield from configuration.HAZARDS if own["synchronous_mode"] or values[NAMES] else ()
+    yield Risk(
+        effect="Acked did not see the live configuration in Patroni's DCS, which replaces bootstrap.dcs. "
+        "Save the output of `patronictl show-config` as a .yml file, and name it, too."
+    )
+    yield Risk(
+        effect="Patroni ran with a member of etcd on each node, without a watchdog and without your tags."
+    )
+    yield configuration.UNSEEN
+
+
+def snippet(remedy: Mapping[str, str | int | bool]) -> tuple[str, str]:
+    """Return a remedy as input for `patronictl edit-config --apply`."""
+    dynamic: dict[str, Any] = {}
+    for path, value in remedy.items():
+        table, _, name = path.partition(".")
+        if table == "parameters":
+            dynamic.setdefault("postgresql", {}).setdefault(table, {})[name] = value
+        else:
+            dynamic[name] = value
+    return "remedy.yml", yaml.safe_dump(dynamic)

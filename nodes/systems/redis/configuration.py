@@ -1,0 +1,125 @@
+"""What Acked knows of `redis.conf`: its syntax, the harmless directives, and how they lose writes."""
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from harness.api import ConfigLine, Risk, UsageError
+from nodes.systems.configuration import FAILOVERS, POWER_CUTS, RESTARTS, WORD, Dialect, Include, is_on
+
+REFUSAL = r"^(>>> '.*\n.*)"
+
+_MANUAL = "https://redis.io/docs/latest/operate/oss_and_stack/management/"
+_NEW_NAMES = {"primaryauth": "masterauth"}
+
+
+def _canonical(name: str) -> str:
+    return _NEW_NAMES.get(name.lower(), name.lower().replace("slave", "replica"))
+
+
+def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
+    for number, line in enumerate(map(str.strip, text.split("\n")), 1):
+        if not line or line.startswith("#"):
+            continue
+        origin = f"{file}:{number}"
+        try:
+            name, *words = shlex.split(line)
+        except ValueError:
+            raise UsageError(f"{origin}: a quote is not closed") from None
+        if not words or not re.fullmatch(r"[A-Za-z][\w.-]{0,127}", name, re.ASCII):
+            raise UsageError(f"{origin}: syntax error; expected a directive and its value")
+        path = file.parent / words[0]
+        if name.lower() != "include":
+            yield ConfigLine(_canonical(name), " ".join(words), origin)
+        elif re.search(r"[*?[]", path.name):
+            yield Include(path.parent, origin, path.name)
+        else:
+            yield Include(path, origin)
+
+
+DIALECT = Dialect(
+    parse=_parse,
+    canonical=_canonical,
+    durable={
+        "appendonly": "no",
+        "appendfsync": "everysec",
+        "no-appendfsync-on-rewrite": "no",
+        "aof-load-truncated": "yes",
+        "save": "3600 1 300 100 60 10000",
+        "stop-writes-on-bgsave-error": "yes",
+        "min-replicas-to-write": "0",
+        "min-replicas-max-lag": "10",
+        "repl-timeout": "60",
+        "replica-read-only": "yes",
+        "maxmemory": "0",
+        "maxmemory-policy": "noeviction",
+    },
+    texts={"save": "[0-9 ]{0,200}", "repl-diskless-load|propagation-error-behavior": WORD},
+    left_out=(
+        r".*\..*|supervised|protected-mode|syslog-.*|cluster-.*|enable-.*|oom-.*|.*cpulist|io-threads.*|sentinel"
+        r"|replica-(priority|announce.*)|maxclients|databases|timeout|loadmodule|rename-command|rdma-.*"
+        r"|proc-title-template|set-proc-title|locale-collate"
+    ),
+    needed={"protected-mode": "no", "repl-diskless-sync-delay": "0"},
+    reserved=("bind", "port", "dir", "replicaof", "daemonize"),
+    booleans=("no", "yes"),
+)
+
+
+def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator[Risk]:
+    """Yield the risks of a server's `values`. If the client `waits`, a write is in a replica's memory, too."""
+    flushed = {"parameters.appendonly": "yes", "parameters.appendfsync": "always"}
+    persistence = f"{_MANUAL}persistence/"
+    if not is_on(values["appendonly"]):
+        yield Risk(
+            setting="appendonly",
+            effect="A server restarts from its last snapshot, or empty, and its replicas copy that.",
+            failures=RESTARTS,
+            log="Done loading RDB|Replication ID mismatch",
+            remedy=flushed,
+            source=persistence,
+        )
+    elif values["appendfsync"].lower() != "always":
+        yield Risk(
+            setting="appendfsync",
+            effect="The server answers before it has flushed a write.",
+            failures=POWER_CUTS,
+            log="short read while loading the AOF|Fail to fsync the AOF",
+            remedy={"parameters.appendfsync": "always"},
+            source=persistence,
+        )
+    effect = (
+        "The primary answers before a replica has the write. min-replicas-to-write only shortens the loss."
+    )
+    failures: tuple[str, ...] = (*FAILOVERS, "primary-paused", "logs-diverge") if sentinel else FAILOVERS
+    if waits:
+        effect, failures = "WAIT counts replicas that have not flushed the write.", ("flush-pending",)
+    yield Risk(effect=effect, failures=failures, log=r"\+switch-master", source=f"{_MANUAL}replication/")
+    if is_on(values["no-appendfsync-on-rewrite"]):
+        yield Risk(
+            setting="no-appendfsync-on-rewrite",
+            effect="The server flushes nothing while it saves or rewrites. These runs write too little for that.",
+            remedy={"parameters.no-appendfsync-on-rewrite": "no"},
+            source=f"{_MANUAL}config-file/",
+        )
+    if values["maxmemory"] != "0" and values["maxmemory-policy"].lower() != "noeviction":
+        yield Risk(
+            setting="maxmemory-policy",
+            effect="A full server deletes keys. These runs do not aim to fill it.",
+            remedy={"parameters.maxmemory-policy": "noeviction"},
+            source="https://redis.io/docs/latest/develop/reference/eviction/",
+        )
+    if waits:
+        yield Risk(effect="A client may ignore the count that WAIT returns.", case="15a-redis-wait-ignored")
+    if not sentinel:
+        effect = "Sentinel fences no primary. Add --set settings.failover=sentinel to let it fail over."
+        yield Risk(effect=effect, case="14b-redis-sentinel-partition")
+    yield Risk(
+        effect="Acked did not see what CONFIG SET has changed, nor sentinel.conf. It ran no Redis Cluster."
+    )
+
+
+def line(name: str, value: object) -> str:
+    """Return a line of `redis.conf`."""
+    return f"{name} {value}\n" if value else f'{name} ""\n'

@@ -7,8 +7,8 @@ from typing import Any
 from typing_extensions import override
 
 from harness.api import Machine, NodeError, OperationFailed
+from nodes.systems.mysql.configuration import MARIADB
 from nodes.systems.mysql.server import BinlogServer
-from nodes.systems.mysql.settings import MARIADB
 from nodes.systems.mysql.system import BinlogSystem
 from nodes.systems.sql.connections import WAIT_S
 from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUpSystem
@@ -92,7 +92,8 @@ class MariaDBSystem(BinlogSystem[MariaDBServer], BackedUpSystem[MariaDBServer]):
 
     name = "mariadb"
     operations = _OPERATIONS
-    _dialect = MARIADB
+    read_config = MARIADB.dialect.read
+    _flavor = MARIADB
     _server = MariaDBServer
 
     async def use_file_positions(self, node: str) -> str:

@@ -10,8 +10,8 @@ from typing import Any
 from typing_extensions import override
 
 from harness.api import Machine
+from nodes.systems.mysql.configuration import MYSQL
 from nodes.systems.mysql.server import BinlogServer
-from nodes.systems.mysql.settings import MYSQL
 from nodes.systems.mysql.system import BinlogSystem
 
 _APPLIED = "SELECT GTID_SUBSET(%s, @@gtid_executed)"
@@ -59,10 +59,11 @@ class MySQLServer(BinlogServer):
 
 
 class MySQLSystem(BinlogSystem[MySQLServer]):
-    """MySQL 8.0.26 or newer. docs/databases/mysql.md describes the settings."""
+    """MySQL 8.0.30 or newer. docs/databases/mysql.md describes the settings."""
 
     name = "mysql"
-    _dialect = MYSQL
+    read_config = MYSQL.dialect.read
+    _flavor = MYSQL
     _server = MySQLServer
 
 

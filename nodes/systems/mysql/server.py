@@ -2,6 +2,7 @@
 
 import abc
 import asyncio
+import re
 from typing import Any
 
 import aiomysql
@@ -9,6 +10,7 @@ from typing_extensions import override
 
 from harness.api import Machine, NodeStatus, Process, Role
 from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
+from nodes.systems.mysql.configuration import for_version
 from nodes.systems.mysql.settings import CONNECT_RETRY_S, BinlogSettings
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import WAIT_S, AdminPool
@@ -22,6 +24,8 @@ CREATE USER acked IDENTIFIED BY '{password}' WITH MAX_USER_CONNECTIONS 120;
 GRANT SELECT, INSERT, UPDATE ON acked.* TO acked;
 {table};
 """
+_LAYOUT = re.compile(r"--(innodb_(\w+_size|\w+_capacity|data_file_path|undo_tablespaces)|lower_case\w+)=")
+"""The options that shape a new data folder."""
 
 
 class EmptyFolder:
@@ -56,6 +60,10 @@ class BinlogServer(SqlServer):
         for name in self.programs:
             self._paths[name] = await self._settings.build.program(self.machine, name)
         await self.account.make_home()
+        lines = self._settings.parameters.lines
+        if not all(for_version(line, "") for line in lines):
+            version = (await self._run(self.programs[0], "--version")).partition(" Ver ")[2]
+            lines[:] = (line for line in lines if for_version(line, version))
         await self._unpack_empty()
         await self.account.replace_folder("data", "new")
 
@@ -74,9 +82,10 @@ class BinlogServer(SqlServer):
     @override
     async def start(self, primary: Machine) -> Process:
         await self.admin.close()
-        acknowledges = self._settings.semi_sync and primary is not self.machine
-        address = (f"--bind-address={self.machine.address}", f"--port={self._port}")
-        return await self._launch("data", *address, f"--{self._settings.replica}_enabled={acknowledges:d}")
+        role = () if primary is self.machine else (f"--loose-{self._settings.source}_enabled=0",)
+        return await self._launch(
+            "data", f"--bind-address={self.machine.address}", f"--port={self._port}", *role
+        )
 
     @override
     async def kill(self) -> None:
@@ -86,7 +95,10 @@ class BinlogServer(SqlServer):
     async def status(self) -> NodeStatus:
         if await self.admin.value("SELECT @@read_only") in (0, "OFF"):
             waits = await self.admin.execute(f"SHOW GLOBAL STATUS LIKE '{self._settings.source}_status'")
-            logged, degraded = await self._logged(), self._settings.semi_sync and waits[0]["Value"] != "ON"
+            logged, degraded = (
+                await self._logged(),
+                self._settings.semi_sync and [each["Value"] for each in waits] != ["ON"],
+            )
             return NodeStatus(role=Role.PRIMARY, applied=logged, flushed=logged, degraded=degraded)
         if link := await self.link():
             applied, received = await self._replicated(link)
@@ -106,8 +118,8 @@ class BinlogServer(SqlServer):
 
     @override
     async def promote(self) -> None:
-        waits = f"SET GLOBAL {self._settings.source}_enabled = {self._settings.semi_sync:d}"
-        await self.execute("STOP REPLICA", "RESET REPLICA ALL", waits, "SET GLOBAL read_only = 0")
+        waits = [f"SET GLOBAL {self._settings.source}_enabled = 1"] * self._settings.semi_sync
+        await self.execute("STOP REPLICA", "RESET REPLICA ALL", *waits, "SET GLOBAL read_only = 0")
 
     @override
     async def follow(self, primary: Machine) -> None:
@@ -162,8 +174,8 @@ class BinlogServer(SqlServer):
             if not self._empty.archive:
                 table = CREATE_TABLE.format(table=f"acked.{TABLE}")
                 await self.account.write("schema.sql", _SCHEMA.format(password=self._password, table=table))
-                innodb = (option for option in self._parameters() if option.startswith("--innodb"))
-                await self._initialize(*self._folders("new"), *innodb)
+                layout = filter(_LAYOUT.match, self._parameters())
+                await self._initialize(*self._folders("new"), *layout)
                 self._empty.archive = await self.account.pack("new")
                 return
         await self.account.unpack(self._empty.archive)
@@ -174,7 +186,8 @@ class BinlogServer(SqlServer):
             *(self._paths[self.programs[0]], "--no-defaults", *self._folders(folder), *self._parameters()),
             f"--server-id={self._settings.contract.nodes.index(self.machine.name) + 1}",
             f"--socket={self.account.home}/socket",
-            *("--read-only", *self._settings.dialect.options, *options),
+            "--read-only",
+            *options,
         )
 
     async def _run(self, program: str, *options: str, stdin: str = "") -> str:
@@ -185,4 +198,7 @@ class BinlogServer(SqlServer):
         return f"--datadir={self.account.home}/{data}", f"--tmpdir={self.account.home}"
 
     def _parameters(self) -> list[str]:
-        return [f"--{name}={value}" for name, value in self._settings.parameters.items()]
+        return [
+            f"--{'loose-' * line.loose}{line.name}{'' if line.value is None else f'={line.value}'}"
+            for line in self._settings.parameters.lines
+        ]

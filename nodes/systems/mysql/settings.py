@@ -1,70 +1,33 @@
 """How a scenario's mode and settings become the server's options, and which contract follows from those."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api import (
+    ConfigLine,
     Contract,
     Failover,
     Mode,
+    ServerSetting,
     SettingError,
     SystemConfig,
     Visibility,
     contract_for,
 )
+from nodes.systems.configuration import Parameters, is_on
+from nodes.systems.mysql.configuration import MYSQL, PLUG_IN, Flavor
 from nodes.systems.releases import Build
 from nodes.systems.servers import FAILOVER_AFTER_S, FailoverAfter, ServerOptions, timer_s
-from nodes.systems.sql.settings import FailoverKind, read_parameters
+from nodes.systems.sql.settings import FailoverKind
 
 CONNECT_RETRY_S = 1
 
+NEVER_MS = 2**32 - 1
+"""The longest time-out of semi-sync that every server takes: 49 days."""
+
 _MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)
 _WAIT_POINTS = {"AFTER_SYNC": Visibility.ON_ACK, "AFTER_COMMIT": Visibility.ON_APPLY}
-
-_RESERVED = ("bind_address", "port", "socket", "datadir", "tmpdir", "server_id", "log_bin", "read_only")
-
-
-class Dialect(Struct, frozen=True, kw_only=True):
-    """How the options of MySQL and MariaDB differ.
-
-    `source` and `replica` begin the names of the options of semi-sync's two sides. Every server starts with
-    `options`. `reconnecting` are the timers that pass before a replica connects again, with Acked's values.
-    """
-
-    name: str
-    source: str
-    replica: str
-    options: tuple[str, ...]
-    presets: Mapping[str, str]
-    reconnecting: Mapping[str, str]
-
-
-MARIADB = Dialect(
-    name="mariadb",
-    source="rpl_semi_sync_master",
-    replica="rpl_semi_sync_slave",
-    options=("--log-basename=acked", "--log-bin", "--skip-slave-start"),
-    presets={"log_slave_updates": "on", "gtid_strict_mode": "on", "innodb_log_file_size": "8M"},
-    reconnecting={"slave_net_timeout": "4", "rpl_semi_sync_slave_kill_conn_timeout": "1"},
-)
-MYSQL = Dialect(
-    name="mysql",
-    source="rpl_semi_sync_source",
-    replica="rpl_semi_sync_replica",
-    options=(
-        *("--gtid-mode=on", "--enforce-gtid-consistency", "--relay-log=relay", "--skip-replica-start"),
-        *(
-            "--plugin-load=semisync_source.so;semisync_replica.so",
-            "--mysqlx=off",
-            "--auto-generate-certs=off",
-        ),
-        "--replicate-same-server-id",  # a former primary that starts empty must replay its own transactions
-    ),
-    presets={"performance_schema": "off", "loose_innodb_redo_log_capacity": "8M"},
-    reconnecting={"replica_net_timeout": "4"},
-)
 
 
 class BinlogOptions(ServerOptions, frozen=True):
@@ -75,41 +38,87 @@ class BinlogOptions(ServerOptions, frozen=True):
 
 
 class BinlogSettings:
-    """The checked settings of a scenario; raises SettingError if the parameters contradict the mode."""
+    """The checked settings of a scenario; raises SettingError if the parameters contradict the mode.
 
-    def __init__(self, dialect: Dialect, config: SystemConfig, options: BinlogOptions) -> None:
-        mode = config.mode
-        if mode not in _MODES:
-            raise SettingError("mode", f"{dialect.name} has no mode {mode}", _MODES)
-        self.dialect, self.source, self.replica = dialect, dialect.source, dialect.replica
-        self.semi_sync = mode is not Mode.ASYNC
-        self.parameters = {
-            # The durable choices. The servers' own defaults are weaker.
-            "sync_binlog": "1",
-            "innodb_flush_log_at_trx_commit": "1",
-            f"{self.source}_wait_point": "AFTER_SYNC",
-            f"{self.source}_timeout": str(2**32 - 1),
-            "sync_relay_log": "1" if mode is Mode.SEMI_SYNC else "10000",
-            "innodb_buffer_pool_size": "32M",
-            "innodb_lock_wait_timeout": "3",  # clients that gave up do not pile up
-            "skip_name_resolve": "on",
-            **dialect.presets,
-            **dialect.reconnecting,
-            **read_parameters(options, (*_RESERVED, f"{self.source}_enabled", f"{self.replica}_enabled")),
-        }
-        meant = Mode.SEMI_SYNC if self.parameters["sync_relay_log"] == "1" else Mode.SEMI_SYNC_MEMORY
-        if self.semi_sync and mode is not meant:
-            raise SettingError("parameters", f"this sync_relay_log means the mode {meant}, not {mode}")
-        point = self.parameters[f"{self.source}_wait_point"].upper()
-        if point not in _WAIT_POINTS:
-            raise SettingError("parameters", f"there is no wait point {point!r}", tuple(_WAIT_POINTS))
+    `source` and `replica` begin the names of the options of semi-sync's two sides.
+    """
+
+    def __init__(self, flavor: Flavor, config: SystemConfig, options: BinlogOptions) -> None:
+        if config.mode not in _MODES and not config.configuration:
+            raise SettingError("mode", f"{flavor.name} has no mode {config.mode}", _MODES)
+        self.flavor = flavor
+        self.parameters = Parameters(flavor.dialect, config, options, _presets(flavor, config.mode))
+        self.source = self._choose_side(flavor.source, "master")
+        self.replica = self._choose_side(flavor.replica, "slave")
+        values, replicas = self.parameters.values, len(config.nodes) - 1
+        self.semi_sync = is_on(values[f"{self.source}_enabled"])
+        mode = Mode.SEMI_SYNC if values["sync_relay_log"] == "1" else Mode.SEMI_SYNC_MEMORY
+        mode = mode if self.semi_sync else Mode.ASYNC
+        point = values[f"{self.source}_wait_point"].upper()
+        count = values[self.of_source("wait_for_{}_count")]
+        k = int(count) if self.semi_sync and count.isdecimal() else 1
+        if not config.configuration:  # the server says what is wrong with a file
+            if mode is not config.mode:
+                raise SettingError("parameters", f"these parameters mean the mode {mode}, not {config.mode}")
+            if point not in _WAIT_POINTS:
+                raise SettingError("parameters", f"there is no wait point {point!r}", tuple(_WAIT_POINTS))
+        if self.semi_sync and k > replicas:
+            raise SettingError(
+                "nodes", f"commits would wait for {k} replicas, but the cluster has {replicas}"
+            )
         self.ports = options.chosen_ports(server=3306)
-        self.build = Build(dialect.name, config.settings)
+        self.build = Build(flavor.name, config.settings)
+        visibility, failover = _WAIT_POINTS.get(point, Visibility.ON_ACK), Failover(options.failover)
         self.contract: Contract = replace(
-            contract_for(
-                mode, config.nodes, visibility=_WAIT_POINTS[point], failover=Failover(options.failover)
-            ),
+            contract_for(mode, config.nodes, k=k, visibility=visibility, failover=failover),
             eager_replicas=True,
-            reconnect_s=CONNECT_RETRY_S
-            + sum(timer_s(self.parameters, name) for name in dialect.reconnecting),
+            reconnect_s=CONNECT_RETRY_S + sum(timer_s(values, name) for name in flavor.reconnecting),
         )
+
+    def of_source(self, name: str) -> str:
+        """Return the whole name of an option of the source side. `{}` stands for its word for a replica."""
+        return f"{self.source}_{name.format('slave' if self.source.endswith('master') else 'replica')}"
+
+    def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
+        """Return the settings that a primary has `shown`. A side whose plug-in is not loaded is off."""
+        sides = {f"{side}_enabled": "OFF" for side in (self.source, self.replica)}
+        found = [
+            replace(each, origin=f"{each.origin}; Acked keeps it on the primary only")
+            if self.semi_sync and each.name == f"{self.source}_enabled"
+            else each
+            for each in self.parameters.describe({**sides, **shown}, ("server_id", "read_only"))
+        ]
+        plug_ins = (line for line in self.parameters.lines if line.name == PLUG_IN)
+        return [*found, *(ServerSetting(PLUG_IN, str(line.value), line.origin) for line in plug_ins)]
+
+    def _choose_side(self, word: str, old_word: str) -> str:
+        """MySQL has a plug-in for each word. Most hosts load it by INSTALL PLUGIN, which no file shows.
+
+        A server without the plug-in refuses its options. So an option that is not loose proves the plug-in.
+        """
+        lines, words = self.parameters.lines, (word, old_word) if self.flavor is MYSQL else ()
+        loaded = " ".join(str(line.value) for line in lines if line.name.startswith("plugin_load"))
+        for each in words:
+            if f"semisync_{each}" in loaded:
+                return f"rpl_semi_sync_{each}"
+        for each in words:
+            if any(line.name.startswith(f"rpl_semi_sync_{each}_") and not line.loose for line in lines):
+                lines.append(ConfigLine(PLUG_IN, f"semisync_{each}.so", "Acked, in place of INSTALL PLUGIN"))
+                return f"rpl_semi_sync_{each}"
+        return f"rpl_semi_sync_{word}"
+
+
+def _presets(flavor: Flavor, mode: Mode) -> dict[str, str]:
+    """Return the durable choices for a mode. The servers' own defaults are weaker."""
+    source, waits = f"rpl_semi_sync_{flavor.source}", str(int(mode is not Mode.ASYNC))
+    return {
+        f"{source}_enabled": waits,
+        f"rpl_semi_sync_{flavor.replica}_enabled": waits,
+        f"{source}_wait_point": "AFTER_SYNC",
+        f"{source}_timeout": str(NEVER_MS),
+        "sync_binlog": "1",
+        "sync_relay_log": "1" if mode is Mode.SEMI_SYNC else "10000",
+        # Replication resumes soon after a fault is healed, and clients that gave up do not pile up.
+        **flavor.reconnecting,
+        "innodb_lock_wait_timeout": "3",
+    }

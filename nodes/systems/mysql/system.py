@@ -1,13 +1,24 @@
 """What the systems `mysql` and `mariadb` share: one primary, and replicas that read its binary log."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TypeVar
 
 from typing_extensions import override
 
-from harness.api import Effect, Machine, OperationFailed, OwnFailure, Strike, SystemConfig
+from harness.api import (
+    Effect,
+    Machine,
+    OperationFailed,
+    OwnFailure,
+    Risk,
+    ServerSetting,
+    Strike,
+    SystemConfig,
+)
+from nodes.systems.mysql.configuration import MYSQL, PLUG_IN, REFUSAL, Flavor
+from nodes.systems.mysql.risks import LATE_POWER, LATE_RESTART, find_risks
 from nodes.systems.mysql.server import BinlogServer, EmptyFolder
-from nodes.systems.mysql.settings import BinlogOptions, BinlogSettings, Dialect
+from nodes.systems.mysql.settings import BinlogOptions, BinlogSettings
 from nodes.systems.servers import server_timer
 from nodes.systems.sql.system import SqlSystem
 
@@ -15,13 +26,13 @@ ServerT = TypeVar("ServerT", bound=BinlogServer)
 
 _APPLY_LATE = {"operate": Strike(target="replicas", options={"method": "stop_applying"})}
 _FAILURES = {
-    "late-replicas-restart": OwnFailure(
+    LATE_RESTART: OwnFailure(
         what="all replicas apply late, the primary is lost, and they restart",
         asks="do they keep their relay logs?",
         before=_APPLY_LATE,
         after={"kill": Strike(target="replicas")},
     ),
-    "late-replicas-lose-power": OwnFailure(
+    LATE_POWER: OwnFailure(
         what="all replicas apply late, the primary is lost, and they lose power",
         asks="were their relay logs flushed?",
         before=_APPLY_LATE,
@@ -32,23 +43,43 @@ _OPERATIONS: Mapping[str, Collection[Effect]] = {"stop_applying": ()}
 
 
 class BinlogSystem(SqlSystem[ServerT]):
-    """A subclass names its dialect and the class of its servers."""
+    """A subclass names its flavor and the class of its servers."""
 
     operations = _OPERATIONS
     failures = _FAILURES
-    _dialect: Dialect
+    refusal = REFUSAL
+    failover_by = ""
+    _flavor: Flavor
     _server: type[ServerT]
 
     def __init__(self, config: SystemConfig) -> None:
         options = BinlogOptions.read(config.settings)
-        self._settings = BinlogSettings(self._dialect, config, options)
+        self._settings = BinlogSettings(self._flavor, config, options)
         self._empty = EmptyFolder()
         self.origin = self._settings.build.origin
         self.ports = self._settings.ports
+        self._left_out = config.configuration.left_out if config.configuration else {}
         super().__init__(self._settings.contract, options.failover_after_s)
         if self._settings.semi_sync:
-            parameters = {**options.parameters, **self._settings.parameters}
-            self.timers += (server_timer(parameters, f"{self._settings.source}_timeout", unit_s=0.001),)
+            timeout = self._settings.of_source("timeout")
+            self.timers += (server_timer(self._settings.parameters.values, timeout, unit_s=0.001),)
+
+    async def settings(self, node: str) -> Sequence[ServerSetting]:
+        """Ask a server for its settings."""
+        rows = await self._servers[node].admin.execute("SHOW GLOBAL VARIABLES")
+        return self._settings.describe({row["Variable_name"]: row["Value"] for row in rows})
+
+    def risks(self) -> Iterator[Risk]:
+        """Yield the risks of these settings."""
+        return find_risks(self._settings, self._left_out)
+
+    def snippet(self, remedy: Mapping[str, str | int | bool]) -> tuple[str, str]:
+        """Return a remedy as lines for the end of `my.cnf`."""
+        lines = "".join(f"{path.partition('.')[2]} = {value}\n" for path, value in remedy.items())
+        for side in (self._settings.source, self._settings.replica) if self._flavor is MYSQL else ():
+            if f"{side}_enabled" in lines:
+                lines = f"# unless it is loaded: {PLUG_IN} = semisync_{side.rpartition('_')[2]}.so\n{lines}"
+        return "remedy.cnf", f"[mysqld]\n{lines}"
 
     async def stop_applying(self, node: str) -> str:
         """Make a replica lag until the next failover or restart. It still receives and acknowledges events."""

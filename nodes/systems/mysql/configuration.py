@@ -1,0 +1,197 @@
+"""What Acked knows of `my.cnf`: its syntax, the harmless options, and what Acked must set itself."""
+
+import re
+from collections.abc import Iterator, Mapping
+from functools import partial
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness.api import ConfigLine, UsageError
+from nodes.systems.configuration import WORD, Dialect, Include, is_on
+
+REFUSAL = (
+    r"\[ERROR\].*?((?:[Uu]nknown(?:/unsupported)? (?:variable|option|suffix|storage engine)|ambiguous option"
+    r"|Error while setting value|option '.*' (?:requires|cannot)|Incorrect .*value|Invalid .*value).*)"
+)
+
+PLUG_IN = "plugin_load_add"
+
+_LINE = re.compile(
+    r"""(?P<loose>loose[-_])?(?P<name>[\w.-]{1,128})\s*"""
+    r"""(?:=\s*(?:"(?P<double>.*?)"|'(?P<single>.*?)'|(?P<bare>[^#]*)))?\s*(?:#.*)?""",
+    re.ASCII,
+)
+_PREFIX = "(skip_|disable_|enable_)?"
+
+_TEXTS = {
+    "plugin_load": "^$",
+    PLUG_IN: r"(rpl_semi_sync_\w+=)?semisync_(source|replica|master|slave)(\.so)?",
+    "(replica|slave)_skip_errors": r"[\w, ]{0,400}",
+    "rpl_semi_sync_.*|sync_.*|innodb_flush_.*|binlog_(format|checksum|row_image|row_metadata)": WORD,
+    "(replica|slave)_parallel_(type|mode)|(master|relay_log)_info_repository|transaction_isolation": WORD,
+}
+_LEFT_OUT = (
+    # sizes that may not fit
+    r"(?!max_(binlog|relay_log)_size).*_(size|size_max|buffer|capacity|capacity_max)|innodb_buffer_pool_.*"
+    r"|innodb_(dedicated_server|log_files_in_group|undo_tablespaces)|large_pages|memlock|performance_schema.*"
+    # what would keep clients, replicas or the operator out
+    r"|.*connections|(wait|interactive)_timeout|networking|grant_tables|require_secure_transport|offline_mode"
+    r"|.*read_only|innodb|innodb_force_recovery|lower_case_table_names|.*encrypt.*|name_resolve"
+    r"|gtid_.*|.*expire_logs.*|binlog_space_limit|max_binlog_total_size|server_id.*|report_.*|admin_.*"
+    # other tasks than serving, and other places for logs
+    r"|daemonize|initialize.*|bootstrap|help|version|verbose|validate_config|upgrade|tc_heuristic_recover|chroot"
+    r"|debug(?!_no_sync).*|gdb|log_.*|.*_log|syslog.*|maximum_.*"
+    # the options of plug-ins and components that Acked does not load
+    r"|.*\..*|(wsrep|group_replication|mysqlx|ndb|clone|feedback|keyring|rocksdb|tokudb|spider|pxc|s3)(_.*)?"
+    r"|(server_audit|audit_log|connection_control|query_response_time|thread_pool|file_key_management)(_.*)?"
+)
+
+_DURABLE = {
+    "sync_binlog": "1",
+    "innodb_flush_log_at_trx_commit": "1",
+    "innodb_flush_method": "fsync",
+    "innodb_doublewrite": "ON",
+    "sync_relay_log": "10000",
+    "relay_log_recovery": "OFF",
+    "default_storage_engine": "InnoDB",
+}
+_NEEDED = {
+    "log_bin": "binlog",
+    "relay_log": "relay",
+    "skip_name_resolve": "1",
+    "innodb_buffer_pool_size": "32M",
+}
+
+
+class Flavor(Struct, frozen=True, kw_only=True):
+    """MySQL or MariaDB. `source` and `replica` are its words for the two roles, and `manual` is a link."""
+
+    name: str
+    source: str
+    replica: str
+    manual: str
+    dialect: Dialect
+    reconnecting: Mapping[str, str]
+    """The timers that pass before a replica connects again, with Acked's presets."""
+
+
+def for_version(line: ConfigLine, version: str) -> bool:
+    """Return whether a server reads a line, which may be in a group such as [mysqld-8.4]."""
+    group = re.search(r" in \[\w+-([0-9.]+)\]$", line.origin)
+    return group is None or version.startswith(f"{group[1]}.")
+
+
+def _parse(groups: str, renamed: bool, file: Path, text: str) -> Iterator[ConfigLine | Include]:
+    group = None
+    for number, line in enumerate(map(str.strip, text.split("\n")), 1):
+        origin = f"{file}:{number}"
+        if not line or line.startswith(("#", ";")):
+            continue
+        if found := re.fullmatch(r"!\s*include(dir)?\s+(.+)", line):
+            yield Include(file.parent / found[2], origin, "*.cnf" if found[1] else "")
+        elif found := re.match(r"\[(.*?)\]", line):
+            group = found[1].strip().lower()
+        elif group is None or line.startswith("["):
+            raise UsageError(f"{origin}: syntax error; expected a group, such as [mysqld]")
+        elif read := re.fullmatch(rf"(?:{groups})(-[0-9]+\.[0-9]+)?", group):
+            if not (found := _LINE.fullmatch(line)):
+                raise UsageError(f"{origin}: syntax error; expected name, or name = value")
+            values = (found[part] for part in ("double", "single", "bare"))
+            value = next((each.strip() for each in values if each is not None), None)
+            origin += f" in [{group}]" if read[1] else ""
+            yield from _meant(
+                ConfigLine(_canonical(renamed, found["name"]), value, origin, bool(found["loose"]))
+            )
+
+
+def _meant(line: ConfigLine) -> Iterator[ConfigLine]:
+    """Yield a line in the spelling that the rest of Acked knows. Each plug-in of a list gets its own line."""
+    prefix, _, rest = line.name.partition("_")
+    if (line.name == "wsrep_on" and is_on(line.value or 1)) or line.name == "group_replication_group_name":
+        raise UsageError(f"{line.origin}: Acked runs neither Galera nor Group Replication")
+    if prefix in ("skip", "disable", "enable") and (rest in _DURABLE or rest.startswith("rpl_semi_sync_")):
+        yield replace(line, name=rest, value=str(int((prefix == "enable") == (line.value != "0"))))
+    elif line.name in ("plugin_load", PLUG_IN):
+        if line.name != PLUG_IN:
+            yield replace(line, value="")  # it forgets the earlier ones
+        for each in filter(None, re.split("[;:]", line.value or "")):
+            yield replace(line, name=PLUG_IN, value=each.strip())
+    else:
+        yield line
+
+
+def _canonical(renamed: bool, name: str) -> str:
+    """MySQL has `renamed` many options, and knows both names. Those of semi-sync depend on the plug-in."""
+    name = name.lower().replace("-", "_").removeprefix("loose_")
+    return name.replace("slave", "replica") if renamed and "semi_sync" not in name else name
+
+
+def _semi_sync(source: str, replica: str, wait_point: str) -> dict[str, str]:
+    sides = {f"rpl_semi_sync_{side}_enabled": "OFF" for side in (source, replica)}
+    waits = {"timeout": "10000", "wait_point": wait_point, f"wait_no_{replica}": "ON"}
+    waits[f"wait_for_{replica}_count"] = "1"
+    return sides | {f"rpl_semi_sync_{source}_{name}": value for name, value in waits.items()}
+
+
+def _dialect(groups: str, replica: str, durable: Mapping[str, str], needed: Mapping[str, str]) -> Dialect:
+    applying = {
+        f"{replica}_skip_errors": "OFF",
+        f"{replica}_exec_mode": "STRICT",
+        f"{replica}_net_timeout": "60",
+    }
+    following = {f"log_{replica}_updates": "1", f"skip_{replica}_start": "1"}
+    return Dialect(
+        parse=partial(_parse, groups, replica == "replica"),
+        canonical=partial(_canonical, replica == "replica"),
+        durable={**_DURABLE, **durable, **applying},
+        texts=_TEXTS,
+        left_out=f"{_PREFIX}(?:{_LEFT_OUT})",
+        needed={**_NEEDED, **following, **needed},
+        reserved=("bind_address", "port", "socket", "datadir", "tmpdir", "server_id", "log_bin", "read_only"),
+        booleans=("0", "1"),
+    )
+
+
+MARIADB = Flavor(
+    name="mariadb",
+    source="master",
+    replica="slave",
+    manual="https://mariadb.com/kb/en/",
+    dialect=_dialect(
+        "mysqld|server|mariadbd?|client-server|galera",
+        "slave",
+        {
+            **_semi_sync("master", "slave", "AFTER_COMMIT"),
+            "sync_binlog": "0",
+            "rpl_semi_sync_slave_kill_conn_timeout": "5",
+        },
+        {"gtid_strict_mode": "1", "innodb_log_file_size": "8M"},
+    ),
+    reconnecting={"slave_net_timeout": "4", "rpl_semi_sync_slave_kill_conn_timeout": "1"},
+)
+MYSQL = Flavor(
+    name="mysql",
+    source="source",
+    replica="replica",
+    manual="https://dev.mysql.com/doc/refman/8.4/en/",
+    dialect=_dialect(
+        "mysqld|server",
+        "replica",
+        {
+            **_semi_sync("source", "replica", "AFTER_SYNC"),
+            **_semi_sync("master", "slave", "AFTER_SYNC"),
+            "binlog_error_action": "ABORT_SERVER",
+        },
+        {
+            "gtid_mode": "ON",
+            "enforce_gtid_consistency": "ON",
+            "replicate_same_server_id": "1",  # a former primary that starts empty replays its own transactions
+            "innodb_redo_log_capacity": "8M",
+            "log_error_verbosity": "3",
+            **dict.fromkeys(("performance_schema", "mysqlx", "auto_generate_certs"), "0"),
+        },
+    ),
+    reconnecting={"replica_net_timeout": "4"},
+)

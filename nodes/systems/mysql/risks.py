@@ -1,0 +1,133 @@
+"""How the settings of MySQL and MariaDB lose writes, what the servers log then, and what mends it."""
+
+import re
+from collections.abc import Collection, Iterator
+
+from msgspec.structs import replace
+
+from harness.api import Risk
+from nodes.systems.configuration import FAILOVERS, POWER_CUTS, RESTARTS, is_on
+from nodes.systems.mysql.configuration import MYSQL
+from nodes.systems.mysql.settings import NEVER_MS, BinlogSettings
+from nodes.systems.servers import timer_s
+
+LATE_RESTART, LATE_POWER = "late-replicas-restart", "late-replicas-lose-power"
+
+_ALONE = ("primary-cut-off", "replicas-down")
+_REPLICAS_LOSE_POWER = (LATE_POWER, "flush-pending")
+_DAY_S = 86_400
+
+_PAGES = {  # in the manuals of MySQL and of MariaDB
+    "semi-sync": ("replication-semisync.html", "semisynchronous-replication/"),
+    "replica": ("replication-options-replica.html", "replication-and-binary-log-system-variables/"),
+    "binlog": ("replication-options-binary-log.html", "replication-and-binary-log-system-variables/"),
+    "innodb": ("innodb-parameters.html", "innodb-system-variables/"),
+}
+
+
+def find_risks(settings: BinlogSettings, left_out: Collection[str]) -> Iterator[Risk]:
+    """Yield the risks of these settings, the gravest first. `left_out` names the options that no server got."""
+    yield from _flushing(settings)
+    yield from _waiting(settings)
+    yield from _relay_log(settings)
+    yield from _untested(settings, left_out)
+
+
+def _risk(
+    settings: BinlogSettings,
+    name: str,
+    page: str,
+    effect: str,
+    *failures: str,
+    mend: str | int = "",
+    log: str = "",
+) -> Risk:
+    source = settings.flavor.manual + _PAGES[page][settings.flavor is not MYSQL]
+    remedy = {} if mend == "" else {f"parameters.{name}": mend}
+    return Risk(setting=name, effect=effect, failures=failures, log=log, remedy=remedy, source=source)
+
+
+def _flushing(settings: BinlogSettings) -> Iterator[Risk]:
+    values = settings.parameters.values
+    if values["sync_binlog"] != "1":
+        effect = (
+            "A commit returns before the binary log is flushed, so a power cut takes the end of that log."
+        )
+        ahead = "fatal error 1236|more GTIDs than the (source|master)"
+        yield _risk(settings, "sync_binlog", "binlog", effect, *POWER_CUTS, mend=1, log=ahead)
+    if (level := values[name := "innodb_flush_log_at_trx_commit"]) in ("0", "2"):
+        effect = f"A commit returns before InnoDB has {'written' if level == '0' else 'flushed'} its log."
+        yield _risk(settings, name, "innodb", effect, *(RESTARTS if level == "0" else POWER_CUTS), mend=1)
+    if values[name := "innodb_flush_method"].lower() in ("nosync", "littlesync"):
+        yield _risk(settings, name, "innodb", "InnoDB leaves out flushes.", *POWER_CUTS, mend="fsync")
+    if values.get(name := "binlog_error_action", "").upper() == "IGNORE_ERROR":
+        effect = "After a disk error the primary stops logging, and commits what no replica will get."
+        failures, log = ("flush-fails", "disk-fills"), "turning logging off"
+        yield _risk(settings, name, "binlog", effect, *failures, mend="ABORT_SERVER", log=log)
+
+
+def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
+    values, timeout = settings.parameters.values, settings.of_source("timeout")
+    sides = (f"{settings.source}_enabled", f"{settings.replica}_enabled")
+    gave_up = "Timeout waiting for reply of binlog"
+    if off := next((name for name in sides if not is_on(values[name])), None):
+        effect = (
+            "Semi-sync is off on this side, or its plug-in is not loaded. So no replica confirms a commit."
+        )
+        safe = {**dict.fromkeys(sides, 1), timeout: NEVER_MS, "sync_relay_log": 1}
+        risk = _risk(settings, off, "semi-sync", effect, *FAILOVERS, LATE_RESTART, LATE_POWER, log=gave_up)
+        yield replace(risk, remedy={f"parameters.{name}": value for name, value in safe.items()})
+        return
+    if (seconds := timer_s(values, timeout, unit_s=0.001)) < NEVER_MS // 1000:
+        effect = "After this many milliseconds the primary stops waiting for replicas, and tells no client."
+        failures = _ALONE if seconds <= _DAY_S else ()
+        yield _risk(settings, timeout, "semi-sync", effect, *failures, mend=NEVER_MS, log=gave_up)
+    if not is_on(values[name := settings.of_source("wait_no_{}")]):
+        effect = "The primary stops waiting as soon as too few replicas are connected."
+        yield _risk(settings, name, "semi-sync", effect, *_ALONE, mend=1, log="replication switched OFF")
+
+
+def _relay_log(settings: BinlogSettings) -> Iterator[Risk]:
+    values, restarts = settings.parameters.values, (LATE_RESTART, *_REPLICAS_LOSE_POWER, "replicas-down")
+    if settings.flavor is not MYSQL:
+        yield Risk(
+            effect="A replica that uses GTIDs deletes its relay log when it restarts, applied or not.",
+            failures=restarts,
+            source="https://github.com/mariadb-corporation/mariadb-docs/pull/844",
+        )
+    elif is_on(values[name := "relay_log_recovery"]):
+        effect = "A replica drops its relay log when it restarts, applied or not."
+        yield _risk(settings, name, "replica", effect, *restarts, mend=0)
+    if settings.semi_sync and values[name := "sync_relay_log"] != "1":
+        effect = "A replica confirms a commit before it has flushed its relay log."
+        yield _risk(settings, name, "replica", effect, *_REPLICAS_LOSE_POWER, mend=1)
+
+
+def _untested(settings: BinlogSettings, left_out: Collection[str]) -> Iterator[Risk]:
+    values, replica, is_mysql = settings.parameters.values, settings.flavor.replica, settings.flavor is MYSQL
+    if settings.semi_sync and values[name := settings.of_source("wait_point")].upper() == "AFTER_COMMIT":
+        effect = "Other clients can read a commit before a replica has it. A failover can lose what they saw."
+        case = "11c-mysql-after-commit" if is_mysql else "11a-mariadb-after-commit"
+        yield replace(_risk(settings, name, "semi-sync", effect, mend="AFTER_SYNC"), case=case)
+    if values[name := "innodb_doublewrite"].upper() in ("OFF", "FALSE", "0", "DETECT_ONLY"):
+        effect = "Recovery can't mend a page that a power cut has torn. These runs tear no page."
+        yield _risk(settings, name, "innodb", effect, mend="ON")
+    if values[name := "default_storage_engine"].lower() != "innodb":
+        effect = "Acked's table is InnoDB's. A table of this engine may not survive a crash."
+        yield _risk(settings, name, "innodb", effect, mend="InnoDB")
+    for name, strict in ((f"{replica}_skip_errors", "OFF"), (f"{replica}_exec_mode", "STRICT")):
+        if values[name].upper() not in (strict, ""):
+            effect = "A replica skips changes that it can't apply, and then lacks them."
+            yield _risk(settings, name, "replica", effect, mend=strict)
+    for name in left_out:
+        if re.fullmatch(r"(replicate|binlog)_(wild_)?(do|ignore|rewrite)_(db|table)", name):
+            yield _risk(
+                settings, name, "replica", "Replicas lack what this filter excludes. Acked ran without it."
+            )
+    yield Risk(
+        effect="An operator may promote a replica that lacks a commit, or has not applied its relay log."
+    )
+    yield Risk(
+        effect=f"Acked did not see {'SET PERSIST, ' * is_mysql}SET GLOBAL, the server's command line, or how your "
+        "replicas are set up. Its own replicas follow by GTID, and without a delay."
+    )

@@ -14,6 +14,10 @@ from nodes.systems.mysql.configuration import MYSQL
 from nodes.systems.mysql.server import BinlogServer
 from nodes.systems.mysql.system import BinlogSystem
 
+_QUICK = (
+    *("--innodb-flush-method=nosync", "--innodb-flush-log-at-trx-commit=0", "--innodb-doublewrite=0"),
+    *("--innodb-redo-log-capacity=32M", "--innodb-log-writer-threads=0", "--auto-generate-certs=0"),
+)
 _APPLIED = "SELECT GTID_SUBSET(%s, @@gtid_executed)"
 
 
@@ -31,10 +35,10 @@ class MySQLServer(BinlogServer):
 
     @override
     async def _initialize(self, *options: str) -> None:
-        quick = ("--innodb-flush-method=nosync", "--auto-generate-certs=off")
         schema = f"--init-file={self.account.home}/schema.sql"
-        await self._run("mysqld", "--initialize-insecure", *options, *quick, schema)
-        await self.account.run("rm", "new/auto.cnf")  # each copy draws its own UUID
+        await self._run("mysqld", "--initialize-insecure", *options, *_QUICK, schema)
+        # Each copy draws its own UUID. The redo log has nothing to recover, and would double the archive.
+        await self.account.run("sh", "-c", "rm new/auto.cnf new/#innodb_redo/*")
 
     @override
     async def _logged(self) -> int:

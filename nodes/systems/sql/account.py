@@ -33,7 +33,7 @@ class ServiceAccount:
         return (await self._output(argv, stdin.encode())).decode(errors="replace").strip()
 
     async def pack(self, path: str) -> bytes:
-        """Return a folder below `home` as an archive."""
+        """Return a folder below `home` as an archive. Over SSH, it may have 4 MB."""
         return await self._output(("tar", "--create", "--use-compress-program=gzip -1", "--file=-", path))
 
     async def unpack(self, archive: bytes) -> None:

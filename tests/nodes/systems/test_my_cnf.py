@@ -1,0 +1,131 @@
+"""What Acked reads in a `my.cnf`, which contract follows, and which settings it blames."""
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from harness.api import Mode, ServerSetting, SystemConfig, UsageError
+from harness.run.probe import describe_refusal
+from nodes.systems.mysql.configuration import for_version
+from nodes.systems.mysql.mariadb import MariaDBSystem
+from nodes.systems.mysql.mysql import MySQLSystem
+
+SEMI_SYNC = "rpl_semi_sync_source_enabled = 1\nrpl_semi_sync_replica_enabled = 1\n"
+DURABLE = f"{SEMI_SYNC}rpl_semi_sync_source_timeout = 4294967295\nsync_relay_log = 1\n"
+OLD_WORDS = SEMI_SYNC.replace("source", "master").replace("replica", "slave")
+
+
+@pytest.fixture(autouse=True)
+def in_an_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def read(text, kind=MySQLSystem):
+    Path("my.cnf").write_text(f"[mysqld]\n{text}")
+    return kind.read_config([Path("my.cnf")])
+
+
+def system(text, kind=MySQLSystem, answers=()):
+    files = replace(read(text, kind), answers=answers)
+    return kind(
+        SystemConfig(mode=Mode.ASYNC, nodes=("n1", "n2", "n3"), settings={}, seed=0, configuration=files)
+    )
+
+
+def test_groups_includes_and_spellings_are_read_as_the_server_reads_them():
+    Path("conf.d").mkdir()
+    Path("conf.d/a.cnf").write_text("[server]\nsync-binlog = '0' # quick\n[mariadb]\nsync_binlog = 5\n")
+    Path("conf.d/a.txt").write_text("[mysqld]\nsync_binlog = 6\n")
+    text = "!includedir conf.d\nloose-relay-log-recovery\nskip-innodb-doublewrite\nslave_net_timeout=9\n"
+    taken = read(f"{text}[client]\nsync_binlog = 7\n").taken
+    assert [(each.name, each.value, each.origin, each.loose) for each in taken] == [
+        ("sync_binlog", "0", "conf.d/a.cnf:2", False),
+        ("relay_log_recovery", None, "my.cnf:3", True),
+        ("innodb_doublewrite", "0", "my.cnf:4", False),
+        ("replica_net_timeout", "9", "my.cnf:5", False),
+    ]
+
+
+def test_a_group_of_a_version_counts_only_for_that_version():
+    (line,) = read("[mysqld-8.4]\nsync_binlog = 0\n").taken
+    assert [for_version(line, each) for each in ("8.4.2", "8.40.1", "8.0.33")] == [True, False, False]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("datadir = /srv/orders", "socket = /run/my.sock", "init-file = 1", "init_connect = 'DO 1'"),
+        *("wsrep_notify_cmd = reboot", "report-password = 1234", "plugin-load-add = /tmp/semisync_source.so"),
+        *(
+            "innodb_buffer_pool_size = 40G",
+            "skip-networking",
+            "skip-log-bin",
+            "super_read_only",
+            "feedback = ON",
+        ),
+        *("require_secure_transport = ON", "server_audit_logging = ON", "validate_password.length = 8"),
+    ],
+)
+def test_no_server_gets_an_option_that_could_do_harm_or_break_the_cluster(line):
+    files = read(line)
+    assert (files.taken, list(files.left_out.values())) == ((), ["my.cnf:2"])
+
+
+def test_only_the_plug_ins_of_semi_sync_are_taken_from_a_list():
+    taken = read('plugin-load = "audit.so;rpl_semi_sync_master=semisync_master.so"').taken
+    assert [each.value for each in taken] == ["", "rpl_semi_sync_master=semisync_master.so"]
+
+
+@pytest.mark.parametrize(
+    "line", ["wsrep_on = ON", "loose-group_replication_group_name = x", "[mysqld", "a b"]
+)
+def test_another_kind_of_cluster_and_bad_syntax_are_refused_with_their_line(line):
+    with pytest.raises(UsageError, match=r"^my\.cnf:2: "):
+        read(line)
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        "[ERROR] [MY-000077] [Server] mysqld: Error while setting value 'odirect' to 'innodb-flush-method'.",
+        "[ERROR] /usr/sbin/mariadbd: unknown variable 'innodb_flush_method=odirect'",
+    ],
+)
+def test_the_refusal_of_a_server_leads_to_the_line(error):
+    files = read("sync_binlog = 1\ninnodb_flush_method = odirect")
+    assert describe_refusal(files, MySQLSystem.refusal, error).startswith("my.cnf:3: ")
+
+
+@pytest.mark.parametrize(
+    ("kind", "text", "mode", "failure", "blamed"),
+    [
+        (MySQLSystem, "", "async", "primary-cut-off", ["rpl_semi_sync_source_enabled"]),
+        (MySQLSystem, SEMI_SYNC, "semi_sync_memory", "primary-cut-off", ["rpl_semi_sync_source_timeout"]),
+        (MySQLSystem, OLD_WORDS, "semi_sync_memory", "primary-cut-off", ["rpl_semi_sync_master_timeout"]),
+        (MySQLSystem, SEMI_SYNC, "semi_sync_memory", "late-replicas-lose-power", ["sync_relay_log"]),
+        (MySQLSystem, DURABLE, "semi_sync", "late-replicas-lose-power", []),
+        (
+            MySQLSystem,
+            f"{DURABLE}relay_log_recovery",
+            "semi_sync",
+            "late-replicas-restart",
+            ["relay_log_recovery"],
+        ),
+        (MariaDBSystem, OLD_WORDS, "semi_sync_memory", "all-lose-power", ["sync_binlog"]),
+        (MariaDBSystem, OLD_WORDS, "semi_sync_memory", "late-replicas-restart", [""]),
+    ],
+)
+def test_the_settings_choose_the_mode_and_the_blame(kind, text, mode, failure, blamed):
+    made = system(text, kind)
+    assert made.contract().mode == mode
+    assert [risk.setting for risk in made.risks() if failure in risk.failures] == blamed
+
+
+def test_the_answer_of_the_server_outranks_the_file():
+    off = ServerSetting("rpl_semi_sync_source_enabled", "OFF", "my.cnf:2", "yes")
+    assert system("rpl_semi_sync_source_enabled = yes", answers=(off,)).contract().mode is Mode.ASYNC
+
+
+def test_each_replica_that_the_source_waits_for_is_a_copy():
+    assert system(f"{DURABLE}rpl_semi_sync_source_wait_for_replica_count = 2").contract().copies == 3

@@ -47,6 +47,8 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     """Whether to check that a simulation without a folder gives the same bytes twice."""
     counts: bool = True
     """If false, only the suite learns the result."""
+    note: str = ""
+    """A line for the user when the run starts."""
     skipped: str | None = None
     """Why the run can't be made."""
 

@@ -202,9 +202,7 @@ def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
         listed = any(each.rows for each in sections) or len(result.cells) < 2
         cells = [] if listed else [batch_text.all_cells(result)]
         tables = [each for each in sections if each.rows]
-        answer, sections = (sections[:1], sections[1:]) if result.answer else ([], sections)
         sections = [
-            *answer,
             *cells,
             *tables,
             *batch_text.tables(result),
@@ -213,7 +211,7 @@ def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
         _show_charts(result, display)
     else:
         sections = list(batch_text.one_screen(sections))
-    for section in sections:
+    for section in (*batch_text.answer(result, folder), *sections):
         _show_section(section, display)
     display.say(Coloured(result.verdict.upper(), result.verdict), f": {result.headline}")
     display.say(f"  {result.about}")

@@ -45,6 +45,8 @@ class BatchProgress:
         """Note that a run is in progress."""
         if planned.counts:
             self._running[planned.name] = None
+        if planned.note:
+            self.note(planned.note)
 
     def ended(self, planned: PlannedRun, entry: JournalEntry, spent_s: float) -> None:
         """Print the run's line. A terminal only counts the many simulations of a search."""

@@ -66,7 +66,7 @@ _SUITES = ("scenarios", "failures", "faults", "drawn", "bugs")
 """The keys of an entry that name its suite."""
 
 _ENTRY: _Readers = {
-    **dict.fromkeys((*_SUITES, "systems", "modes", "machines", "seeds")),
+    **dict.fromkeys((*_SUITES, "systems", "modes", "machines", "seeds", "config")),
     "exclude": lambda node: tuple(map(fields.text, node.elements)),
     "set": fields.mapping,
     "share": fields.number(above=0),
@@ -77,6 +77,7 @@ _SYSTEM: _Readers = {
     "name": fields.name,
     "settings": fields.mapping,
     "source": fields.text,
+    "config": None,
 }
 _ATTRIBUTES = {
     "size": "size_bytes",
@@ -141,7 +142,11 @@ class _Search(NamedTuple):
     def aim(self, changes: Sequence[Override]) -> Aim:
         """Return the aim of the cell. Raises UsageError."""
         named = {each.path[0] for each in changes}
-        any_mode = [] if "mode" in named else [overrides.of_option("mode", "mode", next(iter(Mode)).value)]
+        any_mode = (
+            []
+            if named & {"mode", "config"}
+            else [overrides.of_option("mode", "mode", next(iter(Mode)).value)]
+        )
         cluster = scenario_file.parse(
             "name: drawn", self.default_name(), [*any_mode, *changes], base=self.base
         )
@@ -174,7 +179,13 @@ class _System(NamedTuple):
     commit: str = ""
 
 
-def load(path: Path, changes: Sequence[Override] = (), of_cells: Sequence[Override] = ()) -> NightPlan:
+Ask = Callable[[Scenario], Sequence[Override]]
+"""Returns the changes that add a server's answers to a scenario's configuration."""
+
+
+def load(
+    path: Path, changes: Sequence[Override] = (), of_cells: Sequence[Override] = (), ask: Ask = lambda _: ()
+) -> NightPlan:
     """Read a plan, with `changes` to it and to each of its cells. Raises UsageError.
 
     Paths in the plan are relative to the file.
@@ -189,7 +200,7 @@ def load(path: Path, changes: Sequence[Override] = (), of_cells: Sequence[Overri
     seeds = _table(root["seeds"], _SEEDS, validator)
     cells: dict[str, PlannedCell] = {}
     for number, entry in enumerate(root["matrix"].elements, 1):
-        for cell in _cells(entry, number, seeds, of_cells, validator):
+        for cell in _cells(entry, number, seeds, of_cells, validator, ask=ask):
             if cells.setdefault(cell.name, cell) is not cell:
                 validator.reject(entry, f"two cells are called {cell.name}; give one system another `name`")
     if not cells and not validator.problems:
@@ -206,7 +217,13 @@ def _table(node: YamlNode, readers: _Readers, validator: Validator) -> dict[str,
 
 
 def _cells(
-    entry: YamlNode, number: int, seeds: Mapping[str, Any], last: Sequence[Override], validator: Validator
+    entry: YamlNode,
+    number: int,
+    seeds: Mapping[str, Any],
+    last: Sequence[Override],
+    validator: Validator,
+    *,
+    ask: Ask,
 ) -> Iterator[PlannedCell]:
     """Yield a cell for each combination of the entry's suite, systems, modes and machines."""
     values = _table(entry, _ENTRY, validator)
@@ -218,7 +235,9 @@ def _cells(
         for mode in Mode
         if entry["faults"].elements or entry["failures"].elements
     ]
-    modes = entry["modes"].elements or ([] if "mode" in entry["set"].keys else every_mode)
+    configured = any("config" in node.keys for node in (entry, entry["set"], *entry["systems"].elements))
+    modes = entry["modes"].elements or ([] if configured or "mode" in entry["set"].keys else every_mode)
+    shared = (*_config(entry, validator), *_changes(entry["set"]))
     systems = [_system(node, validator) for node in entry["systems"].elements]
     kinds, replaced = entry["machines"].elements, {each.path for each in last}
     for source, system, mode, machines in itertools.product(
@@ -227,13 +246,15 @@ def _cells(
         [[_change("mode", node)] for node in modes] or [[]],
         [[_change("machines", node)] for node in kinds if ("machines",) not in replaced] or [[]],
     ):
-        changes = (*_changes(entry["set"]), *system.changes, *mode, *machines, *last)
+        changes = (*shared, *system.changes, *mode, *machines, *last)
         cell = _identity(source, changes, system.name)
         cell = replace(cell, rotation=number if values.get("rotate") else None)
         if any(fnmatch.fnmatchcase(cell.name, pattern) for pattern in values.get("exclude", ())):
             continue
         try:
-            scenario = source.load(changes)
+            if (scenario := source.load(changes)).config:
+                changes = (*changes, *ask(scenario))
+                scenario = source.load(changes)
         except ScenarioError as error:
             _note(error.problems, cell, validator)
             continue
@@ -332,13 +353,20 @@ def _system(node: YamlNode, validator: Validator) -> _System:
     if isinstance(node.value, str):
         node = YamlNode({"system": node}, node.where, path=node.path)
     values = _table(node, _SYSTEM, validator)
-    changes, commit = _changes(node["settings"], "settings."), ""
+    changes, commit = (*_config(node, validator), *_changes(node["settings"], "settings.")), ""
     if "system" in values:
         rooted = YamlNode(plugins.resolve_path(values["system"], validator.base), node["system"].where)
         changes += (_change("system", rooted),)
     if "source" in values and not (commit := commits.of_checkout(validator.base / values["source"])):
         validator.reject(node["source"], f"`git status` finds no commit in {node['source']}")
     return _System(values.get("name", ""), changes, commit)
+
+
+def _config(table: YamlNode, validator: Validator) -> tuple[Override, ...]:
+    """Return the key `config` with paths that do not depend on the place of a scenario's file."""
+    names = (validator.read(node, fields.text) for node in table["config"].elements)
+    paths = [str((validator.base / name).absolute()) for name in names if name]
+    return (overrides.of_value(table["config"].where, "config", paths),) if paths else ()
 
 
 def _changes(table: YamlNode, prefix: str = "") -> tuple[Override, ...]:

@@ -5,9 +5,11 @@ A suite with more to say derives its own result and its own cells from these rec
 
 import enum
 from collections.abc import Mapping
+from typing import Annotated
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 
+from harness.api.configuration import ServerSetting
 from harness.record.summary import Certainty, Comparison, RunSummary
 from harness.verdict import Verdict
 
@@ -124,6 +126,56 @@ class LossesByMode(Struct, frozen=True, kw_only=True):
     failures: Mapping[str, tuple[str, str]]
 
 
+class Blame(Struct, frozen=True, kw_only=True):
+    """A reason for a loss. `setting` has name, value and origin, and `log` is a server's line after its node.
+
+    Both may be empty. So is `change` if no setting helps.
+    """
+
+    setting: str
+    effect: str
+    log: str
+    change: str
+    source: str
+
+
+class Explanation(Struct, frozen=True, kw_only=True):
+    """What went wrong in one failure, and why. `trial` says how it went with all changes; empty if not tried."""
+
+    failure: str
+    what: str
+    cell: str
+    lost: int | None
+    too_few_copies: bool
+    outcome: str
+    causes: tuple[Blame, ...]
+    trial: str
+    trial_folder: str | None
+
+
+class Snippet(Struct, frozen=True):
+    """The proposed changes in the server's own syntax, and the file beside the report that has them."""
+
+    file: Annotated[str, Meta(pattern=r"^remedy\.[a-z]+$")]
+    text: str
+
+
+class ConfigAnswer(Struct, frozen=True, kw_only=True):
+    """The answer for a user's own configuration. Lost writes come first, then too few copies, then the rest.
+
+    `left_out` names the options of the files that no server got.
+    """
+
+    mode: str
+    promise: str
+    failover_by: str
+    explanations: tuple[Explanation, ...]
+    snippet: Snippet | None
+    not_tested: tuple[str, ...]
+    settings: tuple[ServerSetting, ...]
+    left_out: tuple[str, ...]
+
+
 class BatchResult(Struct, frozen=True, kw_only=True):
     """The content of `batch.json`. All other paths in it start at `folder`.
 
@@ -148,6 +200,7 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...]
     certainty: Mapping[str, Certainty] = {}
     answer: LossesByMode | None = None
+    configuration: ConfigAnswer | None = None
     comparison: Comparison | None = None
     sections: tuple[Section, ...] = ()
     failed: str | None = None

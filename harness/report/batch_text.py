@@ -5,7 +5,15 @@ import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from harness.record.batch_result import BatchFinding, BatchResult, CellResult, Counterexample, Section
+from harness.record.batch_result import (
+    BatchFinding,
+    BatchResult,
+    CellResult,
+    ConfigAnswer,
+    Counterexample,
+    Explanation,
+    Section,
+)
 from harness.record.summary import RunSummary, compared_kinds, side_by_side
 from harness.report import overview, summary_text
 from harness.text import plural
@@ -19,14 +27,49 @@ _SECTION_LINES = 5
 _MOST_NAMED = 3
 
 
+def answer(result: BatchResult, folder: Path) -> Iterator[Section]:
+    """Yield the sections that say what loses writes. No summary shortens them."""
+    if not (config := result.configuration):
+        yield from [Section(ANSWER, result.answer.sentences)] if result.answer else ()
+        return
+    left_out = [f"Left out: {', '.join(config.left_out)}."] if config.left_out else []
+    yield Section("The configuration", (setup(config), *left_out))
+    for each in config.explanations:
+        lines = (f"{label:<7} {text}" for label, text in reasons(each))
+        yield Section(f"{each.what[0].upper()}{each.what[1:]} ({each.failure}): {each.outcome}", tuple(lines))
+    if snippet := config.snippet:
+        yield Section(f"The changes, in {folder / snippet.file}", tuple(snippet.text.splitlines()))
+    yield Section("Not tested", config.not_tested)
+
+
+def setup(config: ConfigAnswer) -> str:
+    """Say which mode a configuration means, and who fails over."""
+    return f"Mode {config.mode}: an acknowledged write must be {config.promise}. Failover by {config.failover_by}."
+
+
+def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
+    """Yield the lines of an explanation, each with its label."""
+    for cause in explanation.causes:
+        yield "why", ": ".join(filter(None, (cause.setting, cause.effect)))
+        yield from [("log", cause.log)] if cause.log else ()
+        yield "change", cause.change or "no setting prevents this"
+    if not explanation.causes:
+        yield "why", "Acked knows no setting behind this; the page of the run has the story"
+    elif any(cause.change for cause in explanation.causes):
+        yield (
+            ("tried", explanation.trial) if explanation.trial else ("untried", "no run has tried the change")
+        )
+
+
 def sections(result: BatchResult, folder: Path) -> Iterator[Section]:
-    """Yield the sections that have content, the answer first. Their paths start with `folder`."""
+    """Yield the sections after the answer that have content. Their paths start with `folder`."""
     unjudged = [line for group in overview.to_look_at(result) for line in _cells_alike(group, folder)]
+    explained = {each.cell for each in result.configuration.explanations} if result.configuration else set()
     for section in (
-        Section(ANSWER, result.answer.sentences if result.answer else ()),
         *(
             Section(f"Finding {each.key}", tuple(_finding(each, folder, Path(result.folder))))
             for each in result.findings
+            if (each.shortest and each.shortest.complete) or not explained.issuperset(each.cells)
         ),
         Section("Gaps that rule out a pass", result.gaps),
         Section("Cells to look at", tuple(unjudged)),
@@ -68,9 +111,6 @@ def one_screen(full: Iterable[Section]) -> Iterator[Section]:
         if room < 3:
             yield Section(f"The report has {plural(len(wanted) - number, 'more section')}.")
             return
-        if section.title == ANSWER:  # it has a line for each mode, and is never cut
-            yield section
-            continue
         most, lines = min(_SECTION_LINES, room - 1), section.lines
         if len(lines) > most:
             lines = (*lines[: most - 1], f"… and {plural(len(lines) - most + 1, 'more line')} in the report")

@@ -86,7 +86,12 @@ def of_history(checked: HistorySummary) -> bytes:
 
 def of_batch(result: BatchResult) -> bytes:
     """Return the summary of a batch. Its paths start at the folder of results."""
-    sections = (*batch_text.sections(result, Path(Path(result.folder).name)), *batch_text.tables(result))
+    folder = Path(Path(result.folder).name)
+    sections = (
+        *batch_text.answer(result, folder),
+        *batch_text.sections(result, folder),
+        *batch_text.tables(result),
+    )
     cells = batch_text.all_cells(result)
     return document(
         (

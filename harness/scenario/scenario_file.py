@@ -164,7 +164,8 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
         values["config"] = validator.read(root["config"], read)
     scenario = Scenario(**{"name": "unnamed", "mode": Mode.ASYNC, **values})
     least, why = LEAST_NODES.get(scenario.mode, (1, ""))
-    if scenario.nodes < least and not assembly.is_endpoints(scenario.machines):
+    alone = scenario.mode is Mode.QUORUM and scenario.nodes == 1  # one member is its own majority
+    if scenario.nodes < least and not alone and not assembly.is_endpoints(scenario.machines):
         validator.reject(
             root["nodes"], f"{scenario.nodes} is too few for {scenario.mode}: at least {least}, {why}"
         )

@@ -1,6 +1,6 @@
 """The suite of `acked verify`: the matrix, cases, and the runs that compare the modes."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from msgspec.structs import asdict, replace
@@ -9,7 +9,7 @@ from harness import plugins
 from harness.api.contract import Mode
 from harness.api.system import HasCases
 from harness.batch import conclusion
-from harness.batch.records import Batch
+from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
@@ -21,7 +21,8 @@ from harness.scenario import scenario_file
 from harness.scenario.overrides import Override
 from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import Scenario
-from harness.verify import answer, comparison, matrix
+from harness.verify import answer, comparison, explanation, matrix
+from harness.verify.explanation import Explainer
 from harness.verify.failures import FAILURES
 from harness.verify.matrix import MatrixColumn, Plan
 
@@ -39,9 +40,15 @@ class VerifyResult(BatchResult, frozen=True, kw_only=True):
 
 
 class Verification(ListedRuns):
-    """The runs of a plan, with the user's `changes` to each. Raises UsageError or PluginError."""
+    """The runs of a plan, with the user's `changes` to each. Raises UsageError or PluginError.
+
+    If the changes have a configuration, the failures that lose writes then run again with its remedy.
+    """
 
     def __init__(self, plan: Plan, changes: Sequence[Override] = ()) -> None:
+        self._explainer: Explainer | None = None
+        self._ended: dict[str, RunSummary] = {}
+        self._trials: ListedRuns | None = None
         _require_plugins(plan)
         self._plan, self._changes, columns = plan, changes, matrix.columns(plan)
         self._refusals: list[ScenarioError] = []
@@ -59,6 +66,17 @@ class Verification(ListedRuns):
             raise UsageError("; ".join(f"{name} can't run: {why}" for name, why in self._not_offered.items()))
         super().__init__(runs)
 
+    def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
+        """Return a run of the plan. When all of those have ended, return one that tries the remedy."""
+        if self._explainer and not self._trials and len(self._ended) == len(self.runs):
+            self._trials = ListedRuns(self._plan_trials(self._explainer))
+        return self._trials.next(left_s, busy) if self._trials else super().next(left_s, busy)
+
+    def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
+        """Learn how a run ended."""
+        self._ended[planned.name] = entry.summary
+        return super().take(planned, entry)
+
     def conclude(self, batch: Batch) -> VerifyResult:
         """Return the result, with the comparison of modes."""
         plan, made = self._plan, {run.summary.name: run.summary for run in batch.runs}
@@ -66,7 +84,8 @@ class Verification(ListedRuns):
         without = _without_failover(done, self.runs)
         lines = tuple(f"{mode}: no failover counted; {why}" for mode, why in without.items())
         result = super().conclude(batch)
-        if plan.expect_no_loss:
+        is_gap = plan.expect_no_loss and plan.nodes > 1
+        if is_gap:
             result = conclusion.conclude_batch(batch, result.cells, gaps=lines)
         result = replace(
             result,
@@ -75,11 +94,20 @@ class Verification(ListedRuns):
             comparison=comparison.of(list(_recorded(done, batch.folder)), plan.machines[0]),
             answer=answer.of(self.runs, result.cells),
             sections=(
-                Section("Modes without a failover", () if plan.expect_no_loss else lines),
+                Section("Modes without a failover", () if is_gap else lines),
                 Section("What Acked chose", tuple(self._notes)),
                 Section("Not offered", tuple(f"{name}: {why}" for name, why in self._not_offered.items())),
             ),
         )
+        if self._explainer and (losses := result.answer):
+            runs = [run for _, run in done]
+            only_failures = all(each.fault in losses.failures for each in self.runs)
+            rest = result.gaps[:1] if only_failures else (result.headline,)
+            result = replace(
+                result,
+                headline="; ".join((self._explainer.headline(runs, losses), *rest)),
+                configuration=self._explainer.answer(runs, self._ended, losses, batch.folder),
+            )
         return VerifyResult(
             **asdict(result),
             seed=plan.seed,
@@ -87,6 +115,13 @@ class Verification(ListedRuns):
             failovers=sum(run.failovers for _, run in done),
             without_failover=without,
         )
+
+    def _plan_trials(self, explainer: Explainer) -> Iterator[PlannedRun]:
+        cells = [each for each in self.runs if explainer.remedy([self._ended[each.name]])]
+        if cells and (mended := explainer.mend(explainer.remedy([self._ended[each.name] for each in cells]))):
+            for cell in cells:
+                scenario = matrix.scenario(mended, MatrixColumn(str(cell.fault)), self._plan.seed)
+                yield explanation.plan_trial(cell, scenario)
 
     def _row(self, mode: Mode, columns: Sequence[MatrixColumn]) -> Iterator[PlannedRun]:
         """Yield the cells of a mode. A mode that the system lacks has none, unless the user has named it."""
@@ -103,6 +138,8 @@ class Verification(ListedRuns):
         if row.skipped and not plan.modes and _is_refused(blank):
             self._not_offered[mode] = "; ".join(each.message for each in self._refusals[-1].problems)
             return
+        if row.scenario.config:
+            self._explainer = Explainer(row.scenario)
         for column in columns:
             cell = replace(row, name=f"{mode}-{column.title}", fault=column.name, variant=column.label)
             if row.skipped:

@@ -181,7 +181,8 @@ class EtcdSystem:
         return connect(self._machines[node])
 
     async def _ready(self) -> bool:
-        await self.promote(self._nodes[0])
+        if await self._leader() != self._nodes[0]:
+            await self.promote(self._nodes[0])
         return all([(await self.status(node)).role is not Role.UNKNOWN for node in self._nodes])
 
     async def _leader(self) -> str:

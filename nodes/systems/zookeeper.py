@@ -185,7 +185,10 @@ class ZooKeeperSystem:
         report = await self._report(node)
         if "Mode" not in report:
             return NodeStatus(role=Role.UNKNOWN, note="not part of a quorum")
-        role, zxid = Role.PRIMARY if report["Mode"] == "leader" else Role.REPLICA, int(report["Zxid"], 16)
+        role, zxid = (
+            Role.PRIMARY if report["Mode"] in ("leader", "standalone") else Role.REPLICA,
+            int(report["Zxid"], 16),
+        )
         return NodeStatus(role=role, epoch=zxid >> 32, applied=zxid)
 
     async def version(self, node: str) -> str:

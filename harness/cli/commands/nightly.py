@@ -30,7 +30,9 @@ from harness.nights.plan import USUAL_SHRINK, CellList, NightPlan
 from harness.record.run_folder import SHARDS
 from harness.record.summary import CommandFailure
 from harness.scenario import assembly, fields, overrides
+from harness.scenario.overrides import Override
 from harness.scenario.problems import InvalidValue
+from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import YamlNode
 from harness.scratch import hold
 from harness.text import plural
@@ -74,7 +76,7 @@ def command(
     sources: Sequence[Path],
     only_list: bool,
 ) -> int:
-    plan = _plan(path, batch)
+    plan = _plan(path, batch, runs=not (sources or only_list))
     if sources and (batch.allow_skipped or part[1] > 1):
         raise UsageError("--allow-skipped and --shard belong to the commands of the shards, not to --merge")
     if part[1] > len(plan.cells):
@@ -117,10 +119,19 @@ def command(
         return _run(plan, folder, shard, batch, remote)
 
 
-def _plan(path: Path, batch: BatchOptions) -> NightPlan:
+def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightPlan:
+    """Read the plan. If the command `runs` it, a server is asked once about each configuration."""
+    asked: dict[str, Sequence[Override]] = {}
+
+    def ask(scenario: Scenario) -> Sequence[Override]:
+        key = repr((scenario.system, scenario.machines, scenario.config, scenario.settings))
+        if runs and key not in asked:
+            asked[key] = batches.ask_server(scenario, batch)
+        return asked.get(key, ())
+
     given = {"budget": batch.budget_s and f"{batch.budget_s}s", "jobs": batch.jobs}
     changes = [overrides.of_option(f"--{key}", key, value) for key, value in given.items() if value]
-    plan = plan_file.load(path, changes, batch.all_changes())
+    plan = plan_file.load(path, changes, batch.all_changes(), ask)
     return replace(
         plan,
         allow_skipped=batch.allow_skipped,

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from harness.api import ConfigLine, Risk, UsageError
-from nodes.systems.configuration import FAILOVERS, POWER_CUTS, RESTARTS, WORD, Dialect, Include, is_on
+from nodes.systems.configuration import FAILOVERS, RESTARTS, WORD, Dialect, Include, is_on
 
 REFUSAL = r"^(>>> '.*\n.*)"
 
@@ -84,8 +84,8 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
         yield Risk(
             setting="appendfsync",
             effect="The server answers before it has flushed a write.",
-            failures=POWER_CUTS,
-            log="short read while loading the AOF|Fail to fsync the AOF",
+            failures=RESTARTS,
+            log="short read while loading the AOF|Fail to fsync the AOF|(Error|Short write while) writing to the AOF",
             remedy={"parameters.appendfsync": "always"},
             source=persistence,
         )

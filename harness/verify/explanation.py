@@ -1,0 +1,206 @@
+"""The answer for a user's own configuration: what loses writes, why, what mends that, and what was not tested."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from harness.api import Configuration, Failover, KnowsRisks, Risk
+from harness.batch.suite import PlannedRun
+from harness.masking import Mask
+from harness.record.batch_result import Blame, ConfigAnswer, Explanation, LossesByMode, Snippet
+from harness.record.run_folder import LOGS
+from harness.record.summary import RunSummary
+from harness.report import overview, summary_text
+from harness.report.overview import EXPECTATIONS
+from harness.scenario import assembly, overrides, scenario_file
+from harness.scenario.problems import ScenarioError
+from harness.scenario.scenario import Scenario
+from harness.text import plural
+from harness.verdict import Verdict
+from harness.verify.failures import NONE
+
+REMEDY = "remedy-"
+"""The prefix of a run that repeats a failure with the proposed changes."""
+
+_LONGEST_QUOTE = 300
+
+Remedy = Mapping[str, str | int | bool]
+
+
+class Explainer:
+    """Explains the runs of one `cluster`, a scenario without faults whose server has been asked."""
+
+    def __init__(self, cluster: Scenario) -> None:
+        system = assembly.system(cluster)
+        assert cluster.config is not None and isinstance(system, KnowsRisks), "`ReadsConfig` demands that"
+        self._cluster, self._system, self._contract = cluster, system, assembly.contract(system)
+        self._config: Configuration = cluster.config
+        self._risks = tuple(system.risks())
+        self._settings = {each.name: str(each) for each in self._config.answers}
+
+    def remedy(self, runs: Sequence[RunSummary]) -> Remedy:
+        """Return the changes that are proposed for the losses of all these runs together."""
+        return {
+            path: value for run in runs for risk in self._behind(run) for path, value in risk.remedy.items()
+        }
+
+    def mend(self, remedy: Remedy) -> Scenario | None:
+        """Return the cluster with a remedy, in the mode that follows. None if the cluster is too small for it."""
+        changes = [
+            overrides.of_value("the remedy", f"settings.{path}", value) for path, value in remedy.items()
+        ]
+        try:
+            return scenario_file.parse(
+                scenario_file.dump(self._cluster, mode=False), self._cluster.name, changes
+            )
+        except ScenarioError:
+            return None
+
+    def answer(
+        self, runs: Sequence[RunSummary], tried: Mapping[str, RunSummary], losses: LossesByMode, folder: Path
+    ) -> ConfigAnswer:
+        """Explain the runs of failures. `tried` has the runs of the remedy by name; all are below `folder`."""
+        runs = [run for run in runs if run.fault in losses.failures]
+        wrong = (run for run in runs if run.verdict is Verdict.VIOLATED or self._behind(run))
+        explained = [
+            self._explain(run, losses.failures[str(run.fault)][0], tried.get(REMEDY + run.name), folder)
+            for run in wrong
+        ]
+        explained.sort(key=lambda each: (not each.lost, not each.too_few_copies))
+        blamed = {cause.effect for each in explained for cause in each.causes}
+        remedy = self.remedy(runs)
+        return ConfigAnswer(
+            mode=self._contract.mode,
+            promise=self._contract.promise,
+            failover_by=self._failover_by(),
+            explanations=tuple(explained),
+            snippet=Snippet(*self._system.snippet(remedy)) if remedy else None,
+            not_tested=(
+                *(self._describe_untested(risk) for risk in self._risks if risk.effect not in blamed),
+                *self._assumed(),
+            ),
+            settings=self._config.answers,
+            left_out=tuple(self._config.left_out),
+        )
+
+    def _behind(self, run: RunSummary) -> list[Risk]:
+        """Return the risks that explain the lost writes of a run, or its missing copies."""
+        return [
+            risk for risk in self._risks if run.fault in risk.failures and (run.lost or _lacks_copies(run))
+        ]
+
+    def _explain(self, run: RunSummary, what: str, tried: RunSummary | None, folder: Path) -> Explanation:
+        lines = list(_log_lines(folder / run.folder)) if run.folder else []
+        behind, causes = self._behind(run), []
+        for risk in (each for each in self._risks if run.fault in each.failures):
+            quote = next((line for line in lines if risk.log and re.search(risk.log, line)), "")
+            if risk in behind or quote:
+                causes.append(
+                    Blame(
+                        setting=self._settings.get(risk.setting, risk.setting),
+                        effect=risk.effect,
+                        log=Mask(self._cluster).text(quote)[:_LONGEST_QUOTE],
+                        change=_in_words(risk.remedy),
+                        source=risk.source,
+                    )
+                )
+        others = (
+            cause.title
+            for cause in run.causes
+            if cause.verdict is Verdict.VIOLATED and cause.checker != EXPECTATIONS and not run.lost
+        )
+        return Explanation(
+            failure=str(run.fault),
+            what=what,
+            cell=run.name,
+            lost=run.lost,
+            too_few_copies=_lacks_copies(run),
+            outcome="; ".join(others) or (_lost(run) if run.lost else overview.headline(run)),
+            causes=tuple(causes),
+            trial=_trial(run, tried) if tried else "",
+            trial_folder=tried.folder if tried else None,
+        )
+
+    def headline(self, runs: Sequence[RunSummary], losses: LossesByMode) -> str:
+        """Return the answer in one line. A failure is harmless only if losses were looked for, and it held."""
+        planned, runs = set(losses.failures), [run for run in runs if run.fault in losses.failures]
+        system = next((f"{run.system} {run.version}" for run in runs if run.version), self._cluster.system)
+        losing = {run.fault for run in runs if run.lost}
+        broken = {run.fault for run in runs if run.verdict is Verdict.VIOLATED} - losing
+        doubted = {run.fault for run in runs if run.verdict is not Verdict.HOLDS or run.lost != 0}
+        held = {run.fault for run in runs} - doubted
+        unjudged = planned - held - losing - broken
+        if losing:
+            failures = plural(len(planned - {NONE} | losing), "failure")
+            text = f"loses acknowledged writes in {len(losing)} of {failures}"
+        elif count := len(held - {NONE}):
+            text = f"loses no acknowledged write in {plural(count, 'failure')}"
+        else:
+            text = "passed no failure"
+        text += f"; it breaks another promise in {len(broken)}" if broken else ""
+        text += f"; Acked could not judge {len(unjudged)}" if unjudged else ""
+        return f"{system} with {', '.join(self._config.files)} {text}"
+
+    def _failover_by(self) -> str:
+        if self._contract.failover is Failover.MANUAL:
+            return "Acked, as a careful operator"
+        return self._system.failover_by or "Acked, which watches the primary"
+
+    def _describe_untested(self, risk: Risk) -> str:
+        text = f"{self._settings.get(risk.setting, risk.setting)}: " * bool(risk.setting) + risk.effect
+        text += " No run showed that." if risk.failures else ""
+        text += f" Untried remedy: {_in_words(risk.remedy)}." if risk.remedy else ""
+        return text + (f" To see it: acked run {risk.case}" if risk.case else "")
+
+    def _assumed(self) -> Iterator[str]:
+        yield f"Acked assumed {plural(self._cluster.nodes, 'node')} (--nodes), with the same file on each."
+        if self._cluster.nodes > 1 and (
+            self._contract.failover is Failover.MANUAL or not self._system.failover_by
+        ):
+            yield "Acked fenced the old primary and promoted the most advanced replica. Your failover may not."
+
+
+def plan_trial(planned: PlannedRun, scenario: Scenario) -> PlannedRun:
+    """Return the run that repeats a cell with the `scenario` of a remedy. It is no part of the verdict."""
+    name = REMEDY + planned.name
+    scenario = replace(
+        scenario, name=name, machines=planned.scenario.machines, expect=planned.scenario.expect
+    )
+    note = f"trying the remedy in {planned.fault}"
+    return replace(planned, name=name, cell=name, scenario=scenario, counts=False, note=note)
+
+
+def _lacks_copies(run: RunSummary) -> bool:
+    return any(check.checker == "copies" and check.verdict is Verdict.VIOLATED for check in run.checks)
+
+
+def _lost(run: RunSummary) -> str:
+    return f"{run.lost:,} of {plural(run.looked_for, 'write')} lost"
+
+
+def _in_words(remedy: Remedy) -> str:
+    values = {
+        path: str(value).lower() if isinstance(value, bool) else value for path, value in remedy.items()
+    }
+    return ", ".join(f"{path.removeprefix('parameters.')} = {value}" for path, value in values.items())
+
+
+def _trial(before: RunSummary, after: RunSummary) -> str:
+    """Say what a remedy achieved, and what it cost. Only a run that held shows that it helps."""
+    if after.lost is None or (not after.lost and after.verdict is not Verdict.HOLDS):
+        return (
+            f"no proof that it helps, because that run ended as {after.outcome}: {overview.headline(after)}"
+        )
+    p50, was = (summary_text.milliseconds(run.latency.p50) for run in (after, before))
+    stop, stopped = summary_text.stop(after), summary_text.stop(before).removeprefix("writes stopped for ")
+    cost = f"median latency {p50} (before: {was}); {stop} (before: {stopped})"
+    return f"{'still ' * bool(after.lost)}{_lost(after)}; {cost}"
+
+
+def _log_lines(run: Path) -> Iterator[str]:
+    for path in sorted(run.glob(f"{LOGS}/*/*")):
+        if path.is_file():
+            with path.open(errors="replace") as log:
+                yield from (f"{path.parent.name}: {line.strip()}" for line in log)

@@ -14,7 +14,7 @@ from nodes.systems.servers import timer_s
 LATE_RESTART, LATE_POWER = "late-replicas-restart", "late-replicas-lose-power"
 
 _ALONE = ("primary-cut-off", "replicas-down")
-_REPLICAS_LOSE_POWER = (LATE_POWER, "flush-pending")
+_BRIEFLY_ALONE = (*_ALONE, "flush-pending", "logs-diverge")
 _DAY_S = 86_400
 
 _PAGES = {  # in the manuals of MySQL and of MariaDB
@@ -27,9 +27,9 @@ _PAGES = {  # in the manuals of MySQL and of MariaDB
 
 def find_risks(settings: BinlogSettings, left_out: Collection[str]) -> Iterator[Risk]:
     """Yield the risks of these settings, the gravest first. `left_out` names the options that no server got."""
-    yield from _flushing(settings)
-    yield from _waiting(settings)
-    yield from _relay_log(settings)
+    risks = [*_flushing(settings), *_waiting(settings)]
+    yield from risks
+    yield from _relay_log(settings, explained={name for risk in risks for name in risk.failures})
     yield from _untested(settings, left_out)
 
 
@@ -74,21 +74,28 @@ def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
         effect = (
             "Semi-sync is off on this side, or its plug-in is not loaded. So no replica confirms a commit."
         )
-        safe = {**dict.fromkeys(sides, 1), timeout: NEVER_MS, "sync_relay_log": 1}
+        # The file may say "on" in vain, with a loose option. Acked keeps the server's answer to an equal text.
+        on = {name: 1 if settings.parameters.written.get(name) == "ON" else "ON" for name in sides}
+        safe: dict[str, str | int] = {**on, timeout: NEVER_MS, "sync_relay_log": 1}
         risk = _risk(settings, off, "semi-sync", effect, *FAILOVERS, LATE_RESTART, LATE_POWER, log=gave_up)
         yield replace(risk, remedy={f"parameters.{name}": value for name, value in safe.items()})
         return
     if (seconds := timer_s(values, timeout, unit_s=0.001)) < NEVER_MS // 1000:
         effect = "After this many milliseconds the primary stops waiting for replicas, and tells no client."
-        failures = _ALONE if seconds <= _DAY_S else ()
+        failures = _BRIEFLY_ALONE if seconds < 2 else _ALONE if seconds <= _DAY_S else ()
         yield _risk(settings, timeout, "semi-sync", effect, *failures, mend=NEVER_MS, log=gave_up)
     if not is_on(values[name := settings.of_source("wait_no_{}")]):
         effect = "The primary stops waiting as soon as too few replicas are connected."
         yield _risk(settings, name, "semi-sync", effect, *_ALONE, mend=1, log="replication switched OFF")
+    if values[name := "sync_relay_log"] != "1":
+        effect = "A replica confirms a commit before it has flushed its relay log."
+        yield _risk(settings, name, "replica", effect, LATE_POWER, "flush-pending", mend=1)
 
 
-def _relay_log(settings: BinlogSettings) -> Iterator[Risk]:
-    values, restarts = settings.parameters.values, (LATE_RESTART, *_REPLICAS_LOSE_POWER, "replicas-down")
+def _relay_log(settings: BinlogSettings, explained: Collection[str]) -> Iterator[Risk]:
+    """Only by chance does a replica restart with an unapplied relay log in other failures than our own."""
+    by_chance = (name for name in ("replicas-down", "flush-pending") if name not in explained)
+    values, restarts = settings.parameters.values, (LATE_RESTART, LATE_POWER, *by_chance)
     if settings.flavor is not MYSQL:
         yield Risk(
             effect="A replica that uses GTIDs deletes its relay log when it restarts, applied or not.",
@@ -98,9 +105,6 @@ def _relay_log(settings: BinlogSettings) -> Iterator[Risk]:
     elif is_on(values[name := "relay_log_recovery"]):
         effect = "A replica drops its relay log when it restarts, applied or not."
         yield _risk(settings, name, "replica", effect, *restarts, mend=0)
-    if settings.semi_sync and values[name := "sync_relay_log"] != "1":
-        effect = "A replica confirms a commit before it has flushed its relay log."
-        yield _risk(settings, name, "replica", effect, *_REPLICAS_LOSE_POWER, mend=1)
 
 
 def _untested(settings: BinlogSettings, left_out: Collection[str]) -> Iterator[Risk]:

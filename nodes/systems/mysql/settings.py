@@ -26,6 +26,9 @@ CONNECT_RETRY_S = 1
 NEVER_MS = 2**32 - 1
 """The longest time-out of semi-sync that every server takes: 49 days."""
 
+_FIRST_WRITE_S = 30
+"""A run can't begin if its first write takes longer."""
+
 _MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)
 _WAIT_POINTS = {"AFTER_SYNC": Visibility.ON_ACK, "AFTER_COMMIT": Visibility.ON_APPLY}
 
@@ -66,6 +69,10 @@ class BinlogSettings:
             raise SettingError(
                 "nodes", f"commits would wait for {k} replicas, but the cluster has {replicas}"
             )
+        unconfirmed = self.semi_sync and not is_on(values[f"{self.replica}_enabled"])
+        if unconfirmed and timer_s(values, self.of_source("timeout"), unit_s=0.001) > _FIRST_WRITE_S:
+            why = f"commits would wait in vain, because {self.replica}_enabled is off: add the replicas' options"
+            raise SettingError("parameters", why)
         self.ports = options.chosen_ports(server=3306)
         self.build = Build(flavor.name, config.settings)
         visibility, failover = _WAIT_POINTS.get(point, Visibility.ON_ACK), Failover(options.failover)

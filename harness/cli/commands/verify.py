@@ -65,7 +65,8 @@ def command(*, batch: BatchOptions, **what: Any) -> int:
             batch, system=plan.system, machines=machines[0], nodes=plan.nodes
         )
         if cluster:
-            plan = replace(plan, modes=plan.modes if what["modes"] else (cluster.mode,), expect_no_loss=True)
+            has_row = (plan.by_default or plan.failures or plan.faults) and not what["modes"]
+            plan = replace(plan, modes=(cluster.mode,) if has_row else plan.modes, expect_no_loss=True)
         suite = Verification(plan, batch.changes)
     except PluginError as error:
         raise steps.with_traceback(error, steps.new_folder(batch.results, "verify", plan.seed)) from error

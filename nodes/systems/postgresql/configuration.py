@@ -56,7 +56,8 @@ DIALECT = Dialect(
         "recovery_min_apply_delay": "0",
     },
     texts={
-        NAMES: r'[\w\s,()"*$.-]{0,1000}',
+        NAMES: r'[\w \t,()"*$.-]{0,1000}',
+        "wal_.*_(timeout|delay|interval)|recovery_min_apply_delay": r"[0-9]{1,10}(\.[0-9]+)? *(us|ms|s|min|h|d)?",
         "wal_compression|recovery_prefetch|recovery_init_sync_method|client_min_messages|track_functions": WORD,
         "constraint_exclusion|plan_cache_mode|compute_query_id|default_toast_compression": WORD,
     },

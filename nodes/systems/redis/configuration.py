@@ -55,7 +55,11 @@ DIALECT = Dialect(
         "maxmemory": "0",
         "maxmemory-policy": "noeviction",
     },
-    texts={"save": "[0-9 ]{0,200}", "repl-diskless-load|propagation-error-behavior": WORD},
+    texts={
+        "save": "[0-9 ]{0,200}",
+        "repl-timeout|min-replicas-max-lag": "[0-9]{1,10}",
+        "repl-diskless-load|propagation-error-behavior": WORD,
+    },
     left_out=(
         r".*\..*|supervised|protected-mode|syslog-.*|cluster-.*|enable-.*|oom-.*|.*cpulist|io-threads.*|sentinel"
         r"|replica-(priority|announce.*)|maxclients|databases|timeout|loadmodule|rename-command|rdma-.*"
@@ -85,7 +89,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             setting="appendfsync",
             effect="The server answers before it has flushed a write.",
             failures=RESTARTS,
-            log="short read while loading the AOF|Fail to fsync the AOF|(Error|Short write while) writing to the AOF",
+            log="(short read while loading|Fail to fsync|writing to) the AOF",
             remedy={"parameters.appendfsync": "always"},
             source=persistence,
         )

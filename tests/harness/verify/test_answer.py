@@ -1,6 +1,7 @@
 """What a verification says of each mode in its first sentences, and of each cell in its tiles."""
 
 import re
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -9,7 +10,7 @@ from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
 from harness.api.contract import Mode
-from harness.record.batch_result import BatchResult, Section
+from harness.record.batch_result import BatchResult
 from harness.record.result import FaultTally, Outage
 from harness.report import batch_reports, batch_text
 from harness.verdict import Verdict
@@ -89,9 +90,10 @@ def test_single_faults_give_no_answer() -> None:
 
 
 def test_a_short_summary_keeps_the_sentence_of_every_mode() -> None:
-    answer = Section(batch_text.ANSWER, tuple(Mode))
-    first, other = batch_text.one_screen([answer, Section("Other", tuple(Mode))])
-    assert first == answer and len(other.lines) < len(Mode)
+    result = conclude({}, replace(PLAN, modes=tuple(Mode)))
+    (answer,) = batch_text.answer(result, Path())
+    shortened = batch_text.one_screen(batch_text.sections(result, Path()))
+    assert len(answer.lines) == len(Mode) and answer.title not in [each.title for each in shortened]
 
 
 def outage(seconds: float, *, ended: bool = True) -> Outage:

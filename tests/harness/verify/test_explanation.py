@@ -1,0 +1,103 @@
+"""What a verification says of a user's own configuration, and which remedy it tries."""
+
+import math
+
+import pytest
+from fake_batch import batch, entry
+from msgspec.structs import replace
+
+from harness.api import ConfigLine, Configuration, Mode, ServerSetting
+from harness.report import batch_reports, batch_text
+from harness.run.probe import describe_refusal
+from harness.scenario import overrides
+from harness.verdict import Verdict
+from harness.verify.matrix import Plan
+from harness.verify.verification import Verification
+
+CONFIG = Configuration(
+    files=("<b>.conf",),
+    taken=(ConfigLine("fsync", "no", "<b>.conf:3"), ConfigLine("full_page_writes", "0", "<b>.conf:4")),
+    answers=(
+        ServerSetting("fsync", "off", "<b>.conf:3", "no"),
+        ServerSetting("synchronous_standby_names", "", "the server's default"),
+    ),
+)
+FAILURES = ("primary-restarts", "all-lose-power", "primary-cut-off")
+HELD = {"acknowledged": 9, "looked_for": 9, "lost": 0, "failovers": 1}
+LOST = {**HELD, "verdict": Verdict.VIOLATED, "lost": 7}
+
+
+def verify(folder, outcomes, trial=HELD):
+    """Answer each run with its failure's outcome, and each run of the remedy with `trial`, unless that is None."""
+    plan = Plan(system="postgresql", modes=(Mode.ASYNC,), failures=FAILURES, expect_no_loss=True)
+    suite, entries, trials = Verification(plan, [overrides.of_value("--config", "config", CONFIG)]), [], []
+    while run := suite.next(math.inf, ()):
+        if fields := outcomes.get(run.fault, HELD) if run.counts else trial:
+            made = entry(run.name, **fields)
+            made = suite.take(
+                run, replace(made, summary=replace(made.summary, fault=run.fault, folder=run.name))
+            )
+            entries.append(made) if run.counts else trials.append(run)
+    return suite.conclude(replace(batch(*entries), folder=folder)), trials
+
+
+def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
+    log = tmp_path / "async-all-lose-power/logs/n2/postgres.log"
+    log.parent.mkdir(parents=True)
+    log.write_text("LOG: ready\nPANIC: <i>torn\n")
+    result, trials = verify(tmp_path, {"all-lose-power": LOST, "primary-cut-off": LOST})
+    assert result.headline == "postgresql with <b>.conf loses acknowledged writes in 2 of 3 failures"
+    assert [
+        (cause.setting, cause.log) for each in result.configuration.explanations for cause in each.causes
+    ] == [
+        ("fsync = off (<b>.conf:3)", "n2: PANIC: <i>torn"),
+        ("synchronous_standby_names = '' (the server's default)", ""),
+    ]
+    assert [(run.fault, run.scenario.mode) for run in trials] == [
+        (name, "semi_sync") for name in FAILURES[1:]
+    ]
+    assert result.configuration.snippet.text == "fsync = 'on'\nsynchronous_standby_names = 'ANY 1 (*)'\n"
+    assert (result.verdict, len(result.cells)) == (Verdict.VIOLATED, 3)
+    page = batch_reports.render(result, None, ())
+    assert "&lt;i&gt;torn" in page and "<b>.conf" not in page
+
+
+@pytest.mark.parametrize(
+    ("trial", "line"),
+    [
+        (HELD, "tried   0 of 9 writes lost; median latency"),
+        (LOST, "tried   still 7 of 9 writes lost"),
+        ({**HELD, "verdict": Verdict.INCONCLUSIVE}, "tried   no proof that it helps"),
+        (None, "untried no run has tried"),
+    ],
+)
+def test_only_a_run_that_held_shows_that_a_remedy_helps(tmp_path, trial, line):
+    result, _ = verify(tmp_path, {"all-lose-power": LOST}, trial)
+    assert list(batch_text.answer(result, tmp_path))[1].lines[-1].startswith(line)
+
+
+def test_losses_come_first_and_another_violation_is_not_blamed_on_a_setting(tmp_path):
+    result, trials = verify(tmp_path, {"all-lose-power": {**LOST, "lost": 0}, "primary-cut-off": LOST})
+    explained = [(each.failure, len(each.causes)) for each in result.configuration.explanations]
+    assert explained == [("primary-cut-off", 1), ("all-lose-power", 0)]
+    assert [run.fault for run in trials] == ["primary-cut-off"]
+
+
+def test_a_pass_names_the_risks_that_no_run_has_shown(tmp_path):
+    result, trials = verify(tmp_path, {})
+    assert (result.verdict, trials, result.configuration.snippet) == (Verdict.HOLDS, [], None)
+    for words in ("fsync = off", "Untried remedy: full_page_writes = on", "postgresql.auto.conf", "3 nodes"):
+        assert any(words in line for line in result.configuration.not_tested)
+
+
+@pytest.mark.parametrize("outcome", [None, {**HELD, "verdict": Verdict.ERROR}, {**HELD, "lost": None}])
+def test_a_failure_that_was_not_judged_does_not_count_as_harmless(tmp_path, outcome):
+    result, _ = verify(tmp_path, {"all-lose-power": outcome})
+    assert "loses no acknowledged write in 2 failures; Acked could not judge 1" in result.headline
+
+
+def test_a_refusal_names_the_line_of_the_option_that_the_server_names():
+    assert describe_refusal(CONFIG, "^no: (.*)", "starting\nno: bad full-page-writes").startswith(
+        "<b>.conf:4: "
+    )
+    assert describe_refusal(CONFIG, "^no: (.*)", "fsync failed") is None

@@ -1,0 +1,178 @@
+"""What Acked takes from a user's files, and which mode, names and risks follow. No server runs."""
+
+import os
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from harness.api import Mode, ServerSetting, UsageError
+from harness.nights import plan_file
+from harness.scenario import assembly, overrides, scenario_file
+from nodes.systems.postgresql.standby_names import StandbyNames
+
+NAMES = "synchronous_standby_names"
+NODES = ("n1", "n2", "n3")
+
+
+@pytest.fixture(autouse=True)
+def in_own_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def scenario(system, text, more=""):
+    name = "my.yml" if system == "patroni" else "my.conf"
+    Path(name).write_text(text)
+    return scenario_file.parse(f"name: x\nsystem: {system}\nconfig: {name}\n{more}", "s.yaml")
+
+
+def taken(system, text):
+    return [(line.name, line.value, line.origin) for line in scenario(system, text).config.taken]
+
+
+@pytest.mark.parametrize(
+    ("system", "text"),
+    [
+        ("postgresql", "data_directory = '/srv/7734'"),
+        ("postgresql", "archive_command = 7734"),
+        ("postgresql", "primary_conninfo = 'password=7734'"),
+        ("postgresql", "port 7734"),
+        ("postgresql", "app.pin = 7734"),
+        ("postgresql", "shared_buffers = 7734GB"),
+        ("postgresql", "work_mem = '7734; touch x'"),
+        ("patroni", "postgresql: {authentication: {superuser: {password: 7734}}}"),
+        ("patroni", "scope: a\npostgresql: {parameters: {restore_command: 7734}}"),
+        ("patroni", "scope: 7734"),
+        ("redis", "requirepass 7734"),
+        ("redis", "dbfilename 7734"),
+        ("redis", "slaveof db 7734"),
+        ("redis", "user default on >7734"),
+        ("valkey", "primaryauth 7734"),
+        ("valkey", "loadmodule 7734"),
+    ],
+)
+def test_of_a_path_an_address_a_command_or_a_secret_only_the_name_is_kept(system, text):
+    made = scenario(system, text)
+    assert made.config.left_out and not made.config.taken
+    assert "7734" not in scenario_file.dump(made)
+
+
+@pytest.mark.parametrize(
+    ("system", "text", "message"),
+    [
+        ("postgresql", "\nhunter2", "my.conf:2: syntax error"),
+        ("postgresql", "fsync = 'hunter2 off'", "my.conf:1: fsync has a value"),
+        ("postgresql", f"{NAMES} = 'a'' password=hunter2'", f"my.conf:1: {NAMES} has a value"),
+        ("postgresql", "wal_receiver_timeout = hunter2", "my.conf:1: wal_receiver_timeout has a value"),
+        ("postgresql", "include 'hunter2'", "my.conf:1: the included file can't be read"),
+        ("postgresql", "include_dir 'hunter2'", "my.conf:1: the included files can't be listed"),
+        ("postgresql", "include 'my.conf'", "does one include itself"),
+        ("postgresql", "include 'pipe'", "not a regular file"),
+        ("patroni", "a: b\nc: 'hunter2", "my.yml:2: this is not valid YAML"),
+        ("patroni", "hunter2", "is a mapping"),
+        ("redis", "hunter2", "my.conf:1: syntax error"),
+        ("redis", "requirepass 'hunter2", "my.conf:1: a quote"),
+        ("etcd", "", "etcd reads no configuration file"),
+    ],
+)
+def test_a_file_that_cannot_be_read_is_refused_without_its_text(system, text, message):
+    os.mkfifo("pipe")
+    with pytest.raises(UsageError, match=message) as refusal:
+        scenario(system, text)
+    assert "hunter2" not in str(refusal.value)
+
+
+def test_includes_are_read_in_place_and_in_order():
+    Path("conf.d").mkdir()
+    for name in ("2.conf", "1.conf", ".0.conf", "3.conf.bak"):
+        Path("conf.d", name).write_text(f"commit_delay = {name.strip('.')[0]} # why\r\n")
+    assert taken("postgresql", "FSYNC off\ninclude_dir = 'conf.d'\ninclude_if_exists 'no'\nfsync='y'") == [
+        ("fsync", "off", "my.conf:1"),
+        ("commit_delay", "1", "conf.d/1.conf:1"),
+        ("commit_delay", "2", "conf.d/2.conf:1"),
+        ("fsync", "y", "my.conf:4"),
+    ]
+
+
+def test_redis_keeps_repeated_directives_and_knows_the_old_names():
+    Path("a.inc").write_text("min-slaves-to-write 1")
+    assert taken("redis", 'save ""\nsave 60  1\ninclude *.inc') == [
+        ("save", "", "my.conf:1"),
+        ("save", "60 1", "my.conf:2"),
+        ("min-replicas-to-write", "1", "a.inc:1"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("system", "text", "mode", "blamed"),
+    [
+        ("postgresql", f"synchronous_commit = yes\n{NAMES} = 'a'", "semi_sync", []),
+        ("postgresql", "synchronous_commit = remote_apply", "async", [NAMES]),
+        ("postgresql", f"synchronous_commit = 0\n{NAMES} = 'a'", "async", ["synchronous_commit"]),
+        (
+            "postgresql",
+            f"synchronous_commit remote_write\n{NAMES} a",
+            "semi_sync_memory",
+            ["synchronous_commit"],
+        ),
+        ("postgresql", f"fsync = f\n{NAMES} = 'a'", "semi_sync", ["fsync"]),
+        ("patroni", "scope: a\nsynchronous_mode: true", "async", ["patroni.synchronous_mode"]),
+        ("patroni", "synchronous_mode: on", "semi_sync", ["patroni.synchronous_mode_strict"]),
+        ("patroni", "bootstrap: {dcs: {synchronous_mode: yes, synchronous_mode_strict: 1}}", "semi_sync", []),
+        (
+            "patroni",
+            f"postgresql: {{parameters: {{{NAMES}: '*'}}}}",
+            "semi_sync",
+            ["patroni.synchronous_mode"],
+        ),
+        ("redis", "", "async", ["appendonly", ""]),
+        ("redis", "appendonly YES", "async", ["appendfsync", ""]),
+        ("valkey", "appendonly yes\nappendfsync always", "async", [""]),
+    ],
+)
+def test_the_file_and_the_servers_defaults_choose_the_mode_and_the_risks(system, text, mode, blamed):
+    made = scenario(system, text)
+    assert made.mode == mode
+    assert [risk.setting for risk in assembly.system(made).risks() if risk.failures] == blamed
+
+
+def test_the_servers_answer_outranks_the_spelling_until_a_setting_changes():
+    made = scenario("postgresql", f"synchronous_commit = on\n{NAMES} = 'a'")
+    answered = replace(made.config, answers=(ServerSetting("synchronous_commit", "local", "", written="on"),))
+    changes = [overrides.of_value("--config", "config", answered)]
+    assert scenario_file.parse(scenario_file.dump(made), "", changes).mode is Mode.ASYNC
+    changes.append(overrides.of_set("settings.parameters.synchronous_commit=remote_write"))
+    assert scenario_file.parse(scenario_file.dump(made), "", changes).mode is Mode.SEMI_SYNC_MEMORY
+
+
+def test_a_saved_scenario_needs_the_file_no_more():
+    made = scenario("postgresql", "fsync = off")
+    Path("my.conf").unlink()
+    assert scenario_file.parse(scenario_file.dump(made), "") == made
+
+
+def test_a_file_does_not_weaken_the_mode_that_a_scenario_states():
+    with pytest.raises(UsageError, match="means async, not semi_sync"):
+        scenario("postgresql", "", "mode: semi_sync")
+
+
+def test_a_plan_has_one_row_for_a_file_beside_it():
+    Path("plans").mkdir()
+    Path("plans/my.conf").write_text(f"{NAMES} = 'a'")
+    Path("plans/p.yaml").write_text(
+        "budget: 1m\nmatrix: [{failures: [none], systems: [{system: postgresql, config: my.conf}]}]"
+    )
+    assert [cell.scenario.mode for cell in plan_file.load(Path("plans/p.yaml")).cells] == [Mode.SEMI_SYNC]
+
+
+def test_other_standby_names_go_to_the_current_standbys_and_last_to_a_former_primary():
+    names = StandbyNames('FIRST 1 ("East-B")', NODES)
+    assert names.assign("n1") == {"n1": "n1", "n2": "east-b", "n3": "n3"}
+    assert names.assign("n3") == {"n1": "n1", "n2": "east-b", "n3": "n3"}
+    assert names.assign("n2") == {"n1": "east-b", "n2": "n2", "n3": "n3"}
+
+
+def test_the_name_of_a_node_stays_with_that_node():
+    names = StandbyNames("ANY 2 (a, n2)", NODES)
+    assert (names.count, names.assign("n1")) == (2, {"n1": "n1", "n2": "n2", "n3": "a"})
+    assert names.for_fixed_names() == "ANY 2 (n2, n1, n3)"

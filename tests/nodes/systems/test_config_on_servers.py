@@ -1,0 +1,66 @@
+"""A user's own file, on real servers."""
+
+import json
+import os
+import subprocess
+
+import pytest
+
+from harness import interpreter
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.root,
+    pytest.mark.skipif(os.geteuid() != 0, reason="an ordinary user's machines have no other users"),
+]
+
+FILES = {
+    "redis": "dir {0}\nunixsocket {0}/socket\nlogfile {0}/log\nrequirepass made-up-word\nappendonly yes\n",
+    "postgresql": "data_directory = '{0}'\nunix_socket_directories = '{0}'\narchive_mode = on\n"
+    "archive_command = 'touch {0}/made-up-word'\nfsync = no\nsynchronous_standby_names = 'east'\n",
+}
+
+
+def verify(folder, system, text):
+    (folder / "my.conf").write_text(text)
+    options = ("--system", system, "--config", "my.conf", "--failure", "all-lose-power", "--json")
+    argv = interpreter.command("-m", "harness", "verify", *options)
+    return subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize(
+    ("system", "setting"),
+    [
+        ("redis", "appendfsync = everysec (the server's default)"),
+        pytest.param("postgresql", "fsync = off (my.conf:5)", marks=pytest.mark.long),
+    ],
+)
+def test_a_loss_is_blamed_and_mended_and_nothing_that_the_file_names_is_touched(tmp_path, system, setting):
+    named = tmp_path / "production"
+    named.mkdir()
+    named.chmod(0o777)
+    done = verify(tmp_path, system, FILES[system].format(named))
+    assert done.returncode == 1, done.stderr
+    (explanation,) = json.loads(done.stdout)["configuration"]["explanations"]
+    assert [cause["setting"] for cause in explanation["causes"]] == [setting]
+    assert explanation["trial"].startswith("0 of ")
+    assert not list(named.iterdir()) and (tmp_path / "runs/latest/remedy.conf").is_file()
+    kept = b"".join(path.read_bytes() for path in (tmp_path / "runs").rglob("*") if path.is_file())
+    assert b"made-up-word" not in kept and bytes(named) not in kept
+
+
+@pytest.mark.parametrize(
+    ("system", "text", "reason"),
+    [
+        ("redis", "hz 10\nappendfsync often", "must be one of the following"),
+        pytest.param(
+            "postgresql", "fsync = on\nwork_mem = 1kB", "outside the valid range", marks=pytest.mark.long
+        ),
+        pytest.param(
+            "postgresql", "\nsynchronous_standby_name = 'a'", "no parameter", marks=pytest.mark.long
+        ),
+    ],
+)
+def test_a_line_that_the_server_refuses_is_named_with_the_reason(tmp_path, system, text, reason):
+    done = verify(tmp_path, system, text)
+    assert done.returncode == 64 and "my.conf:2: " in done.stderr and reason in done.stderr, done.stderr

@@ -148,6 +148,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int) -> Scenario:
         faults=placed,
         time_limit_s=round(end_s + 1.5 * pace.calm_s, 3),
         settings={**cluster.settings, **_small_files(cluster, failure)},
+        recovery_s=max(cluster.recovery_s, 1.5 * (pace.contract.reconnect_s or 0)),
         operation_timeout_s=max(cluster.operation_timeout_s, failure.operation_timeout_s),
     )
 

@@ -189,7 +189,6 @@ MYSQL = Flavor(
             "enforce_gtid_consistency": "ON",
             "replicate_same_server_id": "1",  # a former primary that starts empty replays its own transactions
             "innodb_redo_log_capacity": "8M",
-            "log_error_verbosity": "3",
             **dict.fromkeys(("performance_schema", "mysqlx", "auto_generate_certs"), "0"),
         },
     ),

@@ -45,7 +45,7 @@ class MariaDBServer(BinlogServer, BackedUpServer):
     async def restore(self, name: str) -> None:
         """Load a dump into a new folder, through a server that clients can't reach."""
         await self._unpack_empty()
-        server = await self._launch("new", "--skip-networking")
+        server = await self._launch("new", "--skip-networking", f"--socket={self.account.home}/socket")
         client = ("mariadb", "--socket=socket", "--user=operator", "--abort-source-on-error", "acked")
         while server.returncode is None:
             await asyncio.sleep(0.2)

@@ -185,7 +185,7 @@ class BinlogServer(SqlServer):
             self.programs[0],
             *(self._paths[self.programs[0]], "--no-defaults", *self._folders(folder), *self._parameters()),
             f"--server-id={self._settings.contract.nodes.index(self.machine.name) + 1}",
-            f"--socket={self.account.home}/socket",
+            "--socket=",  # none: after a crash, its lock file may name a process that exists again
             "--read-only",
             *options,
         )

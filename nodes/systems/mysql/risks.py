@@ -27,9 +27,9 @@ _PAGES = {  # in the manuals of MySQL and of MariaDB
 
 def find_risks(settings: BinlogSettings, left_out: Collection[str]) -> Iterator[Risk]:
     """Yield the risks of these settings, the gravest first. `left_out` names the options that no server got."""
-    risks = [*_flushing(settings), *_waiting(settings)]
-    yield from risks
-    yield from _relay_log(settings, explained={name for risk in risks for name in risk.failures})
+    yield from _flushing(settings)
+    yield from _waiting(settings)
+    yield from _relay_log(settings)
     yield from _untested(settings, left_out)
 
 
@@ -92,10 +92,8 @@ def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
         yield _risk(settings, name, "replica", effect, LATE_POWER, "flush-pending", mend=1)
 
 
-def _relay_log(settings: BinlogSettings, explained: Collection[str]) -> Iterator[Risk]:
-    """Only by chance does a replica restart with an unapplied relay log in other failures than our own."""
-    by_chance = (name for name in ("replicas-down", "flush-pending") if name not in explained)
-    values, restarts = settings.parameters.values, (LATE_RESTART, LATE_POWER, *by_chance)
+def _relay_log(settings: BinlogSettings) -> Iterator[Risk]:
+    values, restarts = settings.parameters.values, (LATE_RESTART, LATE_POWER, "replicas-down", "flush-pending")
     if settings.flavor is not MYSQL:
         yield Risk(
             effect="A replica that uses GTIDs deletes its relay log when it restarts, applied or not.",

@@ -54,10 +54,10 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 class Risk(Struct, frozen=True, kw_only=True):
     """A way in which a configuration can lose writes. `effect` is a sentence, and `source` a link that backs it.
 
-    Acked blames the `setting` if one of the `failures` loses writes or has too few copies. It also does so if such
-    a failure goes wrong in another way and a server's log has a line that matches the pattern `log`, which it
-    quotes. A risk that no run has shown is listed under "Not tested", with the `case` of `acked run` that shows
-    it.
+    Acked blames the `setting` if one of the `failures` loses writes or has too few copies. It quotes the first
+    line of a server's log that matches the pattern `log`. That line also blames the setting for any other
+    violation in these failures, unless it is `routine`. A risk that no run has shown is listed under "Not tested",
+    with the `case` of `acked run` that shows it.
 
     `remedy` has new values for a scenario's settings, by paths such as `parameters.fsync`. It is empty if no
     setting helps.
@@ -67,6 +67,7 @@ class Risk(Struct, frozen=True, kw_only=True):
     setting: str = ""
     failures: tuple[str, ...] = ()
     log: str = ""
+    routine: bool = False
     remedy: Mapping[str, str | int | bool] = {}
     case: str = ""
     source: str = ""

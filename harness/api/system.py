@@ -53,7 +53,7 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
     requires fewer copies than its mode. `counts` says whether an election may rely on the node's log, which is
     false after a wipe, for example. `note` says what the node is waiting for. `applied` counts only what reads
     can show. `joining` names the nodes, this one or others, that have no offset because they still fetch or load
-    their data.
+    their data. A primary that waits for certain replicas, and not for just any, names them as `awaited`.
     """
 
     role: Role
@@ -64,6 +64,7 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
     degraded: bool = False
     counts: bool | None = None
     joining: tuple[str, ...] = ()
+    awaited: tuple[str, ...] = ()
     note: str = ""
 
 

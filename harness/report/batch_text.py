@@ -64,12 +64,11 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
 def sections(result: BatchResult, folder: Path) -> Iterator[Section]:
     """Yield the sections after the answer that have content. Their paths start with `folder`."""
     unjudged = [line for group in overview.to_look_at(result) for line in _cells_alike(group, folder)]
-    explained = {each.cell for each in result.configuration.explanations} if result.configuration else set()
     for section in (
         *(
             Section(f"Finding {each.key}", tuple(_finding(each, folder, Path(result.folder))))
             for each in result.findings
-            if (each.shortest and each.shortest.complete) or not explained.issuperset(each.cells)
+            if not _is_explained(each, result.configuration)
         ),
         Section("Gaps that rule out a pass", result.gaps),
         Section("Cells to look at", tuple(unjudged)),
@@ -143,6 +142,13 @@ def where(finding: BatchFinding) -> str:
 def again(path: Path) -> str:
     """Return the command that runs a scenario file, or all those in a folder."""
     return f"acked run {shlex.quote(os.path.normpath(path))}" + ("" if path.suffix == ".yaml" else "/*.yaml")
+
+
+def _is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
+    """An explanation of lost writes does not mention the other violations of its run, nor any shrinking."""
+    explanations = config.explanations if config else ()
+    told = {each.cell for each in explanations if finding.lost or not each.lost}
+    return told.issuperset(finding.cells) and not (finding.shortest and finding.shortest.complete)
 
 
 def _finding(finding: BatchFinding, folder: Path, home: Path) -> Iterator[str]:

@@ -159,7 +159,8 @@ class Targets:
         if role in ("spare", "needed"):
             contract = self._system.contract()
             replicas = [node for node in contract.nodes if node != primary]
-            spare = [node for node in replicas if node not in contract.members][: contract.spare]
+            awaited = (*contract.members, *(statuses[primary].awaited if primary in statuses else ()))
+            spare = [node for node in replicas if node not in awaited][: contract.spare]
             return [node for node in replicas if (node in spare) is (role == "spare")]
         others = [node for node in self._nodes if node != primary and not _is_witness(statuses.get(node))]
         found = [node for node in others if node in statuses and statuses[node].role is Role.REPLICA]

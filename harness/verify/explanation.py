@@ -96,7 +96,7 @@ class Explainer:
         behind, causes = self._behind(run), []
         for risk in (each for each in self._risks if run.fault in each.failures):
             quote = next((line for line in lines if risk.log and re.search(risk.log, line)), "")
-            if risk in behind or quote:
+            if risk in behind or (quote and not risk.routine):
                 causes.append(
                     Blame(
                         setting=self._settings.get(risk.setting, risk.setting),

@@ -26,6 +26,7 @@ SELECT pg_is_in_recovery() AS standby,
     CASE WHEN pg_is_in_recovery() THEN (SELECT received_tli FROM pg_stat_wal_receiver)
         ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int END AS timeline,
     current_setting('synchronous_standby_names') = '' AS alone,
+    ARRAY(SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync') AS awaited,
     (SELECT json_object_agg(application_name, CASE current_setting('synchronous_commit')
             WHEN 'remote_write' THEN write_lsn ELSE flush_lsn END - '0/0')
         FROM pg_stat_replication WHERE flush_lsn IS NOT NULL AND application_name = ANY(%s)) AS replicas
@@ -105,6 +106,7 @@ class PostgresNode:
             applied=applied if row["inserted"] is None else record_end(row["inserted"]),
             flushed=applied,
             replicas={nodes[name]: offset for name, offset in (row["replicas"] or {}).items()},
+            awaited=tuple(nodes[name] for name in row["awaited"] if name in nodes),
             degraded=row["alone"] and contract.copies > 1,
         )
 

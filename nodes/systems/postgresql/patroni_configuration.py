@@ -135,6 +135,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str]) -> Iterator[Risk]:
             effect="Patroni may promote a standby that lacks commits.",
             failures=_FAILOVERS,
             log="promoted self to leader",
+            routine=True,
             remedy={f"{_OWN}synchronous_mode": True, **strict},
             source=f"{_MANUAL}#asynchronous-mode-durability",
         )
@@ -144,6 +145,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str]) -> Iterator[Risk]:
             effect="Without a standby, Patroni turns synchronous replication off, and the primary goes on alone.",
             failures=FAILOVERS,
             log='"synchronous_standby_names" removed',
+            routine=True,
             remedy=strict,
             source=f"{_MANUAL}#synchronous-mode",
         )

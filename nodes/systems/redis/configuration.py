@@ -80,7 +80,8 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             setting="appendonly",
             effect="A server restarts from its last snapshot, or empty, and its replicas copy that.",
             failures=RESTARTS,
-            log="Done loading RDB|Replication ID mismatch",
+            log="DB loaded from disk",
+            routine=True,
             remedy=flushed,
             source=persistence,
         )
@@ -90,6 +91,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             effect="The server answers before it has flushed a write.",
             failures=RESTARTS,
             log="(short read while loading|Fail to fsync|writing to) the AOF",
+            routine=True,
             remedy={"parameters.appendfsync": "always"},
             source=persistence,
         )
@@ -99,7 +101,13 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
     failures: tuple[str, ...] = (*FAILOVERS, "primary-paused", "logs-diverge") if sentinel else FAILOVERS
     if waits:
         effect, failures = "WAIT counts replicas that have not flushed the write.", ("flush-pending",)
-    yield Risk(effect=effect, failures=failures, log=r"\+switch-master", source=f"{_MANUAL}replication/")
+    yield Risk(
+        effect=effect,
+        failures=failures,
+        log=r"\+switch-master",
+        routine=True,
+        source=f"{_MANUAL}replication/",
+    )
     if is_on(values["no-appendfsync-on-rewrite"]):
         yield Risk(
             setting="no-appendfsync-on-rewrite",

@@ -84,6 +84,13 @@ def test_names_and_roles() -> None:
     assert resolve(system, "primary+n5 + n1") == ("n1", "n2", "n5")
 
 
+def test_a_replica_that_the_primary_waits_for_is_not_spare() -> None:
+    system = cluster()
+    assert resolve(system, "spare") == ("n1", "n3")
+    system.statuses["n2"] = NodeStatus(role=Role.PRIMARY, awaited=("n1",))
+    assert (resolve(system, "spare"), resolve(system, "needed")) == (("n3", "n4"), ("n1", "n5"))
+
+
 @given(st.integers(0, 2**32))
 def test_draws_are_seeded_and_right(seed: int) -> None:
     system = cluster(n1=5, n3=9, n4=9, n5=2)

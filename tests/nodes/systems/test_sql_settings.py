@@ -177,6 +177,6 @@ def test_a_primary_has_applied_its_unflushed_commits(flushed, inserted, applied)
     config = SystemConfig(mode=Mode.ASYNC, nodes=("n1",), settings={}, seed=0)
     node = PostgresNode(Mock(), PostgresSettings(config, PostgresOptions(), Failover.MANUAL), "")
     row = {"standby": False, "applied": flushed, "inserted": inserted, "timeline": 1, "alone": True}
-    node.admin = AsyncMock(**{"execute.return_value": [row | {"replicas": None}]})
+    node.admin = AsyncMock(**{"execute.return_value": [row | {"replicas": None, "awaited": []}]})
     status = asyncio.run(node.status())
     assert (status.flushed, status.applied) == (flushed, applied)

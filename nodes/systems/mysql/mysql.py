@@ -57,7 +57,7 @@ class MySQLServer(BinlogServer):
 
     @override
     def _change_source(self, source: dict[str, Any]) -> str:
-        source = source | {"auto_position": 1, "retry_count": 86400}
+        source = source | {"auto_position": 1, "retry_count": 86400, "ssl": 0}
         options = ", ".join(f"source_{name} = {value!r}" for name, value in source.items())
         return f"CHANGE REPLICATION SOURCE TO {options}, get_source_public_key = 1"
 

@@ -93,7 +93,10 @@ def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
 
 
 def _relay_log(settings: BinlogSettings) -> Iterator[Risk]:
-    values, restarts = settings.parameters.values, (LATE_RESTART, LATE_POWER, "replicas-down", "flush-pending")
+    values, restarts = (
+        settings.parameters.values,
+        (LATE_RESTART, LATE_POWER, "replicas-down", "flush-pending"),
+    )
     if settings.flavor is not MYSQL:
         yield Risk(
             effect="A replica that uses GTIDs deletes its relay log when it restarts, applied or not.",

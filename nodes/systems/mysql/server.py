@@ -8,7 +8,7 @@ from typing import Any
 import aiomysql
 from typing_extensions import override
 
-from harness.api import Machine, NodeStatus, Process, Role
+from harness.api import Machine, NodeError, NodeStatus, Process, Role
 from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
 from nodes.systems.mysql.configuration import for_version
 from nodes.systems.mysql.settings import CONNECT_RETRY_S, BinlogSettings
@@ -141,6 +141,13 @@ class BinlogServer(SqlServer):
             for row in await self.admin.execute("SHOW REPLICA STATUS")
             for name, value in row.items()
         }
+
+    async def is_receiving(self) -> bool:
+        """Return whether a replica is connected to the primary. Raises NodeError if its last try has failed."""
+        link = await self.link()
+        if error := link.get("Last_IO_Error"):
+            raise NodeError(f"{self.machine.name}: {error}")
+        return link.get("Replica_IO_Running") == "Yes"
 
     async def execute(self, *statements: str) -> None:
         """Send an operator's statements, one after the other."""

@@ -19,7 +19,7 @@ from nodes.systems.mysql.configuration import MYSQL, PLUG_IN, REFUSAL, Flavor
 from nodes.systems.mysql.risks import LATE_POWER, LATE_RESTART, find_risks
 from nodes.systems.mysql.server import BinlogServer, EmptyFolder
 from nodes.systems.mysql.settings import BinlogOptions, BinlogSettings
-from nodes.systems.servers import server_timer
+from nodes.systems.servers import server_timer, until
 from nodes.systems.sql.system import SqlSystem
 
 ServerT = TypeVar("ServerT", bound=BinlogServer)
@@ -63,6 +63,13 @@ class BinlogSystem(SqlSystem[ServerT]):
         if self._settings.semi_sync:
             timeout = self._settings.of_source("timeout")
             self.timers += (server_timer(self._settings.parameters.values, timeout, unit_s=0.001),)
+
+    @override
+    async def form(self) -> None:
+        """A replica that can't connect looks up to date while the log is empty, so wait for the connections."""
+        await super().form()
+        for server in list(self._servers.values())[1:]:
+            await until("a replica to connect", server.is_receiving)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
         """Ask a server for its settings."""

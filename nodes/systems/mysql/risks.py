@@ -93,17 +93,14 @@ def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
 
 
 def _relay_log(settings: BinlogSettings) -> Iterator[Risk]:
-    values, restarts = (
-        settings.parameters.values,
-        (LATE_RESTART, LATE_POWER, "replicas-down", "flush-pending"),
-    )
+    restarts = (LATE_RESTART, LATE_POWER, "replicas-down", "flush-pending")
     if settings.flavor is not MYSQL:
         yield Risk(
             effect="A replica that uses GTIDs deletes its relay log when it restarts, applied or not.",
             failures=restarts,
             source="https://github.com/mariadb-corporation/mariadb-docs/pull/844",
         )
-    elif is_on(values[name := "relay_log_recovery"]):
+    elif is_on(settings.parameters.values[name := "relay_log_recovery"]):
         effect = "A replica drops its relay log when it restarts, applied or not."
         yield _risk(settings, name, "replica", effect, *restarts, mend=0)
 

@@ -138,6 +138,7 @@ from harness.api.system import (
     Compares,
     HasCases,
     HasTimers,
+    HostsCoordinator,
     Identifies,
     KeepsConnections,
     KeepsLogs,

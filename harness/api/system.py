@@ -272,6 +272,15 @@ class HasTimers(Protocol):
 
 
 @runtime_checkable
+class HostsCoordinator(Protocol):
+    """The machines also run a coordination service, which production keeps on machines of its own."""
+
+    @property
+    def database_processes(self) -> tuple[str, ...]:
+        """The names of the other processes. `replicas-down` kills only these, so the service keeps its quorum."""
+
+
+@runtime_checkable
 class Simulated(Protocol):
     """The class of a system that also runs on simulated machines."""
 

@@ -38,13 +38,14 @@ class Pace(Struct, frozen=True, kw_only=True):
     """What the steps of a failure depend on.
 
     Clients work undisturbed for `calm_s` before the first fault. `timer_s` is the system's longest timer.
-    A node may need `start_s` to start.
+    A node may need `start_s` to start. Its database is its `processes`, if that is not all that runs there.
     """
 
     contract: Contract
     calm_s: float
     timer_s: float
     start_s: float
+    processes: tuple[str, ...] = ()
 
     @property
     def beyond_s(self) -> float:
@@ -127,7 +128,9 @@ def _primary_cut_off(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _replicas_down(pace: Pace) -> Iterator[FaultStep]:
-    yield FaultStep(fault="kill", target="replicas", at_s=0, for_s=_after_loss_s(pace.beyond_s))
+    end_s = _after_loss_s(pace.beyond_s)
+    for options in [{"process": name} for name in pace.processes] or [{}]:
+        yield FaultStep(fault="kill", target="replicas", at_s=0, for_s=end_s, options=options)
     yield from _primary_lost(pace, pace.beyond_s)
 
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from harness import defaults, plugins
 from harness.api.contract import Failover, Mode
 from harness.api.planning import HasSearchSpace, Variant
-from harness.api.system import HasCases, Promotes
+from harness.api.system import HasCases, HostsCoordinator, Promotes
 from harness.errors import UsageError
 from harness.scenario import assembly
 from harness.scenario.planned_faults import in_matrix, ours
@@ -133,10 +133,11 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int) -> Scenario:
         return replace(cluster, seed=seed, faults=steps, description=f"Mode {cluster.mode} under {what}.")
     failure, cluster = FAILURES[column.name], timers.shorten(cluster)
     pace = Pace(
-        contract=assembly.contract(assembly.system(cluster)),
+        contract=assembly.contract(system := assembly.system(cluster)),
         calm_s=cluster.time_limit_s / 4,
         timer_s=timers.longest_s(cluster),
         start_s=cluster.ready_s + assembly.patience_s(cluster),
+        processes=system.database_processes if isinstance(system, HostsCoordinator) else (),
     )
     placed = tuple(_place(step, pace) for step in sorted(failure.steps(pace), key=lambda step: step.at_s))
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=pace.calm_s)

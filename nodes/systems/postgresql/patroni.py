@@ -42,6 +42,9 @@ from nodes.systems.sql.settings import require_users
 
 _MODES = (Mode.ASYNC, Mode.SEMI_SYNC)
 _POLL_S = 0.25
+_REPLAYED_TIMELINE = """
+SELECT greatest(timeline_id, min_recovery_end_timeline) FROM pg_control_checkpoint(), pg_control_recovery()
+"""
 _REJOINING = dict.fromkeys(
     (
         "use_pg_rewind",
@@ -66,6 +69,7 @@ class PatroniSystem:
     read_config = patroni_configuration.DIALECT.read
     refusal = REFUSAL
     failover_by = "Patroni"
+    database_processes = ("patroni", "bin/postgres")
     snippet = staticmethod(patroni_configuration.snippet)
 
     def __init__(self, config: SystemConfig) -> None:
@@ -187,6 +191,16 @@ class PatroniSystem:
         """Run `patronictl failover`, which also accepts a standby that is not synchronous."""
         failover = ("failover", "--force", f"--candidate={node}")
         await self._nodes[node].account.run("patronictl", "--config-file=patroni.yml", *failover)
+
+    async def compare(self, one: str, other: str) -> int | None:
+        """Compare the WAL of two nodes; None if they are on different timelines."""
+        statuses = [await self.status(node) for node in (one, other)]
+        timelines = {
+            status.epoch or await self._nodes[node].admin.value(_REPLAYED_TIMELINE)
+            for node, status in zip((one, other), statuses, strict=True)
+        }
+        first, second = (status.flushed or status.applied or 0 for status in statuses)
+        return first - second if len(timelines) == 1 else None
 
     async def cancel_waits(self, node: str) -> str:
         """Cancel the commits that wait for a standby."""

@@ -177,7 +177,7 @@ def _lacks_copies(run: RunSummary) -> bool:
 
 
 def _lost(run: RunSummary) -> str:
-    return f"{run.lost:,} of {plural(run.looked_for, 'write')} lost"
+    return f"{run.lost:,} of {run.looked_for:,} writes lost"
 
 
 def _in_words(remedy: Remedy) -> str:

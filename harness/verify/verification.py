@@ -21,6 +21,7 @@ from harness.scenario import scenario_file
 from harness.scenario.overrides import Override
 from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
 from harness.verify import answer, comparison, explanation, matrix
 from harness.verify.explanation import Explainer
 from harness.verify.failures import FAILURES
@@ -102,7 +103,8 @@ class Verification(ListedRuns):
         if self._explainer and (losses := result.answer):
             runs = [run for _, run in done]
             only_failures = all(each.fault in losses.failures for each in self.runs)
-            rest = result.gaps[:1] if only_failures else (result.headline,)
+            gaps = () if result.verdict is Verdict.VIOLATED else result.gaps[:1]
+            rest = gaps if only_failures else (result.headline,)
             result = replace(
                 result,
                 headline="; ".join((self._explainer.headline(runs, losses), *rest)),

@@ -140,6 +140,7 @@ from harness.api.system import (
     Compares,
     HasCases,
     HasTimers,
+    HostsCoordinator,
     Identifies,
     KeepsConnections,
     KeepsLogs,

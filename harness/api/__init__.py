@@ -29,6 +29,15 @@ from harness.api.checker import (
     violation,
 )
 from harness.api.client_program import ClientProgram, ProgramClient
+from harness.api.configuration import (
+    ConfigLine,
+    Configuration,
+    KnowsRisks,
+    ReadsConfig,
+    Risk,
+    ServerSetting,
+    ShowsSettings,
+)
 from harness.api.contract import Contract, Failover, Mode, Permit, Promise, Reads, Visibility, contract_for
 from harness.api.controls import (
     ClockReading,
@@ -115,7 +124,9 @@ from harness.api.planning import (
     Column,
     DefaultMatrix,
     Drawn,
+    HasFailures,
     HasSearchSpace,
+    OwnFailure,
     Setup,
     Strike,
     Variant,
@@ -130,6 +141,7 @@ from harness.api.system import (
     Compares,
     HasCases,
     HasTimers,
+    HostsCoordinator,
     Identifies,
     Inspection,
     Inspects,

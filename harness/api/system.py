@@ -11,6 +11,7 @@ from typing import Any, Protocol, runtime_checkable
 
 from msgspec import Struct
 
+from harness.api.configuration import Configuration
 from harness.api.contract import Contract, Mode
 from harness.api.episode import Effect
 from harness.api.events import NodeEvent
@@ -25,13 +26,15 @@ LEAST_ADVANCED = "least-advanced"
 class SystemConfig(Struct, frozen=True, kw_only=True):
     """The scenario's input for a system. The system must refuse unknown `settings`.
 
-    `nodes` are the machine names, in order. Use `seed` for any random choice.
+    `nodes` are the machine names, in order. Use `seed` for any random choice. Only a system that is `ReadsConfig`
+    gets a `configuration`.
     """
 
     mode: Mode
     nodes: tuple[str, ...]
     settings: Mapping[str, Any]
     seed: int
+    configuration: Configuration | None = None
 
 
 class Role(enum.StrEnum):
@@ -50,7 +53,7 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
     requires fewer copies than its mode. `counts` says whether an election may rely on the node's log, which is
     false after a wipe, for example. `note` says what the node is waiting for. `applied` counts only what reads
     can show. `joining` names the nodes, this one or others, that have no offset because they still fetch or load
-    their data.
+    their data. A primary that waits for certain replicas, and not for just any, names them as `awaited`.
     """
 
     role: Role
@@ -61,6 +64,7 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
     degraded: bool = False
     counts: bool | None = None
     joining: tuple[str, ...] = ()
+    awaited: tuple[str, ...] = ()
     note: str = ""
 
 
@@ -288,6 +292,15 @@ class HasTimers(Protocol):
     @property
     def timers(self) -> tuple[Timer, ...]:
         """The time-outs with these settings. A system with leases lists its lease and its election first."""
+
+
+@runtime_checkable
+class HostsCoordinator(Protocol):
+    """The machines also run a coordination service, which production keeps on machines of its own."""
+
+    @property
+    def database_processes(self) -> tuple[str, ...]:
+        """The names of the other processes. `replicas-down` kills only these, so the service keeps its quorum."""
 
 
 @runtime_checkable

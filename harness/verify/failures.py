@@ -8,10 +8,14 @@ and the disk are gone before any other fault heals.
 """
 
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from harness import plugins
 from harness.api.contract import Contract, Failover
+from harness.api.planning import HasFailures, OwnFailure
 from harness.api.runbook import PROMOTE
 from harness.api.system import MOST_ADVANCED
 from harness.scenario.scenario import Condition, FaultStep
@@ -38,13 +42,14 @@ class Pace(Struct, frozen=True, kw_only=True):
     """What the steps of a failure depend on.
 
     Clients work undisturbed for `calm_s` before the first fault. `timer_s` is the system's longest timer.
-    A node may need `start_s` to start.
+    A node may need `start_s` to start. Its database is its `processes`, if that is not all that runs there.
     """
 
     contract: Contract
     calm_s: float
     timer_s: float
     start_s: float
+    processes: tuple[str, ...] = ()
 
     @property
     def beyond_s(self) -> float:
@@ -77,6 +82,26 @@ class Failure(Struct, frozen=True, kw_only=True):
     """Clients wait at least this long for an answer."""
     small_files: bool = False
     """The system runs with its `crash_settings`, if it has any, so that it soon needs more room."""
+
+
+def of_system(system: str) -> Mapping[str, Failure]:
+    """Return the built-in failures, and then those that the system adds. Raises UsageError or PluginError."""
+    maker = plugins.load("acked.systems", system)
+    own = {
+        name: Failure(what=each.what, asks=each.asks, steps=partial(_own, each), nodes=2, failover=True)
+        for name, each in (maker.failures if isinstance(maker, HasFailures) else {}).items()
+        if name not in FAILURES
+    }
+    return {**FAILURES, **own}
+
+
+def _own(failure: OwnFailure, pace: Pace) -> Iterator[FaultStep]:
+    end_s = _after_loss_s(pace.calm_s)
+    for faults, at_s, for_s in ((failure.before, 0.0, end_s), (failure.after, end_s, BEAT_S)):
+        for fault, strike in faults.items():
+            step = FaultStep(fault=fault, target=strike.target, at_s=at_s, options=strike.options)
+            yield replace(step, for_s=strike.for_s or for_s)
+    yield from _primary_lost(pace, pace.calm_s)
 
 
 def _nothing(pace: Pace) -> Iterator[FaultStep]:
@@ -127,7 +152,9 @@ def _primary_cut_off(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _replicas_down(pace: Pace) -> Iterator[FaultStep]:
-    yield FaultStep(fault="kill", target="replicas", at_s=0, for_s=_after_loss_s(pace.beyond_s))
+    end_s = _after_loss_s(pace.beyond_s)
+    for options in [{"process": name} for name in pace.processes] or [{}]:
+        yield FaultStep(fault="kill", target="replicas", at_s=0, for_s=end_s, options=options)
     yield from _primary_lost(pace, pace.beyond_s)
 
 
@@ -249,4 +276,4 @@ FAILURES: Mapping[str, Failure] = {
         small_files=True,
     ),
 }
-"""The default columns of the matrix, by name."""
+"""The columns of every system's matrix, by name."""

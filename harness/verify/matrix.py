@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from harness import defaults, plugins
 from harness.api.contract import Failover, Mode
 from harness.api.planning import HasSearchSpace, Variant
-from harness.api.system import HasCases, Promotes
+from harness.api.system import HasCases, HostsCoordinator, Promotes
 from harness.errors import UsageError
 from harness.scenario import assembly
 from harness.scenario.planned_faults import in_matrix, ours
 from harness.scenario.problems import InvalidValue, hint
 from harness.scenario.scenario import Condition, FaultStep, Scenario
-from harness.verify import timers
+from harness.verify import failures, timers
 from harness.verify.failures import FAILURES, Failure, Pace
 
 NO_FAILOVER = "the system needs an operator to fail over, but has no `promote` method"
@@ -73,8 +73,9 @@ class MatrixColumn(Struct, frozen=True):
 
 def columns(plan: Plan) -> list[MatrixColumn]:
     """Return the columns of a plan; raises UsageError for unknown names."""
-    refuse_unknown("failure", plan.failures, tuple(FAILURES))
-    found = [MatrixColumn(name) for name in (FAILURES if plan.by_default else plan.failures)]
+    offered = tuple(failures.of_system(plan.system))
+    refuse_unknown("failure", plan.failures, offered)
+    found = [MatrixColumn(name) for name in (offered if plan.by_default else plan.failures)]
     usual = (name for name, column in in_matrix().items() if column.usual and ours(name))
     for fault in usual if plan.by_default and plan.full else plan.faults:
         try:
@@ -101,7 +102,7 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
     """Return why a cluster can't have a column, or None if it can."""
     if column.variant:
         return None
-    failure, system = FAILURES[column.name], assembly.system(cluster)
+    failure, system = failures.of_system(cluster.system)[column.name], assembly.system(cluster)
     contract = assembly.contract(system)
     if len(contract.nodes) < failure.nodes:
         return f"it takes {failure.nodes} nodes with data"
@@ -115,7 +116,7 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     if column.variant:
         return
     yield from timers.describe(cluster)
-    if small := _small_files(cluster, FAILURES[column.name]):
+    if small := _small_files(cluster, failures.of_system(cluster.system)[column.name]):
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
         yield f"{column.name} ran with {named}, so that the system soon needs more room."
     if assembly.contract(assembly.system(cluster)).failover is Failover.MANUAL:
@@ -131,12 +132,13 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int) -> Scenario:
     if column.variant:
         steps, what = (_single(column.name, column.variant, cluster.time_limit_s, seed),), column.title
         return replace(cluster, seed=seed, faults=steps, description=f"Mode {cluster.mode} under {what}.")
-    failure, cluster = FAILURES[column.name], timers.shorten(cluster)
+    failure, cluster = failures.of_system(cluster.system)[column.name], timers.shorten(cluster)
     pace = Pace(
-        contract=assembly.contract(assembly.system(cluster)),
+        contract=assembly.contract(system := assembly.system(cluster)),
         calm_s=cluster.time_limit_s / 4,
         timer_s=timers.longest_s(cluster),
         start_s=cluster.ready_s + assembly.patience_s(cluster),
+        processes=system.database_processes if isinstance(system, HostsCoordinator) else (),
     )
     placed = tuple(_place(step, pace) for step in sorted(failure.steps(pace), key=lambda step: step.at_s))
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=pace.calm_s)
@@ -147,6 +149,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int) -> Scenario:
         faults=placed,
         time_limit_s=round(end_s + 1.5 * pace.calm_s, 3),
         settings={**cluster.settings, **_small_files(cluster, failure)},
+        recovery_s=max(cluster.recovery_s, 1.5 * (pace.contract.reconnect_s or 0)),
         operation_timeout_s=max(cluster.operation_timeout_s, failure.operation_timeout_s),
     )
 

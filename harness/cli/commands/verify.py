@@ -19,8 +19,7 @@ from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import PluginError, UsageError
 from harness.scenario import assembly, scenario_file
-from harness.verify import matrix
-from harness.verify.failures import FAILURES
+from harness.verify import failures, matrix
 from harness.verify.matrix import Plan
 from harness.verify.verification import Verification
 
@@ -53,6 +52,7 @@ _CHOSEN = ("name", "mode", "system", "machines", "seed", "faults")
 @click.option("--seed", type=options.SEED, default=1, help="Each cell's seed derives from this one.")
 @click.option("--expect-no-loss", is_flag=True, help="Treat a permitted loss as a violation, too.")
 @click.option("--full", is_flag=True, help="Add the usual single faults, and the textbook cases.")
+@options.config
 @batch_options.add()
 def command(*, batch: BatchOptions, **what: Any) -> int:
     if refused := next((each for each in batch.changes if each.path[0] in _CHOSEN), None):
@@ -60,6 +60,12 @@ def command(*, batch: BatchOptions, **what: Any) -> int:
     machines = batch.machines or (defaults.ON_HOSTS if batch.hosts else defaults.MACHINES,)
     plan, outline = _plan(system=batch.system or defaults.SYSTEM, machines=machines, **what)
     try:
+        batch, cluster = batches.with_answers(
+            batch, system=plan.system, machines=machines[0], nodes=plan.nodes
+        )
+        if cluster:
+            has_row = (plan.by_default or plan.failures or plan.faults) and not what["modes"]
+            plan = replace(plan, modes=(cluster.mode,) if has_row else plan.modes, expect_no_loss=True)
         suite = Verification(plan, batch.changes)
     except PluginError as error:
         raise steps.with_traceback(error, steps.new_folder(batch.results, "verify", plan.seed)) from error
@@ -91,6 +97,7 @@ def _narrowed(plan: Plan) -> tuple[Plan, Sequence[str]]:
     """Let the kind of machines choose what the user has left open. That leaves out the cells for latency."""
     try:
         kinds = [plugins.load("acked.machines", name) for name in plan.machines]
+        offered = tuple(failures.of_system(plan.system))
     except UsageError:  # `Verification` reports it, with the option's name
         return plan, ()
     kind = next((each for each in kinds if isinstance(each, ChoosesMatrix)), None)
@@ -99,7 +106,7 @@ def _narrowed(plan: Plan) -> tuple[Plan, Sequence[str]]:
     default = kind.default_matrix()
     fewer = (default.failures and plan.by_default and not plan.full) or (default.modes and not plan.modes)
     if plan.by_default and not plan.full:
-        plan = replace(plan, failures=default.failures or tuple(FAILURES))
+        plan = replace(plan, failures=default.failures or offered)
     plan = replace(
         plan, modes=plan.modes or default.modes, time_limit_s=default.time_limit_s or plan.time_limit_s
     )

@@ -26,6 +26,7 @@ SELECT pg_is_in_recovery() AS standby,
     CASE WHEN pg_is_in_recovery() THEN (SELECT received_tli FROM pg_stat_wal_receiver)
         ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int END AS timeline,
     current_setting('synchronous_standby_names') = '' AS alone,
+    ARRAY(SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync') AS awaited,
     (SELECT json_object_agg(application_name, CASE current_setting('synchronous_commit')
             WHEN 'remote_write' THEN write_lsn ELSE flush_lsn END - '0/0')
         FROM pg_stat_replication WHERE flush_lsn IS NOT NULL AND application_name = ANY(%s)) AS replicas
@@ -62,6 +63,10 @@ class PostgresNode:
         """Return the version of the running server."""
         return str(await self.admin.value("SELECT split_part(current_setting('server_version'), ' ', 1)"))
 
+    async def show(self) -> dict[str, str]:
+        """Return all parameters of the running server."""
+        return {row["name"]: row["setting"] for row in await self.admin.execute("SHOW ALL")}
+
     def schema(self) -> tuple[str, ...]:
         """Return the statements that create the clients' role and table."""
         return (
@@ -89,7 +94,8 @@ class PostgresNode:
         `synchronous_commit=off` a primary shows commits that it has not flushed, so `applied` is ahead.
         """
         contract = self._settings.contract
-        (row,) = await self.admin.execute(_STATUS, list(contract.nodes))
+        nodes = {name: node for node, name in self._settings.standbys.current.items()}
+        (row,) = await self.admin.execute(_STATUS, list(nodes))
         applied, epoch = row["applied"], row["timeline"] or 0
         if row["standby"]:
             flushed = None if row["received"] is None else max(row["received"], applied)
@@ -99,7 +105,8 @@ class PostgresNode:
             epoch=epoch,
             applied=applied if row["inserted"] is None else record_end(row["inserted"]),
             flushed=applied,
-            replicas=row["replicas"] or {},
+            replicas={nodes[name]: offset for name, offset in (row["replicas"] or {}).items()},
+            awaited=tuple(nodes[name] for name in row["awaited"] if name in nodes),
             degraded=row["alone"] and contract.copies > 1,
         )
 

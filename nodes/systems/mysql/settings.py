@@ -1,0 +1,131 @@
+"""How a scenario's mode and settings become the server's options, and which contract follows from those."""
+
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from harness.api import (
+    ConfigLine,
+    Contract,
+    Failover,
+    Mode,
+    ServerSetting,
+    SettingError,
+    SystemConfig,
+    Visibility,
+    contract_for,
+)
+from nodes.systems.configuration import Parameters, is_on
+from nodes.systems.mysql.configuration import MYSQL, PLUG_IN, Flavor
+from nodes.systems.releases import Build
+from nodes.systems.servers import FAILOVER_AFTER_S, FailoverAfter, ServerOptions, timer_s
+from nodes.systems.sql.settings import FailoverKind
+
+CONNECT_RETRY_S = 1
+
+NEVER_MS = 2**32 - 1
+"""The longest time-out of semi-sync that every server takes: 49 days."""
+
+_FIRST_WRITE_S = 30
+"""A run can't begin if its first write takes longer."""
+
+_MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)
+_WAIT_POINTS = {"AFTER_SYNC": Visibility.ON_ACK, "AFTER_COMMIT": Visibility.ON_APPLY}
+
+
+class BinlogOptions(ServerOptions, frozen=True):
+    """The settings as a scenario gives them."""
+
+    failover: FailoverKind = "manual"
+    failover_after_s: FailoverAfter = FAILOVER_AFTER_S
+
+
+class BinlogSettings:
+    """The checked settings of a scenario; raises SettingError if the parameters contradict the mode.
+
+    `source` and `replica` begin the names of the options of semi-sync's two sides.
+    """
+
+    def __init__(self, flavor: Flavor, config: SystemConfig, options: BinlogOptions) -> None:
+        if config.mode not in _MODES and not config.configuration:
+            raise SettingError("mode", f"{flavor.name} has no mode {config.mode}", _MODES)
+        self.flavor = flavor
+        self.parameters = Parameters(flavor.dialect, config, options, _presets(flavor, config.mode))
+        self.source = self._choose_side(flavor.source, "master")
+        self.replica = self._choose_side(flavor.replica, "slave")
+        values, replicas = self.parameters.values, len(config.nodes) - 1
+        self.semi_sync = is_on(values[f"{self.source}_enabled"])
+        mode = Mode.SEMI_SYNC if values["sync_relay_log"] == "1" else Mode.SEMI_SYNC_MEMORY
+        mode = mode if self.semi_sync else Mode.ASYNC
+        point = values[f"{self.source}_wait_point"].upper()
+        count = values[self.of_source("wait_for_{}_count")]
+        k = int(count) if self.semi_sync and count.isdecimal() else 1
+        if not config.configuration:  # the server says what is wrong with a file
+            if mode is not config.mode:
+                raise SettingError("parameters", f"these parameters mean the mode {mode}, not {config.mode}")
+            if point not in _WAIT_POINTS:
+                raise SettingError("parameters", f"there is no wait point {point!r}", tuple(_WAIT_POINTS))
+        if self.semi_sync and k > replicas:
+            raise SettingError(
+                "nodes", f"commits would wait for {k} replicas, but the cluster has {replicas}"
+            )
+        unconfirmed = self.semi_sync and not is_on(values[f"{self.replica}_enabled"])
+        if unconfirmed and timer_s(values, self.of_source("timeout"), unit_s=0.001) > _FIRST_WRITE_S:
+            why = f"commits would wait in vain, because {self.replica}_enabled is off: add the replicas' options"
+            raise SettingError("parameters", why)
+        self.ports = options.chosen_ports(server=3306)
+        self.build = Build(flavor.name, config.settings)
+        visibility, failover = _WAIT_POINTS.get(point, Visibility.ON_ACK), Failover(options.failover)
+        self.contract: Contract = replace(
+            contract_for(mode, config.nodes, k=k, visibility=visibility, failover=failover),
+            eager_replicas=True,
+            reconnect_s=CONNECT_RETRY_S + sum(timer_s(values, name) for name in flavor.reconnecting),
+        )
+
+    def of_source(self, name: str) -> str:
+        """Return the whole name of an option of the source side. `{}` stands for its word for a replica."""
+        return f"{self.source}_{name.format('slave' if self.source.endswith('master') else 'replica')}"
+
+    def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
+        """Return the settings that a primary has `shown`. A side whose plug-in is not loaded is off."""
+        sides = {f"{side}_enabled": "OFF" for side in (self.source, self.replica)}
+        found = [
+            replace(each, origin=f"{each.origin}; Acked keeps it on the primary only")
+            if self.semi_sync and each.name == f"{self.source}_enabled"
+            else each
+            for each in self.parameters.describe({**sides, **shown}, ("server_id", "read_only"))
+        ]
+        plug_ins = (line for line in self.parameters.lines if line.name == PLUG_IN)
+        return [*found, *(ServerSetting(PLUG_IN, str(line.value), line.origin) for line in plug_ins)]
+
+    def _choose_side(self, word: str, old_word: str) -> str:
+        """MySQL has a plug-in for each word. Most hosts load it by INSTALL PLUGIN, which no file shows.
+
+        A server without the plug-in refuses its options. So an option that is not loose proves the plug-in.
+        """
+        lines, words = self.parameters.lines, (word, old_word) if self.flavor is MYSQL else ()
+        loaded = " ".join(str(line.value) for line in lines if line.name.startswith("plugin_load"))
+        for each in words:
+            if f"semisync_{each}" in loaded:
+                return f"rpl_semi_sync_{each}"
+        for each in words:
+            if any(line.name.startswith(f"rpl_semi_sync_{each}_") and not line.loose for line in lines):
+                lines.append(ConfigLine(PLUG_IN, f"semisync_{each}.so", "Acked, in place of INSTALL PLUGIN"))
+                return f"rpl_semi_sync_{each}"
+        return f"rpl_semi_sync_{word}"
+
+
+def _presets(flavor: Flavor, mode: Mode) -> dict[str, str]:
+    """Return the durable choices for a mode. The servers' own defaults are weaker."""
+    source, waits = f"rpl_semi_sync_{flavor.source}", str(int(mode is not Mode.ASYNC))
+    return {
+        f"{source}_enabled": waits,
+        f"rpl_semi_sync_{flavor.replica}_enabled": waits,
+        f"{source}_wait_point": "AFTER_SYNC",
+        f"{source}_timeout": str(NEVER_MS),
+        "sync_binlog": "1",
+        "sync_relay_log": "1" if mode is Mode.SEMI_SYNC else "10000",
+        # Replication resumes soon after a fault is healed, and clients that gave up do not pile up.
+        **flavor.reconnecting,
+        "innodb_lock_wait_timeout": "3",
+    }

@@ -69,7 +69,10 @@ def test_commits_of_a_side_that_is_alone_are_counted(tmp_path: Path) -> None:
     assert figures["lost"] <= figures["degraded"] < figures["acknowledged"]
 
 
-BY_THE_MATRIX = {"flush-returns-before-the-other-disk": "flush-pending", "alone-without-the-witness": "logs-diverge"}
+BY_THE_MATRIX = {
+    "flush-returns-before-the-other-disk": "flush-pending",
+    "alone-without-the-witness": "logs-diverge",
+}
 
 
 @pytest.mark.parametrize("bug", sample(BY_THE_MATRIX, ["flush-returns-before-the-other-disk"]))
@@ -81,7 +84,9 @@ def test_the_matrix_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("bug", [bug for bug in BUGS if bug not in BY_THE_MATRIX])
 def test_the_search_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
-    result = acked(tmp_path, "selftest", "--system=mirror", f"--bug={bug}", "--no-shrink", "--seeds=3", "--time=1800")
+    result = acked(
+        tmp_path, "selftest", "--system=mirror", f"--bug={bug}", "--no-shrink", "--seeds=3", "--time=1800"
+    )
     assert (result["found"], result["accused"]) == (1, 0)
 
 

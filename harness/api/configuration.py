@@ -43,12 +43,14 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """What Acked keeps of the user's `files`.
 
     `taken` has the harmless options in their order. `left_out` has only name and origin of the others.
+    `from_host` has the origins of the includes that led to this host's own files, and not to the user's copies.
     `answers` is empty until a server has been asked.
     """
 
     files: tuple[str, ...]
     taken: tuple[ConfigLine, ...] = ()
     left_out: Mapping[str, str] = {}
+    from_host: tuple[str, ...] = ()
     answers: tuple[ServerSetting, ...] = ()
 
 

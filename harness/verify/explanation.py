@@ -155,6 +155,8 @@ class Explainer:
         return text + (f" To see it: acked run {risk.case}" if risk.case else "")
 
     def _assumed(self) -> Iterator[str]:
+        for origin in self._config.from_host:
+            yield f"{origin} includes an absolute path, so Acked read this host's files and not yours."
         yield f"Acked assumed {plural(self._cluster.nodes, 'node')} (--nodes), with the same file on each."
         if self._cluster.nodes > 1 and (
             self._contract.failover is Failover.MANUAL or not self._system.failover_by

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from harness.api import ConfigLine, Configuration, ServerSetting, SystemConfig, UsageError
 from nodes.systems.servers import ServerOptions, check_parameter
@@ -69,15 +70,22 @@ class Dialect(Struct, frozen=True, kw_only=True):
 
     def read(self, files: Sequence[Path]) -> Configuration:
         """Implement `ReadsConfig.read_config`."""
-        taken, left_out, opened = [], {}, list[Path]()
-        for line in (line for file in files for line in self._lines(file, str(file), opened)):
-            if self._is_harmless(line):
+        taken, left_out, from_host, opened = [], {}, [], list[Path]()
+        for line in (line for file in files for line in self._lines(file, str(file), opened, file.parent)):
+            if isinstance(line, Include):
+                from_host.append(line.origin)
+            elif self._is_harmless(line):
                 taken.append(line)
             else:
                 left_out[line.name] = line.origin
-        return Configuration(files=tuple(map(str, files)), taken=tuple(taken), left_out=left_out)
+        return Configuration(
+            files=tuple(map(str, files)), taken=tuple(taken), left_out=left_out, from_host=tuple(from_host)
+        )
 
-    def _lines(self, file: Path, named_at: str, opened: list[Path]) -> Iterator[ConfigLine]:
+    def _lines(
+        self, file: Path, named_at: str, opened: list[Path], home: Path
+    ) -> Iterator[ConfigLine | Include]:
+        """Yield the options, and each include that leads to this host's own files and not into `home`."""
         opened.append(file)
         if len(opened) > MOST_FILES:
             raise UsageError(
@@ -87,8 +95,10 @@ class Dialect(Struct, frozen=True, kw_only=True):
             if isinstance(line, ConfigLine):
                 yield line
                 continue
-            for included in _included(line):
-                yield from self._lines(included, f"{line.origin}: the included file", opened)
+            if (copy := _copy_in(home, line.path)) is None:
+                yield line
+            for included in _included(replace(line, path=copy or line.path)):
+                yield from self._lines(included, f"{line.origin}: the included file", opened, home)
 
     def _is_harmless(self, line: ConfigLine) -> bool:
         """Leaving out a durable option would change the answer, so a strange value of one is refused."""
@@ -170,6 +180,14 @@ def is_on(value: object) -> bool:
 
 def _matches(pattern: str, text: str) -> bool:
     return re.fullmatch(pattern, text, re.ASCII | re.IGNORECASE) is not None
+
+
+def _copy_in(home: Path, path: Path) -> Path | None:
+    """Return where the user has put what a production file includes, or None. The longest end of a path wins."""
+    if not path.is_absolute() or path.is_relative_to(home.absolute()):
+        return path
+    copies = (home.joinpath(*path.parts[first:]) for first in range(1, len(path.parts)))
+    return next(filter(os.path.exists, copies), None)
 
 
 def _included(line: Include) -> list[Path]:

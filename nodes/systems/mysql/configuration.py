@@ -18,6 +18,10 @@ REFUSAL = (
 
 PLUG_IN = "plugin_load_add"
 
+OTHER_GROUP = "group."
+"""Begins the name under which a group such as [mysqld@replica] is left out. Only some servers read that group."""
+_OTHER_PROGRAMS = r"(mysqld|mariadbd?)[-_](?![0-9]).*|mysqldump"
+
 _LINE = re.compile(
     r"""(?P<loose>loose[-_])?(?P<name>[\w.-]{1,128})\s*"""
     r"""(?:=\s*(?:"(?P<double>.*?)"|'(?P<single>.*?)'|(?P<bare>[^#]*)))?\s*(?:#.*)?""",
@@ -33,8 +37,8 @@ _TEXTS = {
     "(replica|slave)_parallel_(type|mode)|(master|relay_log)_info_repository|transaction_isolation": WORD,
 }
 _LEFT_OUT = (
-    # sizes that may not fit
-    r"(?!max_(binlog|relay_log)_size).*_(size|size_max|buffer|capacity|capacity_max)|innodb_buffer_pool_.*"
+    # filters, and sizes that may not fit
+    r"(replicate|binlog)_(wild_)?(do|ignore|rewrite)_(db|table)|(?!max_(binlog|relay_log)_size).*_(size|size_max|buffer|capacity|capacity_max)|innodb_buffer_pool_.*"
     r"|innodb_(dedicated_server|log_files_in_group|undo_tablespaces)|large_pages|memlock|performance_schema.*"
     # what would keep clients, replicas or the operator out
     r"|.*connections|(wait|interactive)_timeout|networking|grant_tables|require_secure_transport|offline_mode"
@@ -104,6 +108,10 @@ def _parse(groups: str, renamed: bool, file: Path, text: str) -> Iterator[Config
             yield from _meant(
                 ConfigLine(_canonical(renamed, found["name"]), value, origin, bool(found["loose"]))
             )
+        elif re.fullmatch(r"(mysqld|mariadbd?)[\w@.-]{1,64}", group, re.ASCII) and not re.fullmatch(
+            _OTHER_PROGRAMS, group
+        ):
+            yield ConfigLine(f"{OTHER_GROUP}{group}", "{}", origin)
 
 
 def _meant(line: ConfigLine) -> Iterator[ConfigLine]:

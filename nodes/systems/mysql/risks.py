@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from harness.api import Risk
 from nodes.systems.configuration import FAILOVERS, POWER_CUTS, RESTARTS, is_on
-from nodes.systems.mysql.configuration import MYSQL
+from nodes.systems.mysql.configuration import MYSQL, OTHER_GROUP
 from nodes.systems.mysql.settings import NEVER_MS, BinlogSettings
 from nodes.systems.servers import timer_s
 
@@ -22,6 +22,13 @@ _PAGES = {  # in the manuals of MySQL and of MariaDB
     "replica": ("replication-options-replica.html", "replication-and-binary-log-system-variables/"),
     "binlog": ("replication-options-binary-log.html", "replication-and-binary-log-system-variables/"),
     "innodb": ("innodb-parameters.html", "innodb-system-variables/"),
+}
+_LEFT_OUT = {
+    r"(.*\.)?(replicate|binlog)_(wild_)?(do|ignore|rewrite)_(db|table)": "Replicas lack what this filter drops.",
+    "(skip|disable)_log_bin": "A server without a binary log replicates nothing.",
+    "(enforce_)?storage_engine": "A table of another engine than InnoDB may not survive a crash.",
+    "init_connect": "This can switch the binary log off for a client.",
+    f"{OTHER_GROUP}.*": "A server that is started for this group may have other settings.",
 }
 
 
@@ -60,6 +67,8 @@ def _flushing(settings: BinlogSettings) -> Iterator[Risk]:
         yield _risk(settings, name, "innodb", effect, *(RESTARTS if level == "0" else POWER_CUTS), mend=1)
     if values[name := "innodb_flush_method"].lower() in ("nosync", "littlesync"):
         yield _risk(settings, name, "innodb", "InnoDB leaves out flushes.", *POWER_CUTS, mend="fsync")
+    if is_on(values.get(name := "debug_no_sync")):
+        yield _risk(settings, name, "innodb", "The server leaves out flushes.", *POWER_CUTS, mend=0)
     if values.get(name := "binlog_error_action", "").upper() == "IGNORE_ERROR":
         effect = "After a disk error the primary stops logging, and commits what no replica will get."
         failures, log = ("flush-fails", "disk-fills"), "turning logging off"
@@ -94,6 +103,8 @@ def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
 
 def _relay_log(settings: BinlogSettings) -> Iterator[Risk]:
     restarts = (LATE_RESTART, LATE_POWER, "replicas-down", "flush-pending")
+    if not settings.semi_sync:  # no commit has waited for a relay log
+        return
     if settings.flavor is not MYSQL:
         yield Risk(
             effect="A replica that uses GTIDs deletes its relay log when it restarts, applied or not.",
@@ -122,10 +133,9 @@ def _untested(settings: BinlogSettings, left_out: Collection[str]) -> Iterator[R
             effect = "A replica skips changes that it can't apply, and then lacks them."
             yield _risk(settings, name, "replica", effect, mend=strict)
     for name in left_out:
-        if re.fullmatch(r"(replicate|binlog)_(wild_)?(do|ignore|rewrite)_(db|table)", name):
-            yield _risk(
-                settings, name, "replica", "Replicas lack what this filter excludes. Acked ran without it."
-            )
+        for pattern, effect in _LEFT_OUT.items():
+            if re.fullmatch(pattern, name):
+                yield _risk(settings, name, "replica", f"{effect} Acked ran without it.")
     yield Risk(
         effect="An operator may promote a replica that lacks a commit, or has not applied its relay log."
     )

@@ -31,7 +31,7 @@ def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
         if not (found := _LINE.fullmatch(line)):
             raise UsageError(f"{origin}: syntax error; expected name = value, with text in single quotes")
         name = found["name"].lower()
-        value = found["bare"] or re.sub(r"\\(.)|'(')", r"\1\2", found["quoted"])
+        value = found["bare"] or re.sub(r"\\(.)|'(')", r"\1\2", found["quoted"]).strip()
         if name in ("include", "include_if_exists", "include_dir"):
             pattern = "*.conf" if name == "include_dir" else ""
             yield Include(file.parent / value, origin, pattern, optional=name == "include_if_exists")
@@ -120,6 +120,14 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
             remedy={"parameters.data_sync_retry": "off"},
             source=f"{_MANUAL}runtime-config-error-handling.html#GUC-DATA-SYNC-RETRY",
         )
+    for name in ("zero_damaged_pages", "ignore_checksum_failure", "ignore_invalid_pages"):
+        if is_on(values.get(name)):
+            yield Risk(
+                setting=name,
+                effect="The server goes on over a damaged page. These runs damage no page.",
+                remedy={f"parameters.{name}": "off"},
+                source=f"{_MANUAL}runtime-config-developer.html",
+            )
     if not is_on(values["full_page_writes"]):
         yield Risk(
             setting="full_page_writes",

@@ -66,7 +66,7 @@ class PatroniSystem:
 
     name = "patroni"
     operations = _OPERATIONS
-    read_config = patroni_configuration.DIALECT.read
+    read_config = staticmethod(patroni_configuration.read)
     refusal = REFUSAL
     failover_by = "Patroni"
     database_processes = ("patroni", "bin/postgres")
@@ -76,6 +76,7 @@ class PatroniSystem:
         options, files = _Options.read(config.settings), config.configuration
         if config.mode not in _MODES and not files:
             raise SettingError("mode", f"Patroni has no mode {config.mode}", _MODES)
+        self._left_out = files.left_out if files else {}
         self._etcd_v2 = options.etcd_api == "v2"
         self._own = patroni_configuration.own_settings(config, options.patroni, options.k, options.parameters)
         self._dynamic = {name: value for name, (value, _) in self._own.items()}
@@ -125,7 +126,7 @@ class PatroniSystem:
 
     def risks(self) -> Iterator[Risk]:
         """Yield the risks of these settings."""
-        return patroni_configuration.risks(self._dynamic, self._settings.parameters.values)
+        return patroni_configuration.risks(self._dynamic, self._settings.parameters.values, self._left_out)
 
     async def setup(self, cluster: Cluster) -> None:
         """Find the programs on all machines."""

@@ -4,19 +4,21 @@ Patroni's own settings are called `patroni.NAME` here. PostgreSQL's parameters k
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import yaml
 from msgspec.structs import replace
 
-from harness.api import ConfigLine, Mode, Risk, SettingError, SystemConfig, UsageError
-from nodes.systems.configuration import FAILOVERS, RESTARTS, Include, is_on
+from harness.api import ConfigLine, Configuration, Mode, Risk, SettingError, SystemConfig, UsageError
+from nodes.systems.configuration import FAILOVERS, RESTARTS, is_on
 from nodes.systems.postgresql import configuration
 from nodes.systems.postgresql.configuration import NAMES
 
 _OWN = "patroni."
+_PARTS = ("live", "bootstrap", "local")
 _MANUAL = "https://patroni.readthedocs.io/en/latest/replication_modes.html"
 _FAILOVERS = (*FAILOVERS, *RESTARTS, "primary-paused", "logs-diverge")
 
@@ -41,25 +43,43 @@ _TAKEN = (
 )
 
 
-def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
-    """Read `patroni.yml`, the output of `patronictl show-config`, or a `postgresql.conf`."""
-    if file.suffix == ".conf":
-        yield from configuration.DIALECT.parse(file, text)
-        return
+def read(files: Sequence[Path]) -> Configuration:
+    """Read `patroni.yml`, the output of `patronictl show-config`, and `.conf` files, in Patroni's own order.
+
+    The live configuration replaces `bootstrap.dcs`. A node's own parameters go over both.
+    """
+    ours = [file for file in files if file.suffix != ".conf"]
+    last = [file for file in files if file.name.endswith(".auto.conf")]
+    first = [file for file in files if file not in (*ours, *last)]
+    live, bootstrap, local = (replace(DIALECT, parse=partial(_parse, part)).read(ours) for part in _PARTS)
+    dynamic = live if live.taken or live.left_out else bootstrap
+    layers = (DIALECT.read(first), dynamic, local, DIALECT.read(last))
+    return Configuration(
+        files=tuple(map(str, files)),
+        taken=tuple(line for layer in layers for line in layer.taken),
+        left_out={name: origin for layer in layers for name, origin in layer.left_out.items()},
+        from_host=tuple(origin for layer in layers for origin in layer.from_host),
+    )
+
+
+def _parse(part: str, file: Path, text: str) -> Iterator[ConfigLine]:
+    """Yield one of the `_PARTS` of a YAML file."""
     try:
         top = _entries(yaml.compose(text, yaml.SafeLoader))
-        bootstrap, local = _entries(top.pop("bootstrap", None)), _entries(top.get("postgresql"))
+        bootstrap = _entries(top.pop("bootstrap", None))
         whole = bool(bootstrap or top.keys() & {"scope", "name", "restapi"})
         dynamic = _entries(bootstrap.pop("dcs", None)) if whole else top
-        shared = _entries(dynamic.get("postgresql"))
-        parameters = _entries(shared.pop("parameters", None)) | _entries(local.pop("parameters", None))
+        server = _entries((top if part == "local" else dynamic).get("postgresql"))
+        parameters = _entries(server.pop("parameters", None))
     except (yaml.YAMLError, RecursionError) as error:
         mark = getattr(error, "problem_mark", None)
         raise UsageError(f"{file}:{mark.line + 1 if mark else 1}: this is not valid YAML") from None
-    if not top and not dynamic:
-        raise UsageError(f"{file}: Patroni's file is a mapping of settings")
-    tables = {_OWN: dynamic, "": parameters, "postgresql.": shared | local, "bootstrap.": bootstrap}
-    for prefix, table in (tables | {"local.": top} if whole else tables).items():
+    if not whole and top.keys().isdisjoint((*_TAKEN, "postgresql")):
+        raise UsageError(f"{file}: Patroni's file is a mapping of settings, such as ttl or bootstrap")
+    if whole is (part == "live"):
+        return
+    own = {"bootstrap.": bootstrap, "local.": top} if part == "local" else {_OWN: dynamic}
+    for prefix, table in {**own, "": parameters, "postgresql.": server}.items():
         for name, node in table.items():
             if name != "postgresql" and node.tag != "tag:yaml.org,2002:null":
                 value = node.value if isinstance(node, yaml.ScalarNode) else "{}"
@@ -76,7 +96,6 @@ def _entries(node: yaml.Node | None) -> dict[str, yaml.Node]:
 
 DIALECT = replace(
     configuration.DIALECT,
-    parse=_parse,
     durable={**configuration.DIALECT.durable, **{_OWN + name: "" for name in _TAKEN}},
     texts={**configuration.DIALECT.texts, r"patroni\..*": "-?[0-9]{1,18}|on|off|yes|no|true|false|quorum"},
 )
@@ -107,7 +126,7 @@ def own_settings(
 
 def _typed(name: str, value: Any, origin: str) -> Any:
     if isinstance(_DEFAULTS.get(name), bool):
-        return value if value == "quorum" else is_on(value)
+        return "quorum" if str(value).lower() == "quorum" else is_on(value)
     if name in _TAKEN and not re.fullmatch(r"-?[0-9]+", str(value)):
         raise SettingError("patroni", f"{name} is a whole number ({origin})")
     return int(value) if name in _TAKEN else value
@@ -125,7 +144,7 @@ def for_postgresql(config: SystemConfig, *, chooses: bool) -> SystemConfig:
     return replace(config, configuration=replace(files, taken=tuple(taken)))
 
 
-def risks(own: Mapping[str, Any], values: Mapping[str, str]) -> Iterator[Risk]:
+def risks(own: Mapping[str, Any], values: Mapping[str, str], left_out: Collection[str]) -> Iterator[Risk]:
     """Yield the risks of Patroni's `own` settings, and of the `values` of PostgreSQL's parameters."""
     yield from configuration.commit_risks(values, _FAILOVERS)
     strict = {f"{_OWN}synchronous_mode_strict": True}
@@ -150,6 +169,12 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str]) -> Iterator[Risk]:
             source=f"{_MANUAL}#synchronous-mode",
         )
     yield from configuration.HAZARDS if own["synchronous_mode"] or values[NAMES] else ()
+    if (name := "postgresql.custom_conf") in left_out:
+        yield Risk(setting=name, effect="Acked did not read that file, unless you named it, too.")
+    if (name := f"{_OWN}pause") in left_out:
+        yield Risk(
+            setting=name, effect="A paused Patroni neither fails over nor fences. Acked ran without that."
+        )
     yield Risk(
         effect="Acked did not see the live configuration in Patroni's DCS, which replaces bootstrap.dcs. "
         "Save the output of `patronictl show-config` as a .yml file, and name it, too."

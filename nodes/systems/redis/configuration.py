@@ -24,11 +24,15 @@ def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
             continue
         origin = f"{file}:{number}"
         try:
-            name, *words = shlex.split(line)
+            name, *words = shlex.split(line) if re.search("[\"']", line) else line.split()
         except ValueError:
             raise UsageError(f"{origin}: a quote is not closed") from None
         if not words or not re.fullmatch(r"[A-Za-z][\w.-]{0,127}", name, re.ASCII):
             raise UsageError(f"{origin}: syntax error; expected a directive and its value")
+        if name.lower() == "sentinel":
+            raise UsageError(
+                f"{origin}: Acked does not read Sentinel's file; use --set settings.failover=sentinel"
+            )
         path = file.parent / words[0]
         if name.lower() != "include":
             yield ConfigLine(_canonical(name), " ".join(words), origin)
@@ -61,7 +65,7 @@ DIALECT = Dialect(
         "repl-diskless-load|propagation-error-behavior": WORD,
     },
     left_out=(
-        r".*\..*|supervised|protected-mode|syslog-.*|cluster-.*|enable-.*|oom-.*|.*cpulist|io-threads.*|sentinel"
+        r".*\..*|supervised|protected-mode|syslog-.*|cluster-.*|enable-.*|oom-.*|.*cpulist|io-threads.*"
         r"|replica-(priority|announce.*)|maxclients|databases|timeout|loadmodule|rename-command|rdma-.*"
         r"|proc-title-template|set-proc-title|locale-collate"
     ),
@@ -122,6 +126,12 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             remedy={"parameters.maxmemory-policy": "noeviction"},
             source="https://redis.io/docs/latest/develop/reference/eviction/",
         )
+    if not is_on(values["replica-read-only"]):
+        yield Risk(
+            setting="replica-read-only", effect="A replica acknowledges writes that it passes to nobody."
+        )
+    if is_on(values.get(name := "replica-ignore-disk-write-errors")):
+        yield Risk(setting=name, effect="A replica goes on although its disk lacks writes.")
     if waits:
         yield Risk(effect="A client may ignore the count that WAIT returns.", case="15a-redis-wait-ignored")
     if not sentinel:

@@ -70,6 +70,8 @@ def test_of_a_path_an_address_a_command_or_a_secret_only_the_name_is_kept(system
         ("postgresql", "include 'pipe'", "not a regular file"),
         ("patroni", "a: b\nc: 'hunter2", "my.yml:2: this is not valid YAML"),
         ("patroni", "hunter2", "is a mapping"),
+        ("patroni", "kind: postgresql\nspec: {patroni: hunter2}", "is a mapping"),
+        ("redis", "sentinel monitor hunter2 db 1 2", "my.conf:1: Acked does not read Sentinel's file"),
         ("redis", "hunter2", "my.conf:1: syntax error"),
         ("redis", "requirepass 'hunter2", "my.conf:1: a quote"),
         ("etcd", "", "etcd reads no configuration file"),
@@ -92,6 +94,44 @@ def test_includes_are_read_in_place_and_in_order():
         ("commit_delay", "2", "conf.d/2.conf:1"),
         ("fsync", "y", "my.conf:4"),
     ]
+
+
+def test_an_absolute_include_prefers_the_copy_beside_the_file_and_is_otherwise_named(tmp_path_factory):
+    host = tmp_path_factory.mktemp("etc") / "conf.d"
+    for folder, delay in ((host, 1), (Path("conf.d"), 2)):
+        folder.mkdir()
+        (folder / "a.conf").write_text(f"commit_delay = {delay}")
+        config = scenario("postgresql", f"include_dir '{host}'").config
+        assert [line.value for line in config.taken] == [str(delay)]
+        assert config.from_host == (("my.conf:1",) if folder is host else ())
+
+
+@pytest.mark.parametrize("files", ["[patroni.yml, live.yml]", "[live.yml, patroni.yml]"])
+def test_patronis_live_settings_replace_its_bootstrap_and_lose_to_a_nodes_own(files):
+    Path("patroni.yml").write_text(
+        "bootstrap: {dcs: {synchronous_mode: on}}\npostgresql: {parameters: {fsync: off}}"
+    )
+    Path("live.yml").write_text("ttl: 30\npostgresql: {parameters: {fsync: on}}")
+    made = scenario_file.parse(f"name: x\nsystem: patroni\nconfig: {files}", "s.yaml")
+    assert made.mode == "async"
+    assert "fsync" in [risk.setting for risk in assembly.system(made).risks()]
+
+
+@pytest.mark.parametrize(
+    ("system", "text", "setting"),
+    [
+        ("postgresql", "zero_damaged_pages = on", "zero_damaged_pages"),
+        ("patroni", "scope: a\npostgresql: {custom_conf: /x}", "postgresql.custom_conf"),
+        ("patroni", "ttl: 30\npause: true", "patroni.pause"),
+        ("redis", "requirepass a\\\nreplica-read-only no", "replica-read-only"),
+        ("mysql", "[mysqld]\nskip-log-bin", "skip_log_bin"),
+        ("mysql", "[mysqld]\nreplicate-do-db=1", "replicate_do_db"),
+        ("mysql", "[mysqld@prod]\nsync_binlog=0", "group.mysqld@prod"),
+        ("mariadb", "[mysqld]\nenforce_storage_engine=Aria", "enforce_storage_engine"),
+    ],
+)
+def test_a_risky_setting_that_no_run_triggers_is_named(system, text, setting):
+    assert setting in [risk.setting for risk in assembly.system(scenario(system, text)).risks()]
 
 
 def test_redis_keeps_repeated_directives_and_knows_the_old_names():

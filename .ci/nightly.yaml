@@ -9,5 +9,10 @@ matrix:
   - {scenarios: [textbook], machines: [local], share: 3}
   - {scenarios: [textbook], machines: [sim], seeds: {fixed: [1, 2, 3], new: 20}}
   - {drawn: all, machines: [local], seeds: {fixed: []}, share: 10}
-  - {failures: all, systems: [mirror], machines: [local], seeds: {fixed: [], new: 1}}
+  - failures: all
+    exclude: ["replica-lags.*"]
+    systems: [mirror]
+    modes: [async, semi_sync_memory, sync]
+    machines: [local]
+    seeds: {fixed: [], new: 1}
   - {drawn: all, systems: [mirror], machines: [local], seeds: {fixed: []}, share: 10}

@@ -4,8 +4,8 @@ import subprocess
 import time
 from collections.abc import Callable
 
-from nodes.mirror.node import Node
-from nodes.mirror.primary import Primary
+from nodes.mirror.node import MirrorNode
+from nodes.mirror.primary import MirrorPrimary
 
 RESTART_S = 0.5
 
@@ -13,7 +13,7 @@ CONFINED = ("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--ipc", "--kill-
 """The application is process 1 of its own namespace. Its processes end with it, and it ends with the mirror."""
 
 
-def keep_running(node: Node, primary: Primary, is_mounted: Callable[[], bool]) -> None:
+def keep_running(node: MirrorNode, primary: MirrorPrimary, is_mounted: Callable[[], bool]) -> None:
     """Start the application in the mount, and again whenever it exits. Kill it when the term is over.
 
     It never starts in the bare folder that an `umount` leaves. The mirror's own process must never enter the

@@ -25,7 +25,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Change(NamedTuple):
-    """One call. `Folder.apply` lists the arguments of each. Paths begin with a slash, which is the folder."""
+    """One call, with the arguments that `MirroredFolder.apply` lists. The path `/` is the folder itself."""
 
     call: str
     path: str
@@ -47,7 +47,7 @@ def block_hash(block: bytes) -> bytes:
     return hashlib.sha256(block).digest()[:HASH_BYTES]
 
 
-class Folder:
+class MirroredFolder:
     """All methods raise OSError. A failed flush first calls `on_failed_flush`."""
 
     def __init__(self, root: Path, on_failed_flush: Callable[[], None]) -> None:

@@ -19,7 +19,7 @@ import mfusepy
 
 from nodes.mirror.folder import Change
 from nodes.mirror.network import spawn
-from nodes.mirror.primary import Primary
+from nodes.mirror.primary import MirrorPrimary
 
 _DETACH = 2  # MNT_DETACH
 _NOREPLACE = 1  # RENAME_NOREPLACE, which the kernel has checked already
@@ -31,12 +31,12 @@ _STATUS = ("st_mode", "st_ino", "st_nlink", "st_uid", "st_gid", "st_size", "st_b
 _SPACE = ("f_bsize", "f_frsize", "f_blocks", "f_bfree", "f_bavail", "f_files", "f_ffree", "f_namemax")
 
 
-class Calls:
+class FileCalls:
     """The operations that mfusepy calls. A removed file has no `path`. Each raises OSError."""
 
     use_ns = True
 
-    def __init__(self, primary: Primary) -> None:
+    def __init__(self, primary: MirrorPrimary) -> None:
         self.ready = threading.Event()
         self.files: set[int] = set()
         self._primary = primary
@@ -183,9 +183,9 @@ def unmount(point: Path) -> None:
 
 
 @contextlib.contextmanager
-def mounted(primary: Primary, point: Path) -> Iterator[None]:
+def mounted(primary: MirrorPrimary, point: Path) -> Iterator[None]:
     """Mount the primary's folder for all users, with the kernel's checks of permissions. Raises OSError."""
-    calls, ended = Calls(primary), threading.Event()
+    calls, ended = FileCalls(primary), threading.Event()
 
     def run() -> None:
         options: dict[str, int] = dict.fromkeys(

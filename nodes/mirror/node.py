@@ -6,12 +6,12 @@ import time
 from collections.abc import Callable
 
 from nodes.mirror import state_file
-from nodes.mirror.folder import Folder
+from nodes.mirror.folder import MirroredFolder
 from nodes.mirror.network import Message
 from nodes.mirror.settings import Settings
-from nodes.mirror.side import Copy, Saved, Side
+from nodes.mirror.side import CopyState, Saved, Side
 from nodes.mirror.state_file import StateFile
-from nodes.mirror.witness import Record
+from nodes.mirror.witness import WitnessRecord
 
 
 def greeting(settings: Settings) -> Message:
@@ -19,17 +19,17 @@ def greeting(settings: Settings) -> Message:
     return {"secret": settings.secret, "rules": list(settings.rules)}
 
 
-def record_of(fields: list[object] | None) -> Record | None:
+def record_of(fields: list[object] | None) -> WitnessRecord | None:
     """Return a record that came as JSON. Raises TypeError."""
     match fields:
         case None:
             return None
         case [int(version), int(generation), str(primary), bool(in_sync)]:
-            return Record(version, generation, primary, in_sync)
+            return WitnessRecord(version, generation, primary, in_sync)
     raise TypeError(f"not a record: {fields!r}")
 
 
-class Log:
+class LineLog:
     """Prints lines to the standard error. A line that repeats the last one on its subject is left out."""
 
     def __init__(self) -> None:
@@ -42,7 +42,7 @@ class Log:
             sys.stderr.write(f"{time.strftime('%F %T')} {line}\n")
 
 
-class Node:
+class MirrorNode:
     """One side. `lock` guards `side` and its term, and `changed` wakes those who wait for a role or a save.
 
     A term or a stream holds `role` while it uses the files. `position` is how far the files have come in the
@@ -51,7 +51,7 @@ class Node:
 
     def __init__(self, settings: Settings, name: str) -> None:
         self.settings = settings
-        self.log = Log()
+        self.log = LineLog()
         self.lock = threading.RLock()
         self.changed = threading.Condition(self.lock)
         self.role = threading.Lock()
@@ -63,7 +63,7 @@ class Node:
             self._file.write([*Saved(), self._boot])
             files.mkdir()
         self.side = Side(name, settings.rules, self._load(), time.monotonic())
-        self.folder = Folder(files, self._flush_failed)
+        self.folder = MirroredFolder(files, self._flush_failed)
 
     def await_saved(self, lasts: Callable[[], bool]) -> None:
         """Wait, with the lock, until the side's state is on its disk. Raises OSError if the role ends first."""
@@ -96,9 +96,9 @@ class Node:
             if (fields := self._file.read()) is None:
                 return Saved()
             copy, acted, volatile, boot = fields
-            saved = Saved(Copy(copy), record_of(acted), volatile)
+            saved = Saved(CopyState(copy), record_of(acted), volatile)
         except (TypeError, ValueError):
-            return Saved(Copy.INCONSISTENT)
+            return Saved(CopyState.INCONSISTENT)
         return saved if boot == self._boot else saved.after_power_cut()
 
     def _flush_failed(self) -> None:

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator
 
 from nodes.mirror.folder import Change, Entry
 from nodes.mirror.network import BROKEN, Connection, Message, frame, spawn
-from nodes.mirror.node import Node, greeting
+from nodes.mirror.node import MirrorNode, greeting
 from nodes.mirror.repairs import Repairs
-from nodes.mirror.term import Mode, Term
+from nodes.mirror.term import MirrorMode, PrimaryTerm
 
 QUEUE_BYTES = 8 << 20
 """The application waits while this much is unsent."""
@@ -32,10 +32,10 @@ class _Link:
         self.repairs: Repairs | None = None
 
 
-class Primary:
+class MirrorPrimary:
     """One term. Once it is over, every call of the application fails with EIO."""
 
-    def __init__(self, node: Node, term: Term) -> None:
+    def __init__(self, node: MirrorNode, term: PrimaryTerm) -> None:
         self.folder = node.folder
         self._node, self._term, self._rules = node, term, node.settings.rules
         self._order = threading.Lock()
@@ -211,7 +211,7 @@ class Primary:
 
     def _await_room(self) -> None:
         """Wait while the queue is full. A primary that can do without its peer drops one that takes nothing."""
-        needs_peer = self._rules.mode is not Mode.ASYNC and self._rules.alone_after_s is None
+        needs_peer = self._rules.mode is not MirrorMode.ASYNC and self._rules.alone_after_s is None
         limit_s = None if needs_peer else self._rules.takeover_s
         if (link := self._link) and not self._drained.wait_for(
             lambda: len(link.queue) < QUEUE_BYTES, limit_s

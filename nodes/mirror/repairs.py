@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
 
-from nodes.mirror.folder import BLOCK, HASH_BYTES, Change, Entry, Folder, block_hash
+from nodes.mirror.folder import BLOCK, HASH_BYTES, Change, Entry, MirroredFolder, block_hash
 
 _STEP = 16
 """The number of blocks for which the application waits at a time."""
@@ -30,7 +30,9 @@ class _Pending:
 class Repairs:
     """One comparison with a peer that has these `entries`, and these `hashes` of each file's blocks."""
 
-    def __init__(self, folder: Folder, entries: Mapping[str, Entry], hashes: Mapping[str, bytes]) -> None:
+    def __init__(
+        self, folder: MirroredFolder, entries: Mapping[str, Entry], hashes: Mapping[str, bytes]
+    ) -> None:
         self._folder = folder
         ours = folder.entries()
         self.first = list(_structure(ours, entries))

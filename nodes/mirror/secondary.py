@@ -13,9 +13,9 @@ from typing import NoReturn
 
 from nodes.mirror.folder import Change, block_hash
 from nodes.mirror.network import Connection, Message, frame, spawn
-from nodes.mirror.node import Node
+from nodes.mirror.node import MirrorNode
 from nodes.mirror.side import Stream
-from nodes.mirror.term import Mode
+from nodes.mirror.term import MirrorMode
 
 _HASHES = 1 << 16
 """The most hashes in one message."""
@@ -24,7 +24,7 @@ _HASHES = 1 << 16
 class Secondary:
     """Follows one stream. The caller holds the node's `role`."""
 
-    def __init__(self, node: Node, stream: Stream, connection: Connection) -> None:
+    def __init__(self, node: MirrorNode, stream: Stream, connection: Connection) -> None:
         self._node, self._stream, self._connection = node, stream, connection
         self._position = self._confirmed = -1
         self._repairing = False
@@ -83,10 +83,10 @@ class Secondary:
                 call, path, arguments = message["change"]
                 node.folder.apply(Change(call, path, arguments, data))
             case "flush" if self._stream.marked:
-                if node.settings.rules.mode is Mode.SEMI_SYNC_MEMORY:
+                if node.settings.rules.mode is MirrorMode.SEMI_SYNC_MEMORY:
                     self._confirm()
                 node.folder.flush_path(message["path"], data_only=message["data_only"])
-                if node.settings.rules.mode is Mode.SYNC:
+                if node.settings.rules.mode is MirrorMode.SYNC:
                     self._confirm()
             case "repaired":
                 self._confirm()

@@ -10,14 +10,14 @@ from collections.abc import Callable
 
 from nodes.mirror import application, network
 from nodes.mirror.network import BROKEN, Connection, Message, frame, spawn
-from nodes.mirror.node import Log, Node, greeting, record_of
-from nodes.mirror.primary import Primary
+from nodes.mirror.node import LineLog, MirrorNode, greeting, record_of
+from nodes.mirror.primary import MirrorPrimary
 from nodes.mirror.secondary import Secondary
 from nodes.mirror.settings import Settings
-from nodes.mirror.side import Copy
+from nodes.mirror.side import CopyState
 from nodes.mirror.state_file import StateFile
-from nodes.mirror.term import Term
-from nodes.mirror.witness import Record, Reply, Request, Witness
+from nodes.mirror.term import PrimaryTerm
+from nodes.mirror.witness import Witness, WitnessRecord, WitnessReply, WitnessRequest
 
 FORCE_S = 5.0
 """How long a forced side tries to reach the witness."""
@@ -28,8 +28,8 @@ class WitnessServer:
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._file = settings, StateFile(settings.data)
-        self._lock, self._log = threading.Lock(), Log()
-        self._saved: Record | None = None
+        self._lock, self._log = threading.Lock(), LineLog()
+        self._saved: WitnessRecord | None = None
         try:
             record = record_of(self._file.read())
         except (TypeError, ValueError):
@@ -51,7 +51,7 @@ class WitnessServer:
             return {"refused": "this is the witness, which listens only to the two sides"}
         records = {name: record_of(message[name]) for name in ("acted", "expected", "proposal")}
         leads, nonce, force = message["leads"], message["nonce"], message["force"]
-        request = Request(side=connection.source, leads=leads, nonce=nonce, force=force, **records)
+        request = WitnessRequest(side=connection.source, leads=leads, nonce=nonce, force=force, **records)
         with self._lock:
             reply = self._witness.answer(request, time.monotonic())
             if reply.record != self._saved:
@@ -65,7 +65,7 @@ class SideServer:
     """Leads whenever the side has a term, and follows a stream whenever the side accepts one."""
 
     def __init__(self, settings: Settings, name: str) -> None:
-        self._node = node = Node(settings, name)
+        self._node = node = MirrorNode(settings, name)
         self._settings, self._side = settings, node.side
         self._followed: Connection | None = None
 
@@ -84,14 +84,14 @@ class SideServer:
             with node.lock:
                 term = node.changed.wait_for(lambda: self._side.term(time.monotonic()))
             assert term is not None, "the wait has no time-out"
-            with node.role, contextlib.closing(Primary(node, term)) as primary:
+            with node.role, contextlib.closing(MirrorPrimary(node, term)) as primary:
                 if self._prepare(term, primary):
                     spawn(primary.keep_streaming)
                     spawn(primary.keep_renewing)
                     with mount.mounted(primary, point):
                         application.keep_running(node, primary, lambda: mount.is_mounted(point))
 
-    def _prepare(self, term: Term, primary: Primary) -> bool:
+    def _prepare(self, term: PrimaryTerm, primary: MirrorPrimary) -> bool:
         """Flush what the application will read. Return whether this side is still the primary."""
         node = self._node
         try:
@@ -125,7 +125,7 @@ class SideServer:
         with node.lock:
             request = self._side.request(asked_s)
         answer = witness.ask({"op": "request", **request._asdict(), **greeting(self._settings)})
-        reply = Reply(record_of(answer["record"]), answer["nonce"])
+        reply = WitnessReply(record_of(answer["record"]), answer["nonce"])
         with node.lock:
             self._side.hear(request, reply, asked_s=asked_s, now_s=time.monotonic())
             node.changed.notify_all()
@@ -169,14 +169,14 @@ class SideServer:
         node, side = self._node, self._side
         with node.lock:
             if not side.force(time.monotonic()):
-                return {"refused": f"its copy is {Copy.INCONSISTENT}"}
+                return {"refused": f"its copy is {CopyState.INCONSISTENT}"}
             node.changed.wait_for(lambda: not side.forced, FORCE_S)
             side.forced = False
             if side.term(time.monotonic()) is None:
                 raise TimeoutError  # the witness may still record it, so this is no refusal
         return self._status()
 
-    def _follow(self, record: Record | None, connection: Connection) -> Message:
+    def _follow(self, record: WitnessRecord | None, connection: Connection) -> Message:
         node, side = self._node, self._side
         with node.lock:
             if record is None or (stream := side.accept(record, time.monotonic())) is None:

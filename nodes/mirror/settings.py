@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nodes.mirror.term import Mode, Rules
+from nodes.mirror.term import MirrorMode, Rules
 
 PORT = 740
 """Only root can listen there, so no other user can pose as a mirror that is down."""
@@ -59,7 +59,7 @@ _FIELDS: dict[str, tuple[str, Callable[[Any], bool]]] = {
         f"a text of at least {SHORTEST_SECRET} characters",
         lambda value: isinstance(value, str) and len(value) >= SHORTEST_SECRET,
     ),
-    "mode": (f"one of {', '.join(Mode)}", lambda value: value in tuple(Mode)),
+    "mode": (f"one of {', '.join(MirrorMode)}", lambda value: value in tuple(MirrorMode)),
     "lease_ms": _between(100, 600_000),
     "alone_after_ms": _between(0, 600_000),
     "data": ("an absolute path", _is_path),
@@ -97,7 +97,9 @@ def read(path: Path) -> Settings:
         witness=given["witness"],
         port=given["port"],
         secret=given["secret"],
-        rules=Rules(Mode(given["mode"]), given["lease_ms"] / 1000, given["alone_after_ms"] / 1000 or None),
+        rules=Rules(
+            MirrorMode(given["mode"]), given["lease_ms"] / 1000, given["alone_after_ms"] / 1000 or None
+        ),
         data=data,
         mount=mount,
         application=tuple(given["application"]),

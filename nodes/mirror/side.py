@@ -11,11 +11,11 @@ import enum
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from nodes.mirror.term import Mode, Rules, Term
-from nodes.mirror.witness import Record, Reply, Request
+from nodes.mirror.term import MirrorMode, PrimaryTerm, Rules
+from nodes.mirror.witness import WitnessRecord, WitnessReply, WitnessRequest
 
 
-class Copy(enum.StrEnum):
+class CopyState(enum.StrEnum):
     """What the files of a side are worth."""
 
     WHOLE = "whole"
@@ -31,13 +31,13 @@ class Copy(enum.StrEnum):
 class Saved(NamedTuple):
     """A side's state on its disk. A `volatile` side confirms from memory, so a power cut makes it stale."""
 
-    copy: Copy = Copy.BLANK
-    acted: Record | None = None
+    copy: CopyState = CopyState.BLANK
+    acted: WitnessRecord | None = None
     volatile: bool = False
 
     def after_power_cut(self) -> "Saved":
         """Return what this state means once the page cache is lost."""
-        return self._replace(copy=Copy.STALE) if self.volatile and self.copy is Copy.WHOLE else self
+        return self._replace(copy=CopyState.STALE) if self.volatile and self.copy is CopyState.WHOLE else self
 
 
 class State(enum.StrEnum):
@@ -70,33 +70,33 @@ class Side:
         """The number of streams that this side has accepted since the last marker."""
         self.forced = False
         self._rules = rules
-        self._term: Term | None = None
-        self._reply = Reply(None, "")
+        self._term: PrimaryTerm | None = None
+        self._reply = WitnessReply(None, "")
         self._promised_s = now_s + rules.takeover_s  # an earlier process may just have renewed a lease
-        self._alone: Record | None = None
+        self._alone: WitnessRecord | None = None
         """The record that lets this primary go on alone, until it is saved."""
 
-    def term(self, now_s: float) -> Term | None:
+    def term(self, now_s: float) -> PrimaryTerm | None:
         """Return the current term, if this side leads."""
         return self._term if self._term and self._term.lasts(now_s) else None
 
-    def request(self, now_s: float) -> Request:
+    def request(self, now_s: float) -> WitnessRequest:
         """Return the next request for the witness. Only the reply to the latest request may reach `hear`."""
         known, term = self._reply.record, self.term(now_s)
         proposal = None
         if term is None and self._may_lead(known, now_s):
-            last = known or self.wanted.acted or Record(0, 0, self.name, False)
+            last = known or self.wanted.acted or WitnessRecord(0, 0, self.name, False)
             in_sync = last.in_sync and not self.forced
-            proposal = Record(last.version + 1, last.generation + 1, self.name, in_sync)
+            proposal = WitnessRecord(last.version + 1, last.generation + 1, self.name, in_sync)
         elif term and known and self._alone is None:
             if term.wants_to_be_alone(now_s):
                 proposal = known._replace(version=known.version + 1, in_sync=False)
             elif term.in_sync and not known.in_sync:
                 proposal = known._replace(version=known.version + 1, in_sync=True)
         acted, nonce = self.wanted.acted, self._reply.nonce
-        return Request(self.name, term is not None, acted, nonce, known, proposal, self.forced)
+        return WitnessRequest(self.name, term is not None, acted, nonce, known, proposal, self.forced)
 
-    def hear(self, request: Request, reply: Reply, *, asked_s: float, now_s: float) -> None:
+    def hear(self, request: WitnessRequest, reply: WitnessReply, *, asked_s: float, now_s: float) -> None:
         """Take the witness's reply to a request that was sent at `asked_s`."""
         self._reply = reply
         if (record := reply.record) is None:
@@ -113,12 +113,12 @@ class Side:
                 self.wanted = self.wanted._replace(acted=record)
                 self._alone = None if record.in_sync else record
         elif granted and not request.leads and self._may_lead(request.expected, now_s):
-            self._term = Term(self._rules, record.generation, asked_s=asked_s)
+            self._term = PrimaryTerm(self._rules, record.generation, asked_s=asked_s)
             self.wanted, self.forced, self._alone = self.wanted._replace(acted=record), False, None
 
     def force(self, now_s: float) -> bool:
         """Lead on an operator's word, even as a stale or blank side. Return False for an inconsistent one."""
-        if self.wanted.copy is Copy.INCONSISTENT:
+        if self.wanted.copy is CopyState.INCONSISTENT:
             return False
         self.forced, self.stream = self.term(now_s) is None, None
         return True
@@ -130,18 +130,18 @@ class Side:
             self._term.go_alone()
             self._alone = None
 
-    def flushed_for(self, term: Term, now_s: float) -> None:
+    def flushed_for(self, term: PrimaryTerm, now_s: float) -> None:
         """Note that a new primary has flushed all its files. It may serve once that is saved."""
         if term.lasts(now_s):
-            self.wanted = self.wanted._replace(copy=Copy.WHOLE, volatile=False)
+            self.wanted = self.wanted._replace(copy=CopyState.WHOLE, volatile=False)
 
     def flush_failed(self) -> None:
         """Give up every role. The page cache may now show what the disk lacks."""
-        self.wanted, self.stream, self.forced = self.wanted._replace(copy=Copy.INCONSISTENT), None, False
+        self.wanted, self.stream, self.forced = self.wanted._replace(copy=CopyState.INCONSISTENT), None, False
         if self._term:
             self._term.end()
 
-    def accept(self, record: Record, now_s: float) -> Stream | None:
+    def accept(self, record: WitnessRecord, now_s: float) -> Stream | None:
         """Begin to follow the primary of a record, unless this side knows better."""
         known = self._reply.record or self.wanted.acted
         if self.term(now_s) or self.forced or (known and record.generation < known.generation):
@@ -159,19 +159,19 @@ class Side:
 
     def begin_repairs(self) -> None:
         """Give up the copy. No file may change until that is saved."""
-        self.wanted = self.wanted._replace(copy=Copy.INCONSISTENT)
+        self.wanted = self.wanted._replace(copy=CopyState.INCONSISTENT)
 
     def end_repairs(self) -> None:
         """Note that all files are flushed, up to the marker. It may be confirmed once that is saved."""
         assert self.stream is not None, "the marker came in a stream"
         self.stream.marked, self.attempts = True, 0
         self.wanted = self.wanted._replace(
-            copy=Copy.WHOLE, volatile=self._rules.mode is Mode.SEMI_SYNC_MEMORY
+            copy=CopyState.WHOLE, volatile=self._rules.mode is MirrorMode.SEMI_SYNC_MEMORY
         )
 
-    def flaw(self, record: Record | None) -> str | None:
+    def flaw(self, record: WitnessRecord | None) -> str | None:
         """Return why this side may lack an acknowledged flush, according to a record, or None."""
-        if self.wanted.copy is not Copy.WHOLE:
+        if self.wanted.copy is not CopyState.WHOLE:
             return f"its copy is {self.wanted.copy}"
         if record is None:
             return "it has no record from the witness"
@@ -188,7 +188,7 @@ class Side:
             return State.SECONDARY if self.stream.marked else State.RESYNCHRONISING, flaw
         return State.WAITING, flaw
 
-    def _may_lead(self, record: Record | None, now_s: float) -> bool:
+    def _may_lead(self, record: WitnessRecord | None, now_s: float) -> bool:
         if self.forced:
             return True
         if record is None or self.stream or self.flaw(record):

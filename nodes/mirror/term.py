@@ -9,7 +9,7 @@ import math
 from typing import NamedTuple
 
 
-class Mode(enum.StrEnum):
+class MirrorMode(enum.StrEnum):
     """Where a change must be, beside the primary's own disk, when its flush returns."""
 
     SYNC = "sync"
@@ -26,7 +26,7 @@ class Rules(NamedTuple):
     A primary goes on alone once a flush has waited for `alone_after_s`. None means never.
     """
 
-    mode: Mode = Mode.SYNC
+    mode: MirrorMode = MirrorMode.SYNC
     lease_s: float = 0.8
     alone_after_s: float | None = None
 
@@ -41,7 +41,7 @@ class Rules(NamedTuple):
         return 1.5 * self.lease_s
 
 
-class Term:
+class PrimaryTerm:
     """One generation of a primary. It ends for good when its lease runs out."""
 
     def __init__(self, rules: Rules, generation: int, *, asked_s: float) -> None:
@@ -89,7 +89,7 @@ class Term:
 
         In `async`, a new primary must first record that its peer may hold another history, or repair that peer.
         """
-        limit_s = 0.0 if self._rules.mode is Mode.ASYNC else self._rules.alone_after_s
+        limit_s = 0.0 if self._rules.mode is MirrorMode.ASYNC else self._rules.alone_after_s
         if self.alone or limit_s is None:
             return False
         if self._marker is not None and not self.in_sync:  # a short limit would void every marker
@@ -101,7 +101,7 @@ class Term:
         self.alone, self._marker = True, None
         if self._goal is not None:
             self._goal = max(self._goal, *self._waiting, 0)
-        if self._rules.mode is Mode.ASYNC:
+        if self._rules.mode is MirrorMode.ASYNC:
             self._copied = math.inf
 
     def repaired(self, position: int) -> None:
@@ -123,7 +123,7 @@ class Term:
         """Note that the peer has all changes up to a position, as the mode demands."""
         self._confirmed = max(self._confirmed, position)
         if self.in_sync:
-            self._copied = math.inf if self._rules.mode is Mode.ASYNC else self._confirmed
+            self._copied = math.inf if self._rules.mode is MirrorMode.ASYNC else self._confirmed
 
     @property
     def in_sync(self) -> bool:

@@ -7,7 +7,7 @@ over or goes on alone, so only one of the two can happen.
 from typing import NamedTuple
 
 
-class Record(NamedTuple):
+class WitnessRecord(NamedTuple):
     """`version` counts all changes. `generation` counts the starts of a primary.
 
     With `in_sync`, the primary has not gone on alone since the other side was last resynchronised.
@@ -19,7 +19,7 @@ class Record(NamedTuple):
     in_sync: bool
 
 
-class Request(NamedTuple):
+class WitnessRequest(NamedTuple):
     """What a side sends with each heartbeat. If it `leads`, the request renews its lease.
 
     `proposal` replaces the record if that is still `expected`. With `force`, the witness does not wait for the
@@ -28,17 +28,17 @@ class Request(NamedTuple):
 
     side: str
     leads: bool
-    acted: Record | None
+    acted: WitnessRecord | None
     nonce: str
-    expected: Record | None
-    proposal: Record | None
+    expected: WitnessRecord | None
+    proposal: WitnessRecord | None
     force: bool
 
 
-class Reply(NamedTuple):
+class WitnessReply(NamedTuple):
     """The record after a request. It is None before the first start, and after the witness lost its disk."""
 
-    record: Record | None
+    record: WitnessRecord | None
     nonce: str
 
 
@@ -48,14 +48,14 @@ class Witness:
     A side may take over once the primary has been silent for `takeover_s`.
     """
 
-    def __init__(self, record: Record | None, *, nonce: str, takeover_s: float, now_s: float) -> None:
+    def __init__(self, record: WitnessRecord | None, *, nonce: str, takeover_s: float, now_s: float) -> None:
         self.record = record
         self._nonce = nonce
         self._takeover_s = takeover_s
         self._renewed_s = now_s  # an earlier process may just have renewed a lease
-        self._acted: dict[str, Record] = {}
+        self._acted: dict[str, WitnessRecord] = {}
 
-    def answer(self, request: Request, now_s: float) -> Reply:
+    def answer(self, request: WitnessRequest, now_s: float) -> WitnessReply:
         """Carry out a request, however late it comes."""
         if request.nonce == self._nonce:
             if self.record is None:
@@ -64,14 +64,14 @@ class Witness:
                 self.record = request.proposal
         if self.record and self.record.primary == request.side and (request.leads or request.proposal):
             self._renewed_s = now_s
-        return Reply(self.record, self._nonce)
+        return WitnessReply(self.record, self._nonce)
 
-    def _is_due(self, request: Request, now_s: float) -> bool:
+    def _is_due(self, request: WitnessRequest, now_s: float) -> bool:
         if request.force or self.record is None:
             return request.force
         return self.record.primary == request.side or now_s >= self._renewed_s + self._takeover_s
 
-    def _restore(self, request: Request) -> None:
+    def _restore(self, request: WitnessRequest) -> None:
         """Recover a lost record from both sides. One side alone may have missed what the other did."""
         if request.acted is not None:
             self._acted[request.side] = request.acted

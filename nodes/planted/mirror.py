@@ -15,8 +15,8 @@ _BUGS = (
         edits=(
             Edit(
                 "secondary.py",
-                "if node.settings.rules.mode is Mode.SEMI_SYNC_MEMORY:",
-                "if node.settings.rules.mode is not Mode.ASYNC:",
+                "if node.settings.rules.mode is MirrorMode.SEMI_SYNC_MEMORY:",
+                "if node.settings.rules.mode is not MirrorMode.ASYNC:",
             ),
         ),
         where=Where(modes=(Mode.SYNC,)),
@@ -45,8 +45,8 @@ _BUGS = (
         edits=(
             Edit(
                 "side.py",
-                "if self.wanted.copy is not Copy.WHOLE:",
-                "if self.wanted.copy not in (Copy.WHOLE, Copy.INCONSISTENT):",
+                "if self.wanted.copy is not CopyState.WHOLE:",
+                "if self.wanted.copy not in (CopyState.WHOLE, CopyState.INCONSISTENT):",
             ),
         ),
         where=Where(modes=(Mode.SEMI_SYNC_MEMORY,)),

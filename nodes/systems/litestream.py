@@ -29,7 +29,7 @@ from nodes.systems.servers import ServerOptions, output_of, require_mode, server
 _SCHEMA = "PRAGMA journal_mode = WAL; CREATE TABLE elements (list BLOB, element INTEGER);"
 
 
-class SqliteClient:
+class SqliteProgramClient:
     """Runs the program `sqlite3` on the node for each operation. Every error leaves the outcome unknown."""
 
     def __init__(self, machine: Machine) -> None:
@@ -112,16 +112,16 @@ class LitestreamSystem:
         """Return the number of rows."""
         if self._process is None or self._process.returncode is not None:
             raise NodeError(f"{node}: litestream does not run")
-        (rows,) = await SqliteClient(self._machine).execute("SELECT count(*) FROM elements;")
+        (rows,) = await SqliteProgramClient(self._machine).execute("SELECT count(*) FROM elements;")
         return NodeStatus(role=Role.PRIMARY, applied=rows)
 
     async def version(self, node: str) -> str:
         """Ask Litestream for its version."""
         return (await output_of(self._machine, self._program, "version")).decode().strip()
 
-    def client(self, *, process: int, node: str | None = None) -> SqliteClient:
+    def client(self, *, process: int, node: str | None = None) -> SqliteProgramClient:
         """Return a client of the only node."""
-        return SqliteClient(self._machine)
+        return SqliteProgramClient(self._machine)
 
     async def disconnect(self) -> None:
         """Stop Litestream."""

@@ -13,7 +13,7 @@ NAMED = {
     "harness/verify/failures.py": "a failure is a story of several faults, as a textbook case is",
     "harness/verify/comparison.py": "the cells of the comparison are scenarios, as the textbook cases are",
     "nodes/systems/mysql/system.py": "a system's own failures are stories of several faults, too",
-    "nodes/planted/catalogue": "a planted bug says which faults bring it to light",
+    "nodes/planted/": "a planted bug says which faults bring it to light",
 }
 """Where faults are named, and why."""
 
@@ -27,6 +27,7 @@ OTHER_WORDS = {
     "harness/report/timeline/nemesis.py": "an operation of a Jepsen nemesis",
     "nodes/reference/commands.py": "a command of the store",
     "nodes/reference/requests.py": "a request to the store",
+    "nodes/systems/postgresql/patroni_configuration.py": "a setting of Patroni",
     "nodes/systems/reference.py": "a request to the store",
 }
 """Where the same word is the name of something else."""

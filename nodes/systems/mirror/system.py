@@ -32,8 +32,8 @@ from harness.api import (
 from nodes.loading import OWN_CODE
 from nodes.mirror import settings, term
 from nodes.mirror.application import CONFINED
-from nodes.mirror.side import Copy, State
-from nodes.mirror.witness import Record
+from nodes.mirror.side import CopyState, State
+from nodes.mirror.witness import WitnessRecord
 from nodes.planted import mirror as planted
 from nodes.planted import variant
 from nodes.reference.client import UnknownError
@@ -161,7 +161,7 @@ class MirrorSystem:
         state, position = answer["state"], answer.get("position")
         return NodeStatus(
             role=_ROLES[state],
-            epoch=Record(*answer["record"]).generation if answer["record"] else 0,
+            epoch=WitnessRecord(*answer["record"]).generation if answer["record"] else 0,
             applied=position,
             degraded=state == State.ALONE and self._mode is not Mode.ASYNC,
             counts=answer["current"],
@@ -174,7 +174,7 @@ class MirrorSystem:
         if not force or node == self._witness:
             raise OperationFailed("a side takes over by itself if it may, and otherwise only by force")
         machine = self._machines[node]
-        if (await self._ask(node))["copy"] == Copy.BLANK:
+        if (await self._ask(node))["copy"] == CopyState.BLANK:
             await self._application.initialise(machine, _files(machine))
         if reason := (await self._ask(node, "force", FORCE_S)).get("refused"):
             raise OperationFailed(f"{node} refuses: {reason}")
@@ -184,9 +184,13 @@ class MirrorSystem:
         ranks = []
         for node in (one, other):
             answer = await self._ask(node)
-            if answer["copy"] == Copy.INCONSISTENT:
+            if answer["copy"] == CopyState.INCONSISTENT:
                 return None
-            record = Record(*answer["record"]) if answer["record"] and answer["copy"] != Copy.BLANK else None
+            record = (
+                WitnessRecord(*answer["record"])
+                if answer["record"] and answer["copy"] != CopyState.BLANK
+                else None
+            )
             ranks.append(
                 (record.generation, record.primary == self._machines[node].address) if record else (0, False)
             )
@@ -274,8 +278,8 @@ def _source_of(module: str) -> bytes:
 
 
 def _check(options: _Options, config: SystemConfig) -> None:
-    if config.mode.value not in tuple(term.Mode):
-        raise SettingError("mode", f"the mirror has no mode {config.mode}", tuple(term.Mode))
+    if config.mode.value not in tuple(term.MirrorMode):
+        raise SettingError("mode", f"the mirror has no mode {config.mode}", tuple(term.MirrorMode))
     if len(config.nodes) != 3:
         raise SettingError("nodes", "the mirror has three nodes: two sides and a witness", ("3",))
     if config.mode is Mode.ASYNC and options.alone_after_ms:

@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import json
 import secrets
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Literal
 
 from msgspec.structs import replace
@@ -145,7 +145,8 @@ class PatroniSystem:
         await node.account.write("patroni.yml", json.dumps(self._configuration(node)))
         # A member of etcd that has lost its votes must stay away. Patroni uses the other members.
         if not self._watchers or await node.account.has("etcd"):
-            await node.account.start("etcd", *self._etcd_command(machine))
+            machines = (each.machine for each in self._nodes.values())
+            await node.account.start("etcd", *_etcd_command(machine, machines, self.ports, v2=self._etcd_v2))
         await node.account.start("patroni", "patroni", "patroni.yml")
 
     async def form(self) -> None:
@@ -227,22 +228,6 @@ class PatroniSystem:
     def _endpoint(self, machine: Machine, port: str) -> str:
         return endpoint(machine, self.ports[port])
 
-    def _etcd_command(self, machine: Machine) -> list[str]:
-        members = (
-            f"{name}=http://{self._endpoint(node.machine, 'etcd_peer')}" for name, node in self._nodes.items()
-        )
-        peers, clients = (
-            f"http://{self._endpoint(machine, 'etcd_peer')}",
-            f"http://{self._endpoint(machine, 'etcd_client')}",
-        )
-        return [
-            *("etcd", f"--name={machine.name}", "--data-dir=etcd", f"--initial-cluster={','.join(members)}"),
-            *(f"--listen-peer-urls={peers}", f"--initial-advertise-peer-urls={peers}"),
-            *(f"--listen-client-urls={clients}", f"--advertise-client-urls={clients}"),
-            *("--pre-vote", "--logger=zap", "--log-level=error"),
-            *(["--enable-v2"] if self._etcd_v2 else []),
-        ]
-
     def _configuration(self, node: PostgresNode) -> dict[str, Any]:
         login = {"username": "postgres", "password": self._password}
         api, server = self._endpoint(node.machine, "api"), self._endpoint(node.machine, "server")
@@ -272,3 +257,17 @@ class PatroniSystem:
                 "basebackup": [{"checkpoint": "fast"}],
             },
         }
+
+
+def _etcd_command(
+    machine: Machine, machines: Iterable[Machine], ports: Mapping[str, int], *, v2: bool
+) -> list[str]:
+    members = (f"{each.name}=http://{endpoint(each, ports['etcd_peer'])}" for each in machines)
+    peers, clients = (f"http://{endpoint(machine, ports[name])}" for name in ("etcd_peer", "etcd_client"))
+    return [
+        *("etcd", f"--name={machine.name}", "--data-dir=etcd", f"--initial-cluster={','.join(members)}"),
+        *(f"--listen-peer-urls={peers}", f"--initial-advertise-peer-urls={peers}"),
+        *(f"--listen-client-urls={clients}", f"--advertise-client-urls={clients}"),
+        *("--pre-vote", "--logger=zap", "--log-level=error"),
+        *(["--enable-v2"] if v2 else []),
+    ]

@@ -26,7 +26,7 @@ _APPEND = "INSERT INTO elements SELECT :key, count(*), :element FROM elements WH
 _READ = "SELECT element FROM elements WHERE list = ? ORDER BY place"
 
 
-class Lists:
+class StoredLists:
     """One connection to the database, which requests use in turn."""
 
     def __init__(self, journal: str, synchronous: str) -> None:
@@ -74,5 +74,5 @@ if __name__ == "__main__":
         sys.stdout.write("\n".join(damage()))
     else:
         address, port, *pragmas = sys.argv[2:]
-        answer = Lists(*pragmas).answer
+        answer = StoredLists(*pragmas).answer
         network.serve(network.listen((address, int(port))), answer, IDLE_S)

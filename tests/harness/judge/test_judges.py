@@ -10,6 +10,7 @@ import pytest
 from recorded_runs import Script, mixed_script
 
 from harness import plugins
+from harness.api import Inspection
 from harness.api.checker import RecordedRun
 from harness.cli.command_line import main
 from harness.judge import checking
@@ -217,7 +218,8 @@ def test_a_run_is_judged_by_every_installed_checker_that_accepts_and_fits_it():
     usual = [each.checker for each in checking.judge_run(script.run(), (), ())]
     assert usual[:3] == ["durability", "copies", "phantom"]
     script.op("txn", [["append", "k", 2]], at=5, value=[["append", "k", 2]])
-    found = {each.checker for each in checking.judge_run(script.run(), (), ())}
+    run = script.run(inspections={"n1": Inspection(by="fsck")})
+    found = {each.checker for each in checking.judge_run(run, (), ())}
     classes = (plugins.load(checking.GROUP, name) for name in plugins.installed(checking.GROUP))
     assert found == {cls.name for cls in classes if RecordedRun in cls.accepts}
-    assert found.difference(usual) == {"transactions"}
+    assert found.difference(usual) == {"transactions", "integrity"}

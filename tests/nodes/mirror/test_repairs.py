@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from mirror_pair import tree
 
-from nodes.mirror.folder import BLOCK, Change, Folder, block_hash
+from nodes.mirror.folder import BLOCK, Change, MirroredFolder, block_hash
 from nodes.mirror.repairs import Repairs
 
 PATHS = st.sampled_from(["/f", "/g", "/d", "/d/f", "/e", "/e/f"])
@@ -33,18 +33,18 @@ CHANGES = st.one_of(
 ).map(lambda fields: Change(*fields))
 
 
-def folder(root: Path, content: bytes = b"", changes: Iterable[Change] = ()) -> Folder:
+def folder(root: Path, content: bytes = b"", changes: Iterable[Change] = ()) -> MirroredFolder:
     (root / "d").mkdir(parents=True)
     for name in ("f", "g", "d/f"):
         (root / name).write_bytes(content + name.encode())
-    made = Folder(root, lambda: pytest.fail("a flush failed"))
+    made = MirroredFolder(root, lambda: pytest.fail("a flush failed"))
     for change in changes:
         with contextlib.suppress(OSError):
             made.apply(change)
     return made
 
 
-def compare(ours: Folder, theirs: Folder) -> Repairs:
+def compare(ours: MirroredFolder, theirs: MirroredFolder) -> Repairs:
     entries = theirs.entries()
     hashes = {path: b"".join(map(block_hash, theirs.blocks(path))) for path in entries if entries[path].size}
     return Repairs(ours, entries, hashes)
@@ -122,5 +122,5 @@ def test_a_link_in_the_folder_is_refused_by_its_name(tmp_path: Path) -> None:
 def test_a_failed_flush_is_reported_before_it_is_raised(tmp_path: Path) -> None:
     failures: list[bool] = []
     with Path(os.devnull).open("rb") as unflushable, pytest.raises(OSError, match="Invalid argument"):
-        Folder(tmp_path, lambda: failures.append(True)).flush(unflushable.fileno(), data_only=True)
+        MirroredFolder(tmp_path, lambda: failures.append(True)).flush(unflushable.fileno(), data_only=True)
     assert failures == [True]

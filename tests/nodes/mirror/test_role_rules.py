@@ -2,20 +2,26 @@
 
 import pytest
 
-from nodes.mirror.side import Copy, Saved, Side
-from nodes.mirror.term import Mode, Rules, Term
-from nodes.mirror.witness import Record, Reply, Request, Witness
+from nodes.mirror.side import CopyState, Saved, Side
+from nodes.mirror.term import MirrorMode, PrimaryTerm, Rules
+from nodes.mirror.witness import Witness, WitnessRecord, WitnessReply, WitnessRequest
 
-RULES = Rules(Mode.SYNC, lease_s=1)
-FIRST, ALONE, TAKEN = Record(1, 1, "a", True), Record(2, 1, "a", False), Record(2, 2, "b", True)
+RULES = Rules(MirrorMode.SYNC, lease_s=1)
+FIRST, ALONE, TAKEN = (
+    WitnessRecord(1, 1, "a", True),
+    WitnessRecord(2, 1, "a", False),
+    WitnessRecord(2, 2, "b", True),
+)
 
 
-def request(side: str, proposal: Record | None = None, *, nonce: str = "new") -> Request:
-    return Request(side, False, FIRST, nonce, FIRST, proposal, False)
+def request(side: str, proposal: WitnessRecord | None = None, *, nonce: str = "new") -> WitnessRequest:
+    return WitnessRequest(side, False, FIRST, nonce, FIRST, proposal, False)
 
 
 @pytest.mark.parametrize("order", [(ALONE, TAKEN), (TAKEN, ALONE)])
-def test_of_going_alone_and_taking_over_only_the_first_succeeds(order: tuple[Record, Record]) -> None:
+def test_of_going_alone_and_taking_over_only_the_first_succeeds(
+    order: tuple[WitnessRecord, WitnessRecord],
+) -> None:
     witness = Witness(FIRST, nonce="new", takeover_s=1, now_s=0)
     for now_s, proposal in zip((10, 20), order, strict=True):
         assert witness.answer(request(proposal.primary, proposal), now_s).record == order[0]
@@ -23,15 +29,15 @@ def test_of_going_alone_and_taking_over_only_the_first_succeeds(order: tuple[Rec
 
 @pytest.mark.parametrize("nonce,restored", [("old", None), ("new", FIRST)])
 def test_a_blank_witness_learns_only_from_requests_that_were_made_for_it(
-    nonce: str, restored: Record | None
+    nonce: str, restored: WitnessRecord | None
 ) -> None:
     witness = Witness(None, nonce="new", takeover_s=1, now_s=0)
     assert [witness.answer(request(side, nonce=nonce), 1).record for side in "ab"] == [None, restored]
 
 
 def test_a_side_does_not_take_over_while_its_own_answer_may_keep_the_lease_alive() -> None:
-    side = Side("b", RULES, Saved(Copy.WHOLE, FIRST), 0)
-    side.hear(side.request(0), Reply(FIRST, "new"), asked_s=0, now_s=0)
+    side = Side("b", RULES, Saved(CopyState.WHOLE, FIRST), 0)
+    side.hear(side.request(0), WitnessReply(FIRST, "new"), asked_s=0, now_s=0)
     assert side.request(1).proposal is None
     side.accept(FIRST, 5)
     assert (side.promise(2, 5), side.promise(1, 5)) == (False, True)
@@ -40,8 +46,10 @@ def test_a_side_does_not_take_over_while_its_own_answer_may_keep_the_lease_alive
     assert side.request(7).proposal == TAKEN
 
 
-@pytest.mark.parametrize("mode,after", [(Mode.SYNC, Copy.WHOLE), (Mode.SEMI_SYNC_MEMORY, Copy.STALE)])
-def test_a_power_cut_makes_a_side_stale_that_confirms_from_memory(mode: Mode, after: Copy) -> None:
+@pytest.mark.parametrize(
+    "mode,after", [(MirrorMode.SYNC, CopyState.WHOLE), (MirrorMode.SEMI_SYNC_MEMORY, CopyState.STALE)]
+)
+def test_a_power_cut_makes_a_side_stale_that_confirms_from_memory(mode: MirrorMode, after: CopyState) -> None:
     side = Side("b", Rules(mode), Saved(), 0)
     side.accept(FIRST, 0)
     side.end_repairs()
@@ -49,7 +57,7 @@ def test_a_power_cut_makes_a_side_stale_that_confirms_from_memory(mode: Mode, af
 
 
 def test_a_confirmation_counts_only_from_the_marker_on() -> None:
-    term = Term(RULES, 1, asked_s=0)
+    term = PrimaryTerm(RULES, 1, asked_s=0)
     term.begin_flush(1, 0)
     term.repaired(2)
     term.confirm(2)
@@ -60,6 +68,6 @@ def test_a_confirmation_counts_only_from_the_marker_on() -> None:
 
 
 def test_no_late_answer_revives_a_lease() -> None:
-    term = Term(RULES, 1, asked_s=0)
+    term = PrimaryTerm(RULES, 1, asked_s=0)
     term.renew(0.9, 1.1)
     assert not term.lasts(1.1)

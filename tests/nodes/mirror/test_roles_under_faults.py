@@ -10,9 +10,9 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from nodes.mirror.side import Copy, Saved, Side, Stream
-from nodes.mirror.term import Mode, Rules, Term
-from nodes.mirror.witness import Request, Witness
+from nodes.mirror.side import CopyState, Saved, Side, Stream
+from nodes.mirror.term import MirrorMode, PrimaryTerm, Rules
+from nodes.mirror.witness import Witness, WitnessRequest
 
 GARBAGE = -1
 """In a file whose repairs are half done."""
@@ -35,11 +35,11 @@ FAULTS = st.sampled_from(
     + ["blank witness", "wipe", "flush"]
 )
 ALL_RULES = (
-    Rules(Mode.SYNC),
-    Rules(Mode.SYNC, alone_after_s=0.2),
-    Rules(Mode.SEMI_SYNC_MEMORY),
-    Rules(Mode.SEMI_SYNC_MEMORY, alone_after_s=0.2),
-    Rules(Mode.ASYNC),
+    Rules(MirrorMode.SYNC),
+    Rules(MirrorMode.SYNC, alone_after_s=0.2),
+    Rules(MirrorMode.SEMI_SYNC_MEMORY),
+    Rules(MirrorMode.SEMI_SYNC_MEMORY, alone_after_s=0.2),
+    Rules(MirrorMode.ASYNC),
 )
 
 
@@ -62,8 +62,8 @@ class Host:
     saved: Saved = field(default_factory=Saved)
     memory: set[int] = field(default_factory=set)
     disk: set[int] = field(default_factory=set)
-    asked: tuple[Request, float] | None = None
-    term: Term | None = None
+    asked: tuple[WitnessRequest, float] | None = None
+    term: PrimaryTerm | None = None
     position: int = 0
     flushes: dict[int, int] = field(default_factory=dict)
     link: Link | None = None
@@ -78,8 +78,8 @@ class World:
         self.hosts = {name: Host(Side(name, rules, Saved(), 0)) for name in "ab"}
         self.witness = self.new_witness(None)
         self.held: set[str] = set()
-        self.requests: list[tuple[Request, float]] = []
-        self.replies: list[tuple[Request, float, Any]] = []
+        self.requests: list[tuple[WitnessRequest, float]] = []
+        self.replies: list[tuple[WitnessRequest, float, Any]] = []
         self.acknowledged: set[int] = set()
         self.given_up: set[int] = set()
         self.hosts["a"].side.force(0)
@@ -120,10 +120,10 @@ class World:
             if term is not None:
                 host.disk = set(host.memory)
                 side.flushed_for(term, self.now_s)
-        if term is None or side.durable is None or side.durable.copy is not Copy.WHOLE:
+        if term is None or side.durable is None or side.durable.copy is not CopyState.WHOLE:
             return
         assert GARBAGE not in host.memory
-        assert self.rules.mode is Mode.ASYNC or self.acknowledged <= host.memory
+        assert self.rules.mode is MirrorMode.ASYNC or self.acknowledged <= host.memory
         assert not self.given_up & host.memory
         self.stream(name, host, peer, term)
         if not host.flushes:
@@ -140,10 +140,10 @@ class World:
         self.given_up |= self.acknowledged - host.memory
         self.acknowledged.add(number)
         if host.term and host.term.alone:
-            assert self.rules.mode is Mode.ASYNC or self.rules.alone_after_s
+            assert self.rules.mode is MirrorMode.ASYNC or self.rules.alone_after_s
             assert self.witness.record is None or not self.witness.record.in_sync
 
-    def stream(self, name: str, host: Host, peer: Host, term: Term) -> None:
+    def stream(self, name: str, host: Host, peer: Host, term: PrimaryTerm) -> None:
         record = host.side.wanted.acted
         assert record is not None
         connects = host.link is None and f"{name}>{peer.side.name}" not in self.held
@@ -199,7 +199,7 @@ class World:
                 side.end_repairs()
             elif op != "repaired" and not link.stream.marked:
                 side.begin_repairs()
-            elif op == "flush" and self.rules.mode is Mode.SYNC and not disk_works:
+            elif op == "flush" and self.rules.mode is MirrorMode.SYNC and not disk_works:
                 return
             if op != "heartbeat" and side.durable != side.wanted:
                 return
@@ -210,7 +210,7 @@ class World:
                 return
             if op == "flush":
                 host.memory.add(value)
-                link.flushing = self.rules.mode is not Mode.SYNC
+                link.flushing = self.rules.mode is not MirrorMode.SYNC
                 host.disk = host.disk if link.flushing else set(host.memory)
             link.up.append((position, link.sent_s))
 

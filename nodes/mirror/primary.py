@@ -12,7 +12,7 @@ from nodes.mirror.node import MirrorNode, greeting
 from nodes.mirror.repairs import Repairs
 from nodes.mirror.term import MirrorMode, PrimaryTerm
 
-QUEUE_BYTES = 8 << 20
+QUEUE_BYTES = 2 << 20
 """The application waits while this much is unsent."""
 
 BATCH_BYTES = 1 << 18

@@ -135,10 +135,11 @@ def latency(folder: Path, mode: str) -> None:
         "time_limit_s": 9,
         "workload": {"name": "append", "rate": 20, "reads": 0},
     }
-    argv, medians = [sys.executable, "-m", "harness", "run", "latency.yaml", "--json"], []
+    argv, medians = [sys.executable, "-m", "harness", "run", "latency.yaml"], []
     for changes in ({"time_limit_s": 3}, {"faults": steps}):
         (folder / "latency.yaml").write_text(json.dumps(scenario | changes))
-        result = json.loads(subprocess.run(argv, cwd=folder, capture_output=True, check=True).stdout)
+        subprocess.run(argv, cwd=folder, capture_output=True, check=True)
+        result = json.loads((folder / "runs/latest/results.json").read_text())
         medians += [each["latency"]["p50"] * 1000 for each in result["stretches"] or [result]]
     print(
         f"{mode}: median commit at round trips of 0, 2 and 20 ms: {', '.join(f'{ms:.1f}' for ms in medians)} ms"

@@ -99,14 +99,14 @@ class WindowPicture(Struct, frozen=True, kw_only=True):
     ticks: tuple[Tick, ...]
 
 
-def pictures(certificate: Mapping[str, Any], episodes: Sequence[Episode] = ()) -> Iterator[str]:
-    """Yield an SVG for each window of a certificate; raises msgspec.ValidationError for a malformed window."""
+def pictures(certificate: Mapping[str, Any], episodes: Sequence[Episode] = ()) -> Iterator[tuple[str, str]]:
+    """Yield an SVG for each window, with no clause; raises msgspec.ValidationError for a malformed window."""
     bands = []
     for episode in episodes:
         label = " ".join(filter(None, (episode.fault, episode.detail, ", ".join(episode.aimed_at))))
         bands.append(Band(label=label, from_ns=episode.from_ns, until_ns=episode.until_ns))
     for each in certificate["windows"]:
-        yield svg(msgspec.convert(each, Window), bands)
+        yield "", svg(msgspec.convert(each, Window), bands)
 
 
 def svg(window: Window, bands: Iterable[Band] = ()) -> str:

@@ -71,17 +71,17 @@ class CyclePicture(Struct, frozen=True, kw_only=True):
     arrows: tuple[_Arrow, ...]
 
 
-def pictures(certificate: Mapping[str, Any], _: Sequence[Episode] = ()) -> Iterator[str]:
-    """Draw each cycle of a certificate. This is an entry point in the group `acked.pictures`.
+def pictures(certificate: Mapping[str, Any], _: Sequence[Episode] = ()) -> Iterator[tuple[str, str]]:
+    """Yield the anomaly and the picture of each cycle. This is an entry point in the group `acked.pictures`.
 
     Raises msgspec.ValidationError if the certificate is not about transactions.
     """
     for each in certificate["anomalies"]:
         story = msgspec.convert(each["story"], Story)
         if story.is_cycle:
-            yield svg(story)
+            yield each["anomaly"], svg(story)
         if story.otherwise:
-            yield svg(story.otherwise)
+            yield each["anomaly"], svg(story.otherwise)
 
 
 def svg(story: Story) -> str:

@@ -42,7 +42,8 @@ class ServerSetting(Struct, frozen=True):
 class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """What Acked keeps of the user's `files`.
 
-    `taken` has the harmless options in their order. `left_out` has only name and origin of the others.
+    `taken` has the harmless options in their order. `left_out` has only name and origin of the others, and
+    `loose` names those among them that a server may ignore.
     `from_host` has the origins of the includes that led to this host's own files, and not to the user's copies.
     `answers` is empty until a server has been asked.
     """
@@ -50,6 +51,7 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     files: tuple[str, ...]
     taken: tuple[ConfigLine, ...] = ()
     left_out: Mapping[str, str] = {}
+    loose: tuple[str, ...] = ()
     from_host: tuple[str, ...] = ()
     answers: tuple[ServerSetting, ...] = ()
 

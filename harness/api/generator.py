@@ -19,14 +19,12 @@ from harness.history.operation import Invocation
 class Context(Struct, frozen=True, kw_only=True):
     """The worker that asks for a step, and the time since the history's origin.
 
-    `members` and `busy` are bit masks in which bit w stands for worker w. `members` are the workers that the
-    generator serves. `busy` are the members with an operation in progress, which never includes `worker`.
+    In the mask `busy`, bit w is set while worker w has an operation in progress. It never includes `worker`.
     """
 
     now_ns: int
     worker: int
     process: int
-    members: int
     busy: int
 
 

@@ -84,7 +84,7 @@ def reserve(workload: Workload, generator: Generator, count: int) -> tuple[tuple
     Reads in between are dropped. Raises UsageError if the generator yields no writes.
     """
     generator = lift(generator)
-    context = Context(now_ns=0, worker=0, process=0, members=1, busy=0)
+    context = Context(now_ns=0, worker=0, process=0, busy=0)
     writes: list[Invocation] = []
     for _ in range(100 * count):
         if len(writes) == count:

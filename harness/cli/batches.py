@@ -13,7 +13,7 @@ from typing import NamedTuple
 import click
 from msgspec.structs import replace
 
-from harness import files, ownership
+from harness import files, ownership, sharing
 from harness.batch import batch_folder, failed_suite, processes
 from harness.batch.attempts import Attempts
 from harness.batch.host_checks import require_host, trial_folder
@@ -125,6 +125,7 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
     hosts = chosen.hosts.hosts if chosen.hosts and assembly.runs_on_hosts(scenario.machines) else None
     assembly.refuse_folder(assembly.machine_kind(scenario, hosts), chosen.results)
     steps.provision([(scenario.machines, scenario.nodes)])
+    click.get_current_context().with_resource(sharing.share())
     with trial_folder(chosen.results) as folder:
         return (overrides.of_value("--config", "config", probe.ask(scenario, hosts, folder)),)
 
@@ -166,7 +167,7 @@ def work(
     maker = Attempts(
         steps.catch_signals(), hosts=chosen.hosts.arguments if chosen.hosts else (), remote=remote
     )
-    with progress.show():
+    with progress.show(), sharing.share():
         runner = Runner(
             suite, progress.folder, progress.shard, settings=settings, maker=maker, watcher=progress
         )

@@ -34,6 +34,7 @@ SYMBOLS: Mapping[Verdict, str] = {
 
 
 MOST_PICTURES = 5
+_MOST_DRAWN = 100
 """A page draws at most this many claims of one certificate."""
 
 _PICTURES = "acked.pictures"
@@ -98,18 +99,22 @@ def _without_cause(number: int, check: CheckResult, causes: Sequence[RootCause])
     return [finding for at, finding in enumerate(check.findings) if (number, at) not in folded]
 
 
-def pictures(checks: Sequence[CheckResult], episodes: Sequence[Episode] = ()) -> Mapping[str, list[Markup]]:
-    """Draw the certificates as SVG, by checker; raises PluginError for a certificate that can't be drawn.
+def pictures(
+    checks: Sequence[CheckResult], causes: Sequence[RootCause] = (), episodes: Sequence[Episode] = ()
+) -> Mapping[str, list[Markup]]:
+    """Draw the certificates as SVG; raises PluginError for a certificate that can't be drawn.
 
     The entry-point group `acked.pictures` maps a kind of certificate to a function. The function takes the
-    certificate and the episodes, and yields one escaped SVG for each claim. Every page draws its pictures anew
-    from the data, so no recorded file ever enters a page as markup.
+    certificate and the episodes, and yields a clause and an escaped SVG for each claim. The pictures are returned
+    by "checker/clause", by "checker/" if no cause has that clause, and by "checker" if they name no clause. Every
+    page draws its pictures anew from the data, so no recorded file ever enters a page as markup.
     """
-    drawn = {}
+    drawn, clauses = dict[str, list[Markup]](), {(cause.checker, cause.clause) for cause in causes}
     for check in checks:
         if check.certificate and check.certificate.get("kind") in plugins.installed(_PICTURES):
             draw = plugins.load(_PICTURES, check.certificate["kind"])
             with plugins.blame(f"the certificate of {check.checker} can't be drawn"):
-                svgs = islice(draw(check.certificate, episodes), MOST_PICTURES)
-                drawn[check.checker] = [Markup(svg) for svg in svgs]  # noqa: S704 - escaped by `draw`
-    return drawn
+                for clause, svg in islice(draw(check.certificate, episodes), _MOST_DRAWN):
+                    place = clause and "/" + clause * ((check.checker, clause) in clauses)
+                    drawn.setdefault(check.checker + place, []).append(Markup(svg))  # noqa: S704 - `draw` escapes
+    return {place: svgs[:MOST_PICTURES] for place, svgs in drawn.items()}

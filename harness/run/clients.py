@@ -38,7 +38,6 @@ class ClientRunner:
         self._generator: Generator = lift(source)
         self._run = run
         self._workers = workers
-        self._members = (1 << workers) - 1
         self._busy = 0
         self._stopped = False
         self._idle: dict[int, asyncio.Future[None]] = {}
@@ -119,9 +118,7 @@ class ClientRunner:
     async def _next(self, worker: int, process: int) -> Invocation | None:
         now_ns = self._run.clock.now_ns
         while not self._stopped:
-            context = Context(
-                now_ns=now_ns(), worker=worker, process=process, members=self._members, busy=self._busy
-            )
+            context = Context(now_ns=now_ns(), worker=worker, process=process, busy=self._busy)
             step, following = self._generator.next(context)
             if isinstance(step, Invocation):
                 self._generator = following

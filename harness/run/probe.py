@@ -79,9 +79,11 @@ def describe_refusal(config: Configuration, pattern: str, output: str) -> str | 
     reasons = dict.fromkeys(" ".join(each[1].split()) for each in re.finditer(pattern, output, re.MULTILINE))
     if not reasons:
         return None
-    reason, lines = "; ".join(reasons), {each.name.replace("-", "_"): each.origin for each in config.taken}
+    reason = "; ".join(reasons)
     words = re.findall(r"\w+", reason.lower().replace("-", "_"))
-    where = next((lines[word] for word in words if word in lines), ", ".join(config.files))
+    taken = {each.name.replace("-", "_"): each.origin for each in config.taken}
+    named = (origins[word] for origins in (taken, config.left_out) for word in words if word in origins)
+    where = next(named, ", ".join(config.files))
     return f"{where}: the server refuses that: {reason}"
 
 

@@ -70,16 +70,20 @@ class Dialect(Struct, frozen=True, kw_only=True):
 
     def read(self, files: Sequence[Path]) -> Configuration:
         """Implement `ReadsConfig.read_config`."""
-        taken, left_out, from_host, opened = [], {}, [], list[Path]()
+        taken, others, from_host, opened = [], [], [], list[Path]()
         for line in (line for file in files for line in self._lines(file, str(file), opened, file.parent)):
             if isinstance(line, Include):
                 from_host.append(line.origin)
             elif self._is_harmless(line):
                 taken.append(line)
             else:
-                left_out[line.name] = line.origin
+                others.append(line)
         return Configuration(
-            files=tuple(map(str, files)), taken=tuple(taken), left_out=left_out, from_host=tuple(from_host)
+            files=tuple(map(str, files)),
+            taken=tuple(taken),
+            left_out={line.name: line.origin for line in others},
+            loose=tuple(line.name for line in others if line.loose),
+            from_host=tuple(from_host),
         )
 
     def _lines(

@@ -53,7 +53,7 @@ def write_history(path: Path, count: int) -> None:
         recorder = Recorder(spool.open(path), Origin.now())
         for index in range(count):
             now_ns = index * STEP_NS
-            step, generator = generator.next(Context(now_ns=now_ns, worker=0, process=0, members=1, busy=0))
+            step, generator = generator.next(Context(now_ns=now_ns, worker=0, process=0, busy=0))
             assert isinstance(step, Invocation)
             number = recorder.call(step, process=0, call_ns=now_ns)
             reply = Reply(node="n1", value=[lists.get(step.args[0][0], [])] if step.f == "peek" else None)

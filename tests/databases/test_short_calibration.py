@@ -39,7 +39,7 @@ def test_the_short_calibration_gives_the_documented_results_and_a_resume_repeats
     assert all(f"| [{name}]" in (tmp_path / "page.md").read_text() for name in first)
 
 
-def test_mysql_from_conda_forge_loses_writes_after_its_time_out(
+def test_mysql_from_conda_forge_loses_writes_after_its_time_out_and_refuses_a_misspelt_option(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with tempfile.TemporaryDirectory(dir="/opt") as releases:  # a server that gives up root must reach it
@@ -47,4 +47,8 @@ def test_mysql_from_conda_forge_loses_writes_after_its_time_out(
         monkeypatch.setenv("ACKED_RELEASES", releases)
         case = [sys.executable, "-m", "harness", "calibrate", "--install", "10c-*", "--json"]
         (cell,) = json.loads(subprocess.check_output(case, cwd=tmp_path))["cells"]
+        (tmp_path / "my.cnf").write_text("[mysqld]\nloose-of_a_plug_in = a\ndatdir = /made-up")
+        verify = [*case[:3], "verify", "--system", "mysql", "--config", "my.cnf"]
+        refused = subprocess.run(verify, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert (cell["example"]["verdict"], cell["row"]["version"]) == ("violated", "8.4.2")
+    assert refused.stderr == "acked: my.cnf:3: the server refuses that: unknown variable 'datdir='.\n"

@@ -34,7 +34,6 @@ def drive(
     """Run until the generator has no more, `stop_ns`, or `most` operations; raises when all are stuck."""
     draws = Draws(seed)
     generator: Generator = lift(source)
-    everyone = (1 << workers) - 1
     wake: dict[int, int | None] = dict.fromkeys(range(workers), 0)
     ends: dict[int, int] = {}
     done: list[Done] = []
@@ -43,7 +42,7 @@ def drive(
     while now <= stop_ns:
         for worker in draws.shuffled(sorted(w for w, at in wake.items() if at is not None and at <= now)):
             busy = sum(1 << other for other in ends)
-            context = Context(now_ns=now, worker=worker, process=worker, members=everyone, busy=busy)
+            context = Context(now_ns=now, worker=worker, process=worker, busy=busy)
             again = generator.next(context)
             step, following = generator.next(context)
             assert again == (step, following), "asking twice must give the same answer"

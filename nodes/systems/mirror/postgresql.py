@@ -7,7 +7,7 @@ import psycopg
 
 from harness.api import Inspection, Machine, NodeError
 from nodes.systems.postgresql.client import CREATE_TABLE, TABLE, PostgresClient
-from nodes.systems.postgresql.node import VERSION, address_of, create_cluster, packaged_program
+from nodes.systems.postgresql.node import VERSION, address_of, initdb, packaged_program, prepare_cluster
 from nodes.systems.releases import Build
 from nodes.systems.servers import output_of
 from nodes.systems.sql.account import COMMAND_S, ServiceAccount
@@ -47,7 +47,8 @@ class Postgres:
             # Clients that gave up would otherwise queue behind a waiting commit until no connection is left.
             "ALTER ROLE postgres SET lock_timeout = '3s'",
         )
-        await create_cluster(account, programs, "pg", self._password, schema)
+        await initdb(account, programs, "pg")
+        await prepare_cluster(account, programs, "pg", self._password, schema)
         await output_of(machine, "mv", f"{account.home}/pg", folder)
 
     def command(self, machine: Machine, folder: str) -> list[str]:

@@ -8,12 +8,13 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.api import ConfigLine, UsageError
+from harness.api import ConfigLine, Configuration, UsageError
 from nodes.systems.configuration import WORD, Dialect, Include, is_on
 
 REFUSAL = (
     r"\[ERROR\].*?((?:[Uu]nknown(?:/unsupported)? (?:variable|option|suffix|storage engine)|ambiguous option"
-    r"|Error while setting value|option '.*' (?:requires|cannot)|Incorrect .*value|Invalid .*value).*)"
+    r"|Error while setting value|option '.*' (?:requires|cannot)|Incorrect .*value|Invalid .*value).*?)"
+    r"(?= [0-9]{4}-[0-9]{2}-[0-9]{2}|$)"  # the error of a command has several lines of the log in one
 )
 
 PLUG_IN = "plugin_load_add"
@@ -36,6 +37,12 @@ _TEXTS = {
     "rpl_semi_sync_.*|sync_.*|innodb_flush_.*|binlog_(format|checksum|row_image|row_metadata)": WORD,
     "(replica|slave)_parallel_(type|mode)|(master|relay_log)_info_repository|transaction_isolation": WORD,
 }
+_OF_PLUG_INS = (
+    r".*\..*|(wsrep|group_replication|mysqlx|ndb|clone|feedback|keyring|rocksdb|tokudb|spider|pxc|s3)(_.*)?"
+    r"|(server_audit|audit_log|connection_control|query_response_time|thread_pool|file_key_management)(_.*)?"
+    r"|(validate_password|\w+_password_check|authentication_(?!policy)\w+|gssapi|pam|rewriter|provider)(_.*)?"
+)
+"""The options of plug-ins and components that Acked does not load."""
 _LEFT_OUT = (
     # filters, and sizes that may not fit
     r"(replicate|binlog)_(wild_)?(do|ignore|rewrite)_(db|table)|(?!max_(binlog|relay_log)_size).*_(size|size_max|buffer|capacity|capacity_max)|innodb_buffer_pool_.*"
@@ -47,9 +54,7 @@ _LEFT_OUT = (
     # other tasks than serving, and other places for logs
     r"|daemonize|initialize.*|bootstrap|help|version|verbose|validate_config|upgrade|tc_heuristic_recover|chroot"
     r"|debug(?!_no_sync).*|gdb|log_.*|.*_log|syslog.*|maximum_.*"
-    # the options of plug-ins and components that Acked does not load
-    r"|.*\..*|(wsrep|group_replication|mysqlx|ndb|clone|feedback|keyring|rocksdb|tokudb|spider|pxc|s3)(_.*)?"
-    r"|(server_audit|audit_log|connection_control|query_response_time|thread_pool|file_key_management)(_.*)?"
+    f"|{_OF_PLUG_INS}"
 )
 
 _DURABLE = {
@@ -81,10 +86,28 @@ class Flavor(Struct, frozen=True, kw_only=True):
     """The timers that pass before a replica connects again, with Acked's presets."""
 
 
-def for_version(line: ConfigLine, version: str) -> bool:
-    """Return whether a server reads a line, which may be in a group such as [mysqld-8.4]."""
-    group = re.search(r" in \[\w+-([0-9.]+)\]$", line.origin)
+def for_version(origin: str, version: str) -> bool:
+    """Return whether a server reads the line at `origin`, which may be in a group such as [mysqld-8.4]."""
+    group = re.search(r" in \[\w+-([0-9.]+)\]$", origin)
     return group is None or version.startswith(f"{group[1]}.")
+
+
+def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version: str) -> list[str]:
+    """Return the names among the left-out options that the server's help does not list, and that it may refuse.
+
+    Only the server can decide, because it still accepts some options that it has removed. A plug-in that the
+    files load and Acked does not could add any name.
+    """
+    if {PLUG_IN, "early_plugin_load"} & files.left_out.keys():
+        return []
+    listed = set(map(flavor.dialect.canonical, re.findall(r"^  (?:-., )?--([\w-]+)", listing, re.MULTILINE)))
+    return [
+        name
+        for name, origin in files.left_out.items()
+        if name not in files.loose and for_version(origin, version)
+        if not {name, re.sub("^(skip|disable|enable|maximum|autoset)_", "", name)} & listed
+        if not re.fullmatch(f"{_PREFIX}(?:{_OF_PLUG_INS})", name)
+    ]
 
 
 def _parse(groups: str, renamed: bool, file: Path, text: str) -> Iterator[ConfigLine | Include]:

@@ -33,6 +33,7 @@ class MariaDBServer(BinlogServer, BackedUpServer):
 
     user = "mysql"
     programs = ("mariadbd", "mariadb", "mariadb-dump", "mariadb-install-db")
+    dry_run = ("--help", "--verbose", "--log-warnings=0")
 
     @override
     async def back_up(self, source: Machine, name: str) -> None:

@@ -26,6 +26,7 @@ class MySQLServer(BinlogServer):
 
     user = "daemon"  # every Linux has it, and conda-forge's package creates no user
     programs = ("mysqld",)
+    dry_run = ("--validate-config", "--log-error-verbosity=1")
 
     @override
     async def clone(self, primary: Machine) -> None:

@@ -1,19 +1,19 @@
 """What the servers of MySQL and MariaDB have in common: how they are initialized, started and promoted."""
 
 import abc
-import asyncio
 import re
 from typing import Any
 
 import aiomysql
 from typing_extensions import override
 
-from harness.api import Machine, NodeError, NodeStatus, Process, Role
+from harness.api import Configuration, Machine, NodeError, NodeStatus, Process, Role
 from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
-from nodes.systems.mysql.configuration import for_version
+from nodes.systems.mysql.configuration import for_version, unlisted_options
 from nodes.systems.mysql.settings import CONNECT_RETRY_S, BinlogSettings
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import WAIT_S, AdminPool
+from nodes.systems.sql.empty_folder import EmptyFolders
 from nodes.systems.sql.system import SqlServer
 
 _SCHEMA = """FLUSH PRIVILEGES;
@@ -28,22 +28,18 @@ _LAYOUT = re.compile(r"--(innodb_(\w+_size|\w+_capacity|data_file_path|undo_tabl
 """The options that shape a new data folder."""
 
 
-class EmptyFolder:
-    """A freshly initialized data folder, as an archive. The servers of a run share it, because it takes long."""
-
-    def __init__(self) -> None:
-        self.lock = asyncio.Lock()
-        self.archive = b""
-
-
 class BinlogServer(SqlServer):
     """Keeps its files in the folder `data`. It starts read-only, and replicates only when asked to."""
 
     user: str
     programs: tuple[str, ...]
     """The server comes first."""
+    dry_run: tuple[str, ...]
+    """The options with which the server only checks its other options, and prints only errors."""
 
-    def __init__(self, machine: Machine, settings: BinlogSettings, password: str, empty: EmptyFolder) -> None:
+    def __init__(
+        self, machine: Machine, settings: BinlogSettings, password: str, empty: EmptyFolders
+    ) -> None:
         self.machine = machine
         self.account = ServiceAccount(machine, self.user, {"MYSQL_PWD": password})
         self._port = settings.ports["server"]
@@ -54,16 +50,18 @@ class BinlogServer(SqlServer):
         self._password = password
         self._empty = empty
         self._paths: dict[str, str] = {}
+        self._version = ""
 
     async def set_up(self) -> None:
         """Find the programs, and create the empty database. Raises MissingError or NodeError."""
         for name in self.programs:
             self._paths[name] = await self._settings.build.program(self.machine, name)
         await self.account.make_home()
+        self._version = (await self._run(self.programs[0], "--version")).partition(" Ver ")[2]
         lines = self._settings.parameters.lines
-        if not all(for_version(line, "") for line in lines):
-            version = (await self._run(self.programs[0], "--version")).partition(" Ver ")[2]
-            lines[:] = (line for line in lines if for_version(line, version))
+        lines[:] = (line for line in lines if for_version(line.origin, self._version))
+        if (files := self._settings.files) and not files.answers:
+            await self._check_options(files)
         await self._unpack_empty()
         await self.account.replace_data("new")
 
@@ -174,18 +172,25 @@ class BinlogServer(SqlServer):
     def _change_source(self, source: dict[str, Any]) -> str:
         """Return the statement with which a replica follows `source` by GTID."""
 
+    async def _check_options(self, files: Configuration) -> None:
+        """Raise NodeError with the server's reason if it refuses the files. It gets no value that is left out."""
+        listing = await self._run(self.programs[0], "--help", "--verbose")
+        names = (
+            f"--{name}=" for name in unlisted_options(self._settings.flavor, files, listing, self._version)
+        )
+        await self._run(self.programs[0], *self._folders(""), *self._parameters(), *names, *self.dry_run)
+
     async def _unpack_empty(self) -> None:
         """Make the folder `new`, with the accounts and the empty table."""
+        schema = _SCHEMA.format(password=self._password, table=CREATE_TABLE.format(table=f"acked.{TABLE}"))
+        layout = list(filter(_LAYOUT.match, self._parameters()))
+
+        async def initialize() -> None:
+            await self.account.write("schema.sql", schema)
+            await self._initialize(*self._folders("new"), *layout)
+
         await self.account.run("rm", "-rf", "new")
-        async with self._empty.lock:
-            if not self._empty.archive:
-                table = CREATE_TABLE.format(table=f"acked.{TABLE}")
-                await self.account.write("schema.sql", _SCHEMA.format(password=self._password, table=table))
-                layout = filter(_LAYOUT.match, self._parameters())
-                await self._initialize(*self._folders("new"), *layout)
-                self._empty.archive = await self.account.pack("new")
-                return
-        await self.account.unpack(self._empty.archive)
+        await self._empty.make(self.account, "new", (self._version, schema, *layout), initialize)
 
     async def _launch(self, folder: str, *options: str) -> Process:
         return await self.account.start(

@@ -58,6 +58,7 @@ class BinlogSettings:
         if config.mode not in _MODES and not config.configuration:
             raise SettingError("mode", f"{flavor.name} has no mode {config.mode}", _MODES)
         self.flavor = flavor
+        self.files = config.configuration
         self.parameters = Parameters(flavor.dialect, config, options, _presets(flavor, config.mode))
         self.source = self._choose_side(flavor.source, "master")
         self.replica = self._choose_side(flavor.replica, "slave")

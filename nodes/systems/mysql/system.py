@@ -17,9 +17,10 @@ from harness.api import (
 )
 from nodes.systems.mysql.configuration import MYSQL, PLUG_IN, REFUSAL, Flavor
 from nodes.systems.mysql.risks import LATE_POWER, LATE_RESTART, find_risks
-from nodes.systems.mysql.server import BinlogServer, EmptyFolder
+from nodes.systems.mysql.server import BinlogServer
 from nodes.systems.mysql.settings import BinlogOptions, BinlogSettings
 from nodes.systems.servers import server_timer, until
+from nodes.systems.sql.empty_folder import EmptyFolders
 from nodes.systems.sql.system import SqlSystem
 
 ServerT = TypeVar("ServerT", bound=BinlogServer)
@@ -55,7 +56,7 @@ class BinlogSystem(SqlSystem[ServerT]):
     def __init__(self, config: SystemConfig) -> None:
         options = BinlogOptions.read(config.settings)
         self._settings = BinlogSettings(self._flavor, config, options)
-        self._empty = EmptyFolder()
+        self._empty = EmptyFolders()
         self.origin = self._settings.build.origin
         self.ports = self._settings.ports
         self._left_out = config.configuration.left_out if config.configuration else {}

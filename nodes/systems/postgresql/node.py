@@ -136,12 +136,16 @@ def address_of(machine: Machine, port: int) -> str:
     return f"hostaddr={machine.address} port={port} dbname=postgres {options}"
 
 
-async def create_cluster(
-    account: ServiceAccount, programs: str, folder: str, password: str, schema: Iterable[str]
-) -> None:
-    """Create a cluster with this `schema` and this password of the superuser, without flushing it."""
+async def initdb(account: ServiceAccount, programs: str, folder: str) -> None:
+    """Create a cluster that nobody can log in to, without flushing it."""
     options = (f"--{option}" for option in (*INITDB_OPTIONS, "no-sync", "auth=reject"))
     await account.run(f"{programs}/initdb", *options, folder)
+
+
+async def prepare_cluster(
+    account: ServiceAccount, programs: str, folder: str, password: str, schema: Iterable[str]
+) -> None:
+    """Give a new cluster this `schema` and this password of the superuser, without flushing it."""
     await account.write(f"{folder}/pg_hba.conf", "\n".join(HBA))
     statements = (*schema, f"ALTER ROLE postgres PASSWORD '{password}'")
     single = ("--single", "-F", "-D", folder, "--exit_on_error=on", "postgres")

@@ -1,21 +1,26 @@
 """A PostgreSQL server that Acked itself initializes, starts, clones and promotes."""
 
+from functools import partial
 from itertools import starmap
 
 import psycopg
 from psycopg import sql
 from typing_extensions import override
 
+from harness import sharing
 from harness.api import Machine, NodeError, Process
 from nodes.systems.postgresql.client import PostgresClient
 from nodes.systems.postgresql.configuration import line
-from nodes.systems.postgresql.node import PostgresNode, create_cluster, packaged_program
+from nodes.systems.postgresql.node import PostgresNode, initdb, packaged_program, prepare_cluster
 from nodes.systems.sql.connections import WAIT_S, AdminPool
+from nodes.systems.sql.empty_folder import EmptyFolders
 from nodes.systems.sql.system import BackedUpServer
 
 
 class PostgresServer(PostgresNode, BackedUpServer):
     """Keeps its cluster in the folder `data`. Each start writes the configuration anew and undoes ALTER SYSTEM."""
+
+    _created = False
 
     @override
     async def has_data(self) -> bool:
@@ -24,8 +29,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
     @override
     async def start(self, primary: Machine) -> Process:
         if not await self.has_data():
-            await create_cluster(self.account, self.programs, "new", self._password, self.schema())
-            await self.restore("new")  # this flushes, even if the server will run with fsync off
+            await self._create()
         parameters = self._settings.parameters.written | {
             "listen_addresses": self.machine.address,
             "port": str(self._settings.ports["server"]),
@@ -90,6 +94,17 @@ class PostgresServer(PostgresNode, BackedUpServer):
     @override
     async def follow(self, primary: Machine) -> None:
         await self.set_parameter("primary_conninfo", self._primary_conninfo(primary))
+
+    async def _create(self) -> None:
+        """Only a run's first cluster may be a copy. A later one needs a system identifier of its own."""
+        initialize = partial(initdb, self.account, self.programs, "new")
+        if sharing.is_on() and self.machine.name == self._settings.contract.nodes[0] and not self._created:
+            await EmptyFolders().make(self.account, "new", (self.programs,), initialize)
+        else:
+            await initialize()
+        self._created = True
+        await prepare_cluster(self.account, self.programs, "new", self._password, self.schema())
+        await self.restore("new")  # this flushes, even if the server will run with fsync off
 
     def _primary_conninfo(self, primary: Machine) -> str:
         # No time-out covers the WAL receiver's handshake. Only a probe shows that the primary has lost its power

@@ -7,6 +7,8 @@ from harness.api import Machine, MissingError, NamedProcesses, NodeError, Proces
 COMMAND_S = 120.0
 
 _CANNOT_RUN = 126  # see env(1)
+_ARCHIVE = "archive.tar.gz"
+_PART_BYTES = 3 << 20  # over SSH, a command's input and output may have 4 MB
 
 
 class ServiceAccount:
@@ -33,12 +35,22 @@ class ServiceAccount:
         return (await self._output(argv, stdin.encode())).decode(errors="replace").strip()
 
     async def pack(self, path: str) -> bytes:
-        """Return a folder below `home` as an archive. Over SSH, it may have 4 MB."""
-        return await self._output(("tar", "--create", "--use-compress-program=gzip -1", "--file=-", path))
+        """Return a folder below `home` as an archive."""
+        await self.run("tar", "--create", "--use-compress-program=gzip -1", f"--file={_ARCHIVE}", path)
+        parts: list[bytes] = []
+        read = ("dd", f"if={_ARCHIVE}", f"bs={_PART_BYTES}", "iflag=fullblock", "count=1")
+        while part := await self._output((*read, f"skip={len(parts)}")):
+            parts.append(part)
+        await self.run("rm", _ARCHIVE)
+        return b"".join(parts)
 
     async def unpack(self, archive: bytes) -> None:
         """Put a folder that `pack` has returned below `home`, without flushing it."""
-        await self._output(("tar", "--extract", "--gzip", "--file=-"), archive)
+        for start in range(0, len(archive), _PART_BYTES):
+            write = ("dd", f"of={_ARCHIVE}", "bs=1M", "oflag=seek_bytes", f"seek={start}")
+            await self._output(write, archive[start : start + _PART_BYTES])
+        await self.run("tar", "--extract", "--gzip", f"--file={_ARCHIVE}")
+        await self.run("rm", _ARCHIVE)
 
     async def write(self, path: str, text: str) -> None:
         """Write a file below `home`, without flushing it."""

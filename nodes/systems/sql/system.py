@@ -7,6 +7,7 @@ from typing import Generic, Protocol, TypeVar
 
 from msgspec.structs import replace
 
+from harness import sharing
 from harness.api import (
     Cluster,
     Contract,
@@ -84,9 +85,9 @@ class SqlSystem(abc.ABC, Generic[ServerT]):
         return self._contract
 
     async def setup(self, cluster: Cluster) -> None:
-        """Find the programs. All accounts get a password that only this run knows."""
+        """Find the programs. All accounts get a password that only this command's runs know."""
         require_users(self.name, cluster)
-        password = secrets.token_hex(16)
+        password = sharing.keep("SQL password", secrets.token_hex(16).encode()).decode()
         servers = await together(self._make_server(each, password) for each in cluster.machines.values())
         self._group = ReplicaGroup(servers, self._contract, silence_s=self._silence_s)
         self._servers = {server.machine.name: server for server in servers}

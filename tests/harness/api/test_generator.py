@@ -10,8 +10,8 @@ from harness.history.operation import Invocation
 A, B, C = (Invocation(f=name) for name in "abc")
 
 
-def context(worker: int = 0, *, now_ns: int = 0, workers: int = 3, busy: int = 0) -> Context:
-    return Context(now_ns=now_ns, worker=worker, process=worker, members=(1 << workers) - 1, busy=busy)
+def context(worker: int = 0, *, now_ns: int = 0, busy: int = 0) -> Context:
+    return Context(now_ns=now_ns, worker=worker, process=worker, busy=busy)
 
 
 def names(source: object, **options: int) -> str:

@@ -20,8 +20,8 @@ SECOND = 1_000_000_000
 MS = 1_000_000
 
 
-def context(worker: int = 0, *, now_ns: int = 0, workers: int = 3, busy: int = 0) -> Context:
-    return Context(now_ns=now_ns, worker=worker, process=worker, members=(1 << workers) - 1, busy=busy)
+def context(worker: int = 0, *, now_ns: int = 0, busy: int = 0) -> Context:
+    return Context(now_ns=now_ns, worker=worker, process=worker, busy=busy)
 
 
 def always_a(_: Context) -> Invocation:

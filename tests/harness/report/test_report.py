@@ -444,6 +444,20 @@ def test_a_damaged_certificate_raises_an_error_and_an_unknown_kind_is_not_drawn(
     assert pictures([check_result("x", Verdict.VIOLATED, {"kind": "other"})]) == {}
 
 
+def test_each_anomaly_has_its_own_picture_under_its_cause() -> None:
+    builder = Builder()
+    skew = ([("r", "a", []), ("append", "b", 1)], [("r", "b", []), ("append", "a", 1)])
+    circle = ([("append", "c", 1), ("r", "d", [1])], [("append", "d", 1), ("r", "c", [1])])
+    for number, steps in enumerate((*skew, *circle, [("r", "a", [1]), ("r", "b", [1])])):
+        builder.add(steps, id=number, process=number, call_ns=0, return_ns=9)
+    checks = [check_result("x", Verdict.VIOLATED, certificate(transactions.check(builder.build())))]
+    name = checks[0].checker
+    cause = RootCause(verdict=Verdict.VIOLATED, checker=name, clause="G2-item", key="", title="")
+    drawn = {place: "".join(svgs) for place, svgs in pictures(checks, [cause]).items()}
+    shown = {place: set(re.findall(r"\bT[0-9]\b", svgs)) for place, svgs in drawn.items()}
+    assert shown == {f"{name}/G2-item": {"T0", "T1", "T4"}, f"{name}/": {"T2", "T3"}}
+
+
 def test_the_number_of_pictures_per_certificate_is_limited() -> None:
     one = window("x")["windows"]
     drawn = pictures([check_result("x", Verdict.VIOLATED, {"kind": "window", "windows": one * 9})])

@@ -26,7 +26,7 @@ def client_generator(options, *, seed=3):
 
 
 def poll(generator, worker, at_s):
-    context = Context(now_ns=round(at_s * S), worker=worker, process=worker, members=3, busy=0)
+    context = Context(now_ns=round(at_s * S), worker=worker, process=worker, busy=0)
     return generator.next(context)
 
 

@@ -12,7 +12,7 @@ from harness.workloads.store import BATCH, append, mixed
 from harness.workloads.transactions import bank, list_append
 
 NODES = ("n1", "n2", "n3")
-CONTEXT = Context(now_ns=0, worker=0, process=0, members=1, busy=0)
+CONTEXT = Context(now_ns=0, worker=0, process=0, busy=0)
 
 
 def draw(workload, count, seed=1):

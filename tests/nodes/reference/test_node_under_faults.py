@@ -264,7 +264,9 @@ def test_the_entry_that_opens_an_epoch_is_degraded_without_a_client() -> None:
     world.kill("n3")
     world.kill("n1")
     world.start("n1")
+    assert "degraded" not in [event["event"] for event in world.events]
     world.until(lambda: world.primary() is not None)
+    assert [{*event["in_sync"]} for event in world.events if event["event"] == "degraded"] == [{"n1", "n2"}]
 
 
 def test_writes_have_all_their_copies_again_when_everyone_is_back() -> None:

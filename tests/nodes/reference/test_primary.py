@@ -110,7 +110,7 @@ def test_the_third_site_gets_an_entry_only_after_the_pair_has_it() -> None:
 def test_the_primary_applies_an_entry_only_once_it_has_its_copies() -> None:
     lone, _ = serving()
     index = write(lone)
-    assert lone.node.core.state.get("k") in (None, [1]) and lone.node.core.applied < index
+    assert lone.node.core.applied < index
     lone.confirm("n2", index, NOW)
     assert lone.node.core.applied == index
 

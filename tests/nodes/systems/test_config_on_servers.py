@@ -53,6 +53,7 @@ def test_verify_blames_the_setting_finds_a_remedy_and_touches_no_configured_path
     ("system", "text", "reason"),
     [
         ("redis", "hz 10\nappendfsync often", "must be one of the following"),
+        ("mariadb", "[mysqld]\nlog_eror = /made-up\ninnodb_file_format = Barracuda", "variable 'log_eror='"),
         ("redis", "tls-port 6380\nappendfsynk always", "no directive appendfsynk"),
         pytest.param(
             "postgresql", "fsync = on\nwork_mem = 1kB", "outside the valid range", marks=pytest.mark.long

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from harness.api import Mode, ServerSetting, SystemConfig, UsageError
 from harness.run.probe import describe_refusal
-from nodes.systems.mysql.configuration import for_version
+from nodes.systems.mysql.configuration import MYSQL, for_version, unlisted_options
 from nodes.systems.mysql.mariadb import MariaDBSystem
 from nodes.systems.mysql.mysql import MySQLSystem
 
@@ -49,7 +49,7 @@ def test_groups_includes_and_spellings_are_read_as_the_server_reads_them():
 
 def test_a_group_of_a_version_counts_only_for_that_version():
     (line,) = read("[mysqld-8.4]\nsync_binlog = 0\n").taken
-    assert [for_version(line, each) for each in ("8.4.2", "8.40.1", "8.0.33")] == [True, False, False]
+    assert [for_version(line.origin, each) for each in ("8.4.2", "8.40.1", "8.0.33")] == [True, False, False]
 
 
 @pytest.mark.parametrize(
@@ -70,6 +70,19 @@ def test_a_group_of_a_version_counts_only_for_that_version():
 def test_no_server_gets_an_option_that_could_do_harm_or_break_the_cluster(line):
     files = read(line)
     assert (files.taken, list(files.left_out.values())) == ((), ["my.cnf:2"])
+
+
+@pytest.mark.parametrize(
+    ("text", "asked"),
+    [
+        ("datdir = /a\ndatadir = /a\nskip-networking\nslave_load_tmpdir = /a", ["datdir"]),
+        ("loose-datdir = /a\nvalidate_password_policy = LOW\n[mysqld-8.0]\nlog_eror = /a", []),
+        ("plugin_load_add = own.so\nown_path = /a", []),
+    ],
+)
+def test_the_server_is_asked_about_left_out_names_that_neither_it_nor_a_plug_in_may_know(text, asked):
+    listing = "  -h, --datadir=name  Path\n  --skip-networking   No TCP\n  --slave-load-tmpdir=name \n"
+    assert unlisted_options(MYSQL, read(text), listing, "8.4.2") == asked
 
 
 def test_only_the_plug_ins_of_semi_sync_are_taken_from_a_list():

@@ -28,7 +28,7 @@ from harness.api.checker import (
     undecided,
     violation,
 )
-from harness.api.client_program import ClientProgram, ProgramClient
+from harness.api.client_program import ClientProgram
 from harness.api.configuration import (
     ConfigLine,
     Configuration,
@@ -93,7 +93,7 @@ from harness.api.events import (
 )
 from harness.api.expectation import Answer, Expectation, OfEpisode, broken, met, not_shown
 from harness.api.fault import Fault, NeedsSystem, Selective, World
-from harness.api.generator import Blocked, Context, Generator, Step, Wait, lift, stateful
+from harness.api.generator import Blocked, Context, Generator, Step, Wait, stateful
 from harness.api.hosts import CleansUp, Host, Hosts, OnHosts
 from harness.api.machine import (
     CLIENTS,
@@ -175,7 +175,6 @@ from harness.api.system import (
     Timer,
     Versioned,
 )
-from harness.api.verifier import Conclusion, Verifier
 from harness.api.workload import (
     COUNTER,
     ChoosesCheckers,

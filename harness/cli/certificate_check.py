@@ -12,6 +12,8 @@ from harness.errors import UsageError
 from harness.record import certificates
 from harness.verdict import ExitCode
 
+_SHOWN = 5
+
 
 def verify(certificate: Path, history: Path | None, *, as_json: bool) -> int:
     """Check one certificate or all in a folder, print the result, and return the exit code.
@@ -62,7 +64,9 @@ def _read(certificate: Path) -> Any:
 
 def _lines(conclusions: Mapping[Path, Conclusion]) -> Iterator[str]:
     for file, each in conclusions.items():
-        yield from (f"  true: {line}" for line in each.true)
+        yield from (f"  true: {line}" for line in each.true[:_SHOWN])
+        if more := len(each.true[_SHOWN:]):
+            yield f"  true: {more:,} more, which --json lists"
         yield from (f"  not checked: {line}" for line in each.unchecked)
         accepted = "accepted as far as it could be checked" if each.unchecked else "ACCEPTED"
         yield f"{file}: REFUSED: {each.refusal}" if each.refusal else f"{file}: {accepted}"

@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from types import ModuleType
 
 from harness import api
 
@@ -14,7 +15,7 @@ ROOT = Path(__file__).parents[2]
 LIBRARIES = {"check-a-history.md": "checkers.transactions"}
 """Packages that judge a history without a run. Only the page about them may import them."""
 
-OF_THE_ENGINE = {"Observer", "OptionField", "OptionSurvey"}
+OF_THE_ENGINE = {"Conclusion", "Observer", "OptionField", "OptionSurvey", "ProgramClient"}
 """The classes in `harness/api` that no plug-in makes or receives by name."""
 
 OURS = r"((?:harness|nodes|checkers|faults)\b[\w.]*)"
@@ -48,6 +49,17 @@ def test_docs_mention_only_names_that_are_exported() -> None:
     mentioned = {name for path in PUBLIC for name in re.findall(r"\bharness\.api\.(\w+)", path.read_text())}
     assert mentioned
     assert {name for name in mentioned if name in hidden or not hasattr(api, name)} == set()
+
+
+def test_a_plug_in_or_a_page_uses_every_exported_name() -> None:
+    plug_ins = ("nodes", "checkers", "faults", "harness/workloads")
+    users = {path for folder in plug_ins for path in (ROOT / folder).rglob("*.py")}
+    users |= {path for path in PUBLIC if path.suffix != ".py" or "examples" in path.parts}
+    used = {word for path in users for word in re.findall(r"\w+", path.read_text())}
+    exported = {
+        name for name, value in vars(api).items() if name[0] != "_" and not isinstance(value, ModuleType)
+    }
+    assert exported - used == set()
 
 
 def test_every_public_class_is_exported() -> None:

@@ -34,9 +34,9 @@ SYMBOLS: Mapping[Verdict, str] = {
 
 
 MOST_PICTURES = 5
-_MOST_DRAWN = 100
-"""A page draws at most this many claims of one certificate."""
+"""A page shows at most this many pictures in one place."""
 
+_MOST_DRAWN = 100
 _PICTURES = "acked.pictures"
 
 _TIMELINE_SCRIPTS = (
@@ -115,6 +115,7 @@ def pictures(
             draw = plugins.load(_PICTURES, check.certificate["kind"])
             with plugins.blame(f"the certificate of {check.checker} can't be drawn"):
                 for clause, svg in islice(draw(check.certificate, episodes), _MOST_DRAWN):
-                    place = clause and "/" + clause * ((check.checker, clause) in clauses)
-                    drawn.setdefault(check.checker + place, []).append(Markup(svg))  # noqa: S704 - `draw` escapes
+                    own = clause if (check.checker, clause) in clauses else ""
+                    place = f"{check.checker}/{own}" if clause else check.checker
+                    drawn.setdefault(place, []).append(Markup(svg))  # noqa: S704 - escaped by `draw`
     return {place: svgs[:MOST_PICTURES] for place, svgs in drawn.items()}

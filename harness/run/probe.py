@@ -80,7 +80,7 @@ def describe_refusal(config: Configuration, pattern: str, output: str) -> str | 
     if not reasons:
         return None
     reason = "; ".join(reasons)
-    words = re.findall(r"\w+", reason.lower().replace("-", "_"))
+    words = re.findall(r"[a-z]\w*", reason.lower().replace("-", "_"))
     taken = {each.name.replace("-", "_"): each.origin for each in config.taken}
     named = (origins[word] for origins in (taken, config.left_out) for word in words if word in origins)
     where = next(named, ", ".join(config.files))

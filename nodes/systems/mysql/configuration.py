@@ -1,5 +1,6 @@
 """What Acked knows of `my.cnf`: its syntax, the harmless options, and what Acked must set itself."""
 
+import difflib
 import re
 from collections.abc import Iterator, Mapping
 from functools import partial
@@ -41,6 +42,7 @@ _OF_PLUG_INS = (
     r".*\..*|(wsrep|group_replication|mysqlx|ndb|clone|feedback|keyring|rocksdb|tokudb|spider|pxc|s3)(_.*)?"
     r"|(server_audit|audit_log|connection_control|query_response_time|thread_pool|file_key_management)(_.*)?"
     r"|(validate_password|\w+_password_check|authentication_(?!policy)\w+|gssapi|pam|rewriter|provider)(_.*)?"
+    r"|(sql_error_log|password_reuse_check|(aws|hashicorp)_key_management|version_tokens|daemon_memcached)(_.*)?"
 )
 """The options of plug-ins and components that Acked does not load."""
 _LEFT_OUT = (
@@ -96,10 +98,9 @@ def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version
     """Return the names among the left-out options that the server's help does not list, and that it may refuse.
 
     Only the server can decide, because it still accepts some options that it has removed. A plug-in that the
-    files load and Acked does not could add any name.
+    files load and Acked does not could add any name. Then only a name that resembles a listed one is suspect.
     """
-    if {PLUG_IN, "early_plugin_load"} & files.left_out.keys():
-        return []
+    foreign = {PLUG_IN, "early_plugin_load"} & files.left_out.keys()
     listed = set(map(flavor.dialect.canonical, re.findall(r"^  (?:-., )?--([\w-]+)", listing, re.MULTILINE)))
     return [
         name
@@ -107,6 +108,7 @@ def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version
         if name not in files.loose and for_version(origin, version)
         if not {name, re.sub("^(skip|disable|enable|maximum|autoset)_", "", name)} & listed
         if not re.fullmatch(f"{_PREFIX}(?:{_OF_PLUG_INS})", name)
+        if not foreign or difflib.get_close_matches(name, listed, cutoff=0.9)
     ]
 
 

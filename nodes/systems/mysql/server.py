@@ -174,11 +174,15 @@ class BinlogServer(SqlServer):
 
     async def _check_options(self, files: Configuration) -> None:
         """Raise NodeError with the server's reason if it refuses the files. It gets no value that is left out."""
-        listing = await self._run(self.programs[0], "--help", "--verbose")
-        names = (
-            f"--{name}=" for name in unlisted_options(self._settings.flavor, files, listing, self._version)
-        )
-        await self._run(self.programs[0], *self._folders(""), *self._parameters(), *names, *self.dry_run)
+        server, folders = self.programs[0], self._folders("")  # or else MariaDB opens the host's own data
+        await self._run(server, *folders, *self._parameters(), *self.dry_run)
+        listing = await self._run(server, *folders, "--help", "--verbose")
+        names = unlisted_options(self._settings.flavor, files, listing, self._version)
+        try:
+            await self._run(server, *(f"--{name}=" for name in names), *folders, *self.dry_run)
+        except NodeError as error:
+            if re.search("unknown (variable|option)", str(error)):  # any other error is about the empty value
+                raise
 
     async def _unpack_empty(self) -> None:
         """Make the folder `new`, with the accounts and the empty table."""

@@ -79,6 +79,7 @@ class ServiceAccount:
         done = await self.machine.run(self.command(*argv), stdin=stdin, timeout_s=COMMAND_S, env=self._env)
         if done.returncode != 0:
             lines = (done.stderr or done.stdout).decode(errors="replace").splitlines()
+            lines = [line for line in lines if "warning" not in line.lower()] or lines
             reason = " ".join(" ".join(lines[:4]).split()) or f"status {done.returncode}"
             if done.returncode == _CANNOT_RUN:
                 reason += (

@@ -54,6 +54,11 @@ def test_verify_blames_the_setting_finds_a_remedy_and_touches_no_configured_path
     [
         ("redis", "hz 10\nappendfsync often", "must be one of the following"),
         ("mariadb", "[mysqld]\nlog_eror = /made-up\ninnodb_file_format = Barracuda", "variable 'log_eror='"),
+        (
+            "mariadb",
+            "[mysqld]\nsync_binlgo = 1" + "\ninnodb_page_cleaners = 4" * 5,
+            "variable 'sync_binlgo=1'",
+        ),
         ("redis", "tls-port 6380\nappendfsynk always", "no directive appendfsynk"),
         pytest.param(
             "postgresql", "fsync = on\nwork_mem = 1kB", "outside the valid range", marks=pytest.mark.long

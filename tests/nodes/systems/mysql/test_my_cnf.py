@@ -77,7 +77,7 @@ def test_no_server_gets_an_option_that_could_do_harm_or_break_the_cluster(line):
     [
         ("datdir = /a\ndatadir = /a\nskip-networking\nslave_load_tmpdir = /a", ["datdir"]),
         ("loose-datdir = /a\nvalidate_password_policy = LOW\n[mysqld-8.0]\nlog_eror = /a", []),
-        ("plugin_load_add = own.so\nown_path = /a", []),
+        ("plugin_load_add = own.so\nown_path = /a\ndatdir = /a", ["datdir"]),
     ],
 )
 def test_the_server_is_asked_about_left_out_names_that_neither_it_nor_a_plug_in_may_know(text, asked):
@@ -102,6 +102,7 @@ def test_another_kind_of_cluster_and_bad_syntax_are_refused_with_their_line(line
     "error",
     [
         "[ERROR] [MY-000077] [Server] mysqld: Error while setting value 'odirect' to 'innodb-flush-method'.",
+        "[ERROR] mariadbd: unknown option '--innodb_flush_method'",
         "[ERROR] /usr/sbin/mariadbd: unknown variable 'innodb_flush_method=odirect'",
     ],
 )

@@ -126,8 +126,11 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
         )
 
 
-def scenario(cluster: Scenario, column: MatrixColumn, seed: int) -> Scenario:
-    """Return the scenario of a cell. `cluster` gives all but the faults, and its time limit sets their pace."""
+def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: float = 0) -> Scenario:
+    """Return the scenario of a cell. `cluster` gives all but the faults, and its time limit sets their pace.
+
+    A failure outlasts the cluster's timers, and also a timer of `outlast_s`.
+    """
     seed = seed_of(seed, column.title)
     if column.variant:
         steps, what = (_single(column.name, column.variant, cluster.time_limit_s, seed),), column.title
@@ -136,7 +139,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int) -> Scenario:
     pace = Pace(
         contract=assembly.contract(system := assembly.system(cluster)),
         calm_s=cluster.time_limit_s / 4,
-        timer_s=timers.longest_s(cluster),
+        timer_s=max(timers.longest_s(cluster), outlast_s),
         start_s=cluster.ready_s + assembly.patience_s(cluster),
         processes=system.database_processes if isinstance(system, HostsCoordinator) else (),
     )

@@ -22,7 +22,7 @@ from harness.scenario.overrides import Override
 from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
-from harness.verify import answer, comparison, explanation, failures, matrix
+from harness.verify import answer, comparison, explanation, failures, matrix, timers
 from harness.verify.explanation import Explainer
 from harness.verify.matrix import MatrixColumn, Plan
 
@@ -121,7 +121,9 @@ class Verification(ListedRuns):
         cells = [each for each in self.runs if explainer.remedy([self._ended[each.name]])]
         if cells and (mended := explainer.mend(explainer.remedy([self._ended[each.name] for each in cells]))):
             for cell in cells:
-                scenario = matrix.scenario(mended, MatrixColumn(str(cell.fault)), self._plan.seed)
+                # A remedy may remove a timer. A shorter failure would then pass even without the remedy.
+                column, before_s = MatrixColumn(str(cell.fault)), timers.longest_s(cell.scenario)
+                scenario = matrix.scenario(mended, column, self._plan.seed, outlast_s=before_s)
                 yield explanation.plan_trial(cell, scenario)
 
     def _row(self, mode: Mode, columns: Sequence[MatrixColumn]) -> Iterator[PlannedRun]:

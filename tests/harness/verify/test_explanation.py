@@ -27,7 +27,7 @@ HELD = {"acknowledged": 9, "looked_for": 9, "lost": 0, "failovers": 1}
 LOST = {**HELD, "verdict": Verdict.VIOLATED, "lost": 7}
 
 
-def verify(folder, outcomes, trial=HELD, system="postgresql", mode=Mode.ASYNC, config=CONFIG):
+def verify(folder, outcomes, trial=HELD, *, system="postgresql", mode=Mode.ASYNC, config=CONFIG):
     """Answer each run with its failure's outcome, and each run of the remedy with `trial`, unless that is None."""
     plan = Plan(system=system, modes=(mode,), failures=FAILURES, expect_no_loss=True)
     suite, entries, trials = Verification(plan, [overrides.of_value("--config", "config", config)]), [], []
@@ -79,7 +79,9 @@ def test_only_a_run_that_held_shows_that_a_remedy_helps(tmp_path, trial, line):
 def test_a_remedy_that_removes_a_time_out_is_tried_beyond_that_time_out(tmp_path):
     sides = (ConfigLine(f"rpl_semi_sync_{side}_enabled", "1", "my.cnf:2") for side in ("source", "replica"))
     stock = Configuration(files=("my.cnf",), taken=tuple(sides))
-    _, (trial,) = verify(tmp_path, {"primary-cut-off": LOST}, HELD, "mysql", Mode.SEMI_SYNC_MEMORY, stock)
+    _, (trial,) = verify(
+        tmp_path, {"primary-cut-off": LOST}, system="mysql", mode=Mode.SEMI_SYNC_MEMORY, config=stock
+    )
     assert trial.scenario.settings["parameters"] == {"rpl_semi_sync_source_timeout": 2**32 - 1}
     assert trial.scenario.faults[0].for_s > 10
 

@@ -179,7 +179,15 @@ def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
             bind="slow",
             options={"delay_ms": PENDING_MS},
         )
-        yield FaultStep(fault="power-cut", target="$slow", at_s=cut_s, for_s=end_s - cut_s)
+        # Only a write that was just acknowledged surely still waits for its flush.
+        yield FaultStep(
+            fault="power-cut",
+            target="$slow",
+            at_s=cut_s,
+            for_s=end_s - cut_s,
+            when=Condition.ACKNOWLEDGED,
+            wait_s=3.5 * PENDING_MS / 1000,
+        )
     yield from _primary_lost(pace, cut_s + 2 * BEAT_S)
 
 

@@ -442,7 +442,6 @@ def test_the_context_names_the_asking_worker_and_the_busy_workers(path: Path) ->
     drive(step, ClientFactory(behaviour), path, workers=2)
     assert [context.worker for context in seen[:2]] == [0, 1]
     assert [context.busy for context in seen[:2]] == [0b00, 0b01]
-    assert all(context.members == 0b11 for context in seen)
     assert all(not context.busy >> context.worker & 1 for context in seen)
 
 

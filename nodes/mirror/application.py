@@ -12,6 +12,9 @@ RESTART_S = 0.5
 CONFINED = ("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--ipc", "--kill-child", "--mount-proc")
 """The application is process 1 of its own namespace. Its processes end with it, and it ends with the mirror."""
 
+_IF_MOUNTED = ("sh", "-c", 'findmnt --source acked-mirror --mountpoint "$0" >/dev/null && exec "$@"')
+"""An `umount` may come just before the start. Inside the new namespace, the mount can no longer vanish."""
+
 
 def keep_running(node: MirrorNode, primary: MirrorPrimary, is_mounted: Callable[[], bool]) -> None:
     """Start the application in the mount, and again whenever it exits. Kill it when the term is over.
@@ -20,7 +23,14 @@ def keep_running(node: MirrorNode, primary: MirrorPrimary, is_mounted: Callable[
     mount, because it would wait for itself.
     """
     settings, pause_s = node.settings, node.settings.rules.heartbeat_s / 2
-    argv = (*CONFINED, f"--wd={settings.mount}", "--", *settings.application)
+    argv = (
+        *CONFINED,
+        f"--wd={settings.mount}",
+        "--",
+        *_IF_MOUNTED,
+        str(settings.mount),
+        *settings.application,
+    )
     while primary.lasts() and is_mounted():
         again_s = time.monotonic() + RESTART_S
         with subprocess.Popen(argv, stdin=subprocess.DEVNULL) as process:

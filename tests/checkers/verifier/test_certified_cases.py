@@ -118,3 +118,48 @@ def test_true_g_cursor_and_internal_claims_are_accepted(tmp_path):
 def test_a_false_g_cursor_claim_is_refused(tmp_path, wrong):
     with pytest.raises(Refused):
         verify(wrong, write_history(tmp_path, CURSOR))
+
+
+@pytest.mark.parametrize(
+    ("case", "others", "guilty", "innocent"),
+    [
+        (
+            claim("incompatible-order", (2, 0), (1, 0), (1, 1)),
+            [t(1, a("x", 1), a("x", 2))],
+            t(2, r("x", [2, 1])),
+            t(2, r("x", [1, 2])),
+        ),
+        (claim("G1b", (2, 0), (1, 0)), [t(1, a("x", 1), a("x", 2))], t(2, r("x", [1])), t(2, r("x", [1, 2]))),
+        (
+            claim("dirty-update", (2, 0), (1, 0), (3, 0)),
+            [t(1, a("x", 1), outcome=FAIL), t(2, a("x", 2))],
+            t(3, r("x", [1, 2])),
+            t(3, r("x", [2, 1])),
+        ),
+        (
+            claim("unrepeatable-read", (2, 1), lists=False),
+            [t(1, w("x", 1))],
+            t(2, r("x", None), r("x", 1)),
+            t(2, r("x", 1), r("x", 1)),
+        ),
+        (
+            claim("lost-update", (1, 0), (2, 0), lists=False),
+            [t(1, r("x", None), w("x", 1))],
+            t(2, r("x", None), w("x", 2)),
+            t(2, r("x", 1), w("x", 2)),
+        ),
+        (
+            claim("cyclic-versions", (1, 1), (2, 1), lists=False) | {"infer": ["wfr_keys"]},
+            [t(1, r("x", 2), w("x", 1))],
+            t(2, r("x", 1), w("x", 2)),
+            t(2, r("x", None), w("x", 2)),
+        ),
+    ],
+    ids=lambda value: value["anomalies"][0]["anomaly"] if isinstance(value, dict) else "",
+)
+def test_a_claim_is_accepted_only_with_the_transaction_that_shows_it(
+    tmp_path, case, others, guilty, innocent
+):
+    assert verify(case, write_history(tmp_path, (*others, guilty))).true
+    with pytest.raises(Refused, match="do not show it"):
+        verify(case, write_history(tmp_path, (*others, innocent)))

@@ -11,11 +11,13 @@ import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace as Fake
 
 import pytest
 from mirror_pair import SECRET, WITNESS, A, B, Pair, running, tree
 from waiting import wait_until
 
+from nodes.mirror.application import keep_running
 from nodes.mirror.network import Connection
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="a mount needs root")]
@@ -157,6 +159,14 @@ def test_the_application_never_starts_in_the_bare_folder(tmp_path: Path) -> None
         before = (pair.files(B) / "log").stat().st_size
         wait_until(lambda: (pair.files(B) / "log").stat().st_size > before + 4, "two more runs")
         assert list(point.iterdir()) == []
+
+
+def test_an_umount_just_before_the_start_keeps_the_application_from_running(tmp_path: Path) -> None:
+    said: list[str] = []
+    settings = Fake(mount=tmp_path, application=("touch", "log"), rules=Fake(heartbeat_s=0.1))
+    node = Fake(settings=settings, log=Fake(say=lambda _, text: said.append(text)))
+    keep_running(node, Fake(lasts=lambda: len(said) < 2), is_mounted=lambda: True)
+    assert (said, list(tmp_path.iterdir())) == (["started", "ended with status 1"], [])
 
 
 def test_reads_go_on_while_many_flushes_wait(pair: Pair) -> None:

@@ -23,14 +23,8 @@ def keep_running(node: MirrorNode, primary: MirrorPrimary, is_mounted: Callable[
     mount, because it would wait for itself.
     """
     settings, pause_s = node.settings, node.settings.rules.heartbeat_s / 2
-    argv = (
-        *CONFINED,
-        f"--wd={settings.mount}",
-        "--",
-        *_IF_MOUNTED,
-        str(settings.mount),
-        *settings.application,
-    )
+    application = (*_IF_MOUNTED, str(settings.mount), *settings.application)
+    argv = (*CONFINED, f"--wd={settings.mount}", "--", *application)
     while primary.lasts() and is_mounted():
         again_s = time.monotonic() + RESTART_S
         with subprocess.Popen(argv, stdin=subprocess.DEVNULL) as process:

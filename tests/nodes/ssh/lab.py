@@ -211,11 +211,10 @@ class Lab:
             *_AS_INSTALLED,
             _CARDS.format(number=machine.name.removeprefix("n")),
             *(["ip -4 address flush dev eth0"] if ":" in machine.address else []),
-            "stat -c %D /var/lib",
         ]
         done = await machine.run(["sh", "-e", "-c", "\n".join(script)])
         assert done.returncode == 0, done.stderr
-        atexit.register(_forget_groups, done.stdout.decode().strip())
+        _own_groups(machine.service.root() / "var/lib")
         await self._start_sshd(machine)
 
     async def _start_sshd(self, machine: LocalMachine) -> None:
@@ -262,11 +261,22 @@ ip link set storage0 up
 clients and the other hosts hear nothing."""
 
 
-def _forget_groups(device: str) -> None:
-    """Remove the control groups of a host that has ended, as its kernel would have with itself."""
-    for place in ("", "unified/"):
-        for group in Path("/sys/fs/cgroup").glob(f"{place}acked-{device}-*"):
-            group.rmdir()
+def _own_groups(disk: Path) -> None:
+    """Let a host begin and end without control groups, as a host with a kernel of its own does.
+
+    An agent names its group after the device of `disk`, and the kernel gives a free device number to the next
+    tmpfs. So a new host would inherit the groups of a test that was killed. The descriptor stays open, which keeps
+    other tests from getting the number before this host's groups are gone.
+    """
+    device = os.fstat(os.open(disk, os.O_PATH)).st_dev
+
+    def remove_groups() -> None:
+        for place in ("", "unified/"):
+            for group in Path("/sys/fs/cgroup").glob(f"{place}acked-{device:x}-*"):
+                group.rmdir()
+
+    remove_groups()
+    atexit.register(remove_groups)
 
 
 def name_of(machine: str) -> str:

@@ -84,7 +84,7 @@ async def strangers(local: LocalCluster) -> None:
     finally:
         await cluster.down()
     assert await visit(stranger, "10.77.0.1", 8001) == "hello"
-    assert await lab.left_behind("n1") == ""
+    assert not (left := await lab.left_behind("n1")), left
 
 
 def test_strangers_find_the_ports_of_a_run_closed_and_all_others_open(tmp_path: Path) -> None:

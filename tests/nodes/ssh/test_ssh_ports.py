@@ -97,7 +97,7 @@ async def there_before(local: LocalCluster) -> None:
         assert "start" not in result.seconds
         assert lines.seen == [b"listens"], fields
         assert await lab.machine("n1").find_processes("stranger", kill=True), "it was left running"
-    assert await lab.left_behind("n1") == ""
+    assert not (left := await lab.left_behind("n1")), left
 
 
 def test_a_listener_on_the_ports_of_any_shipped_system_receives_nothing(tmp_path: Path) -> None:
@@ -115,7 +115,7 @@ async def there_after_a_kill(local: LocalCluster) -> None:
     assert "setting ports.server" in str(result.error)
     assert "recover" not in result.seconds
     assert lines.seen == [b"listens"]
-    assert await lab.left_behind("n1") == ""
+    assert not (left := await lab.left_behind("n1")), left
 
 
 @pytest.mark.redis

@@ -48,11 +48,12 @@ def setup(config: ConfigAnswer) -> str:
 
 
 def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
-    """Yield the lines of an explanation, each with its label."""
-    for cause in explanation.causes:
-        yield "why", ": ".join(filter(None, (cause.setting, cause.effect)))
-        yield from [("log", cause.log)] if cause.log else ()
-        yield "change", cause.change or "no setting prevents this"
+    """Yield the lines of an explanation, each with its label. Causes with the same change stand together."""
+    for change in dict.fromkeys(cause.change for cause in explanation.causes):
+        for cause in (each for each in explanation.causes if each.change == change):
+            yield "why", ": ".join(filter(None, (cause.setting, cause.effect)))
+            yield from [("log", cause.log)] if cause.log else ()
+        yield "change", change or "no setting prevents this"
     if not explanation.causes:
         yield "why", "Acked knows no setting behind this; the page of the run has the story"
     elif any(cause.change for cause in explanation.causes):

@@ -7,6 +7,7 @@ from fake_batch import batch, entry
 from msgspec.structs import replace
 
 from harness.api import ConfigLine, Configuration, Mode, ServerSetting
+from harness.record.batch_result import Blame
 from harness.report import batch_reports, batch_text
 from harness.run.probe import describe_refusal
 from harness.scenario import overrides
@@ -74,6 +75,14 @@ def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
 def test_only_a_run_that_held_shows_that_a_remedy_helps(tmp_path, trial, line):
     result, _ = verify(tmp_path, {"all-lose-power": LOST}, trial)
     assert list(batch_text.answer(result, tmp_path))[1].lines[-1].startswith(line)
+
+
+def test_a_change_that_mends_two_causes_is_printed_once_after_both(tmp_path):
+    result, _ = verify(tmp_path, {"all-lose-power": LOST})
+    changes = {"a": "x = 1", "b": "y = 1", "c": "x = 1"}
+    causes = [Blame(setting="", effect=key, log="", change=each, source="") for key, each in changes.items()]
+    lines = batch_text.reasons(replace(result.configuration.explanations[0], causes=tuple(causes)))
+    assert [text for _, text in lines][:-1] == ["a", "c", "x = 1", "b", "y = 1"]
 
 
 def test_a_remedy_that_removes_a_time_out_is_tried_beyond_that_time_out(tmp_path):

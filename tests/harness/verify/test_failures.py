@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from harness.api.contract import Mode
 from harness.api.episode import Episode
 from harness.api.events import Elected
+from harness.history.operation import Outcome
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import running
@@ -162,6 +163,15 @@ def test_the_spare_replicas_are_cut_off_and_the_others_lose_power_with_a_flush_p
     assert [struck.get(aim, "") for aim in ("spare", "needed", "$slow")] == [spare, needed, needed]
     if needed:
         assert by_aim["needed"].injected_ns < by_aim["$slow"].injected_ns < by_aim["needed"].healing_ns
+
+
+def test_the_replica_loses_power_just_after_an_acknowledgement_even_if_writes_are_rare(
+    tmp_path: Path,
+) -> None:
+    result = simulate(tmp_path, replace(cell("semi_sync_memory", "flush-pending"), rate=2))
+    (cut,) = (each for each in steps(result) if each.aim == "$slow")
+    written = (op for op in Recording(tmp_path).history if op.outcome is Outcome.OK and op.f == "append")
+    assert any(0 <= cut.from_ns - op.return_ns < SECOND // 100 for op in written)
 
 
 def test_a_cell_in_which_sync_blocks_concludes_at_its_bound(tmp_path: Path) -> None:

@@ -151,13 +151,14 @@ class HasFailures(Protocol):
 class DefaultMatrix(Struct, frozen=True, kw_only=True):
     """What `acked verify` runs unless the user chooses. Empty `failures` or `modes` mean all of them.
 
-    `why` tells the user why some are left out.
+    `why` tells the user why some are left out. `server_timeout_s` is the time-out of a real database's clients.
     """
 
     failures: tuple[str, ...] = ()
     time_limit_s: float | None = None
     modes: tuple[Mode, ...] = ()
     why: str = ""
+    server_timeout_s: float | None = None
 
 
 @runtime_checkable

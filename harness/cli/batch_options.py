@@ -48,6 +48,11 @@ class BatchOptions(NamedTuple):
         named = {"system": self.system, "machines": self.one_kind}
         return [*self.changes, *(overrides.of_option(f"--{k}", k, v) for k, v in named.items() if v)]
 
+    @property
+    def configured(self) -> bool:
+        """Whether the user has named a server's configuration."""
+        return any(each.path[0] == "config" for each in self.changes)
+
 
 def _budget(text: str) -> int:
     if not (seconds := units.duration_s(text)):

@@ -132,7 +132,7 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
 
 def with_answers(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
     """Ask a server about `--config`, if there is one. Return the options with its answers, and their scenario."""
-    if all(each.path[0] != "config" for each in chosen.changes):
+    if not chosen.configured:
         return chosen, None
     named = [overrides.of_option(f"--{key}", key, value) for key, value in fields.items()]
     parse = partial(scenario_file.parse, "name: config", "--config")

@@ -80,7 +80,7 @@ class Explainer:
             failover_by=self._failover_by(),
             explanations=tuple(explained),
             snippet=Snippet(*self._system.snippet(remedy)) if remedy else None,
-            not_tested=(*map(self._describe_untested, untested), *self._assumed()),
+            not_tested=(*(self._describe_untested(each, runs) for each in untested), *self._assumed()),
             settings=self._config.answers,
             left_out=tuple(self._config.left_out),
         )
@@ -148,9 +148,12 @@ class Explainer:
             return "Acked, as a careful operator"
         return self._system.failover_by or "Acked, which watches the primary"
 
-    def _describe_untested(self, risk: Risk) -> str:
+    def _describe_untested(self, risk: Risk, runs: Sequence[RunSummary]) -> str:
         text = f"{self._settings.get(risk.setting, risk.setting)}: " * bool(risk.setting) + risk.effect
-        text += " No run showed that." if risk.failures else ""
+        if any(run.fault in risk.failures for run in runs):
+            text += " No run showed that."
+        elif risk.failures:
+            text += f" No failure ran that can show it: {', '.join(risk.failures)}."
         text += f" Untried remedy: {_in_words(risk.remedy)}." if risk.remedy else ""
         return text + (f" To see it: acked run {risk.case}" if risk.case else "")
 

@@ -44,6 +44,7 @@ class Plan(Struct, frozen=True, kw_only=True):
     machines: tuple[str, ...] = (defaults.MACHINES,)
     system: str = defaults.SYSTEM
     time_limit_s: float = 4.0
+    operation_timeout_s: float = 1.0
     seed: int = 1
     full: bool = False
     expect_no_loss: bool = False

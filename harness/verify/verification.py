@@ -136,6 +136,7 @@ class Verification(ListedRuns):
             nodes=plan.nodes,
             machines=plan.machines[0],
             time_limit_s=plan.time_limit_s,
+            operation_timeout_s=plan.operation_timeout_s,
         )
         row = self._changed(PlannedRun(name=mode, cell=mode, scenario=blank))
         if row.skipped and not plan.modes and _is_refused(blank):

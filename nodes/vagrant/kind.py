@@ -18,6 +18,8 @@ from nodes.vagrant.vagrant import OnProgress
 _EMULATED_FAILURES = ("primary-restarts", "all-lose-power", "primary-lost", "primary-cut-off", "flush-fails")
 _EMULATED_MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
 _TIME_LIMIT_S = 12.0
+_EMULATED_SERVER_TIMEOUT_S = 5.0
+"""A client logs in anew after each time-out, and an emulated server needs seconds for the logins of all."""
 
 
 class VagrantMachines:
@@ -33,7 +35,11 @@ class VagrantMachines:
         if vms.settings.emulate if vms else not kvm.probe().usable:
             why = "Without KVM, only these run by default. --mode and --failure choose others."
             return DefaultMatrix(
-                failures=_EMULATED_FAILURES, time_limit_s=_TIME_LIMIT_S, modes=_EMULATED_MODES, why=why
+                failures=_EMULATED_FAILURES,
+                time_limit_s=_TIME_LIMIT_S,
+                modes=_EMULATED_MODES,
+                why=why,
+                server_timeout_s=_EMULATED_SERVER_TIMEOUT_S,
             )
         return DefaultMatrix(time_limit_s=_TIME_LIMIT_S)
 

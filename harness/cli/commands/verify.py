@@ -58,7 +58,7 @@ def command(*, batch: BatchOptions, **what: Any) -> int:
     if refused := next((each for each in batch.changes if each.path[0] in _CHOSEN), None):
         raise UsageError(f"{refused.label}: the matrix chooses that itself, or has an option for it")
     machines = batch.machines or (defaults.ON_HOSTS if batch.hosts else defaults.MACHINES,)
-    plan, outline = _plan(system=batch.system or defaults.SYSTEM, machines=machines, **what)
+    plan, outline = _plan(batch.configured, system=batch.system or defaults.SYSTEM, machines=machines, **what)
     try:
         batch, cluster = batches.with_answers(
             batch, system=plan.system, machines=machines[0], nodes=plan.nodes
@@ -77,7 +77,12 @@ def command(*, batch: BatchOptions, **what: Any) -> int:
 
 
 def _plan(
-    *, scenarios: Sequence[Path], modes: Sequence[str], time_limit_s: float | None, **others: Any
+    configured: bool,
+    *,
+    scenarios: Sequence[Path],
+    modes: Sequence[str],
+    time_limit_s: float | None,
+    **others: Any,
 ) -> tuple[Plan, Sequence[str]]:
     """Return the plan that the options ask for, without repeated names, and lines on what its machines chose."""
     matrix.refuse_unknown("mode", modes, tuple(Mode))
@@ -88,13 +93,17 @@ def _plan(
             modes=tuple(dict.fromkeys(map(Mode, modes))),
             scenarios=tuple(scenario_file.load(file) for file in scenarios),
             **others,
-        )
+        ),
+        configured,
     )
     return replace(plan, time_limit_s=time_limit_s or plan.time_limit_s), outline
 
 
-def _narrowed(plan: Plan) -> tuple[Plan, Sequence[str]]:
-    """Let the kind of machines choose what the user has left open. That leaves out the cells for latency."""
+def _narrowed(plan: Plan, configured: bool) -> tuple[Plan, Sequence[str]]:
+    """Let the kind of machines choose what the user has left open. That leaves out the cells for latency.
+
+    A user's configuration has its own mode, and meets every failure: a single one may show its loss.
+    """
     try:
         kinds = [plugins.load("acked.machines", name) for name in plan.machines]
         offered = tuple(failures.of_system(plan.system))
@@ -104,6 +113,10 @@ def _narrowed(plan: Plan) -> tuple[Plan, Sequence[str]]:
     if kind is None or not (plan.by_default or plan.failures or plan.faults):
         return plan, ()
     default = kind.default_matrix()
+    if configured:
+        default = replace(default, failures=(), modes=())
+    if default.server_timeout_s and not assembly.can_simulate(plan.system):
+        plan = replace(plan, operation_timeout_s=default.server_timeout_s)
     fewer = (default.failures and plan.by_default and not plan.full) or (default.modes and not plan.modes)
     if plan.by_default and not plan.full:
         plan = replace(plan, failures=default.failures or offered)

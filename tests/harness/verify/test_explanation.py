@@ -1,6 +1,7 @@
 """What a verification says of a user's own configuration, and which remedy it tries."""
 
 import math
+import re
 
 import pytest
 from fake_batch import batch, entry
@@ -116,6 +117,15 @@ def test_a_pass_names_the_risks_that_no_run_has_shown(tmp_path):
     assert (result.verdict, trials, result.configuration.snippet) == (Verdict.HOLDS, [], None)
     for words in ("fsync = off", "Untried remedy: full_page_writes = on", "postgresql.auto.conf", "3 nodes"):
         assert any(words in line for line in result.configuration.not_tested)
+
+
+def test_a_pass_says_which_failure_a_risk_needs_if_that_did_not_run(tmp_path):
+    lines = (("fsync", "off"), ("synchronous_commit", "remote_write"), ("synchronous_standby_names", "*"))
+    config = Configuration(files=("a.conf",), taken=tuple(ConfigLine(*line, "a.conf:1") for line in lines))
+    result, _ = verify(tmp_path, {}, mode=Mode.SEMI_SYNC_MEMORY, config=config)
+    said = {re.match(r"\w+", line)[0]: line for line in result.configuration.not_tested}
+    assert "No run showed that." in said["fsync"]
+    assert "No failure ran that can show it: flush-pending." in said["synchronous_commit"]
 
 
 @pytest.mark.parametrize("outcome", [None, {**HELD, "verdict": Verdict.ERROR}, {**HELD, "lost": None}])

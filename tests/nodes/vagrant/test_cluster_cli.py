@@ -1,10 +1,11 @@
 """`acked cluster`, as far as it goes without virtual machines."""
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from harness.cli import command_line
+from harness.cli import batches, command_line
 from harness.verdict import ExitCode
 from nodes.vagrant import preparation, settings
 from nodes.vagrant.settings import Provider, VagrantSettings
@@ -86,3 +87,23 @@ def test_verify_prints_its_plan_before_it_starts_machines(
     assert "5 runs" in plan("--mode", "quorum")
     assert "3 runs" in plan("--fault", "pause:primary")
     assert "Without KVM" not in plan("--mode", "quorum", "--failure", "none")
+
+
+def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_clients_wait_longer(
+    folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    settings.save(VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box", emulate=True), folder)
+    (file := tmp_path / "postgresql.conf").write_text("fsync = on\n")
+    calls: list[tuple[Any, ...]] = []
+    monkeypatch.setattr(batches, "ask_server", lambda *_: ())
+    monkeypatch.setattr(batches, "execute", lambda *arguments: calls.append(arguments))
+
+    def plan(*options: str) -> dict[str | None, float]:
+        command_line.main(["verify", "--machines", "vagrant", *options])
+        return {run.fault: run.scenario.operation_timeout_s for run in calls[-1][0].runs}
+
+    assert set(plan().values()) == {1}
+    postgresql = ("--system", "postgresql", "--config", str(file))
+    assert plan(*postgresql)["flush-pending"] == plan(*postgresql)["primary-lost"] == 5
+    assert not any("modes" in line or "Without KVM" in line for line in calls[-1][2].outline)
+    assert plan(*postgresql, "--set", "operation_timeout_s=2")["primary-lost"] == 2

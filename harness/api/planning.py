@@ -151,14 +151,16 @@ class HasFailures(Protocol):
 class DefaultMatrix(Struct, frozen=True, kw_only=True):
     """What `acked verify` runs unless the user chooses. Empty `failures` or `modes` mean all of them.
 
-    `why` tells the user why some are left out. `server_timeout_s` is the time-out of a real database's clients.
+    `why` tells the user why some are left out. If that only `saves_time`, a user's configuration meets them all.
+    `server_timeout_s` is the least time-out that a real database's clients need there.
     """
 
     failures: tuple[str, ...] = ()
     time_limit_s: float | None = None
     modes: tuple[Mode, ...] = ()
     why: str = ""
-    server_timeout_s: float | None = None
+    saves_time: bool = False
+    server_timeout_s: float = 0.0
 
 
 @runtime_checkable

@@ -150,10 +150,10 @@ class Explainer:
 
     def _describe_untested(self, risk: Risk, runs: Sequence[RunSummary]) -> str:
         text = f"{self._settings.get(risk.setting, risk.setting)}: " * bool(risk.setting) + risk.effect
-        if any(run.fault in risk.failures for run in runs):
+        if any(run.fault in risk.failures and _was_judged(run) for run in runs):
             text += " No run showed that."
         elif risk.failures:
-            text += f" No failure ran that can show it: {', '.join(risk.failures)}."
+            text += f" It takes one of these failures, and Acked judged none: {', '.join(risk.failures)}."
         text += f" Untried remedy: {_in_words(risk.remedy)}." if risk.remedy else ""
         return text + (f" To see it: acked run {risk.case}" if risk.case else "")
 
@@ -175,6 +175,10 @@ def plan_trial(planned: PlannedRun, scenario: Scenario) -> PlannedRun:
     )
     note = f"trying the remedy in {planned.fault}"
     return replace(planned, name=name, cell=name, scenario=scenario, counts=False, note=note)
+
+
+def _was_judged(run: RunSummary) -> bool:
+    return run.lost is not None and run.verdict in (Verdict.HOLDS, Verdict.VIOLATED)
 
 
 def _lacks_copies(run: RunSummary) -> bool:

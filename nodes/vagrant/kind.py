@@ -39,6 +39,7 @@ class VagrantMachines:
                 time_limit_s=_TIME_LIMIT_S,
                 modes=_EMULATED_MODES,
                 why=why,
+                saves_time=True,
                 server_timeout_s=_EMULATED_SERVER_TIMEOUT_S,
             )
         return DefaultMatrix(time_limit_s=_TIME_LIMIT_S)

@@ -47,7 +47,7 @@ _CHOSEN = ("name", "mode", "system", "machines", "seed", "faults")
     "time_limit_s",
     type=_DURATION,
     metavar="S",
-    help="Seconds for a single fault. A failure begins after a quarter of them. [default: 4; VMs: 12]",
+    help="Seconds for a single fault. A failure begins after a quarter of them. [default: 4; VMs: 12 to 20]",
 )
 @click.option("--seed", type=options.SEED, default=1, help="Each cell's seed derives from this one.")
 @click.option("--expect-no-loss", is_flag=True, help="Treat a permitted loss as a violation, too.")
@@ -100,29 +100,30 @@ def _plan(
 
 
 def _narrowed(plan: Plan, configured: bool) -> tuple[Plan, Sequence[str]]:
-    """Let the kind of machines choose what the user has left open. That leaves out the cells for latency.
-
-    A user's configuration has its own mode, and meets every failure: a single one may show its loss.
-    """
+    """Let the kind of machines choose what the user has left open. That leaves out the cells for latency."""
     try:
         kinds = [plugins.load("acked.machines", name) for name in plan.machines]
         offered = tuple(failures.of_system(plan.system))
     except UsageError:  # `Verification` reports it, with the option's name
         return plan, ()
-    kind = next((each for each in kinds if isinstance(each, ChoosesMatrix)), None)
-    if kind is None or not (plan.by_default or plan.failures or plan.faults):
+    choices = [each.default_matrix() for each in kinds if isinstance(each, ChoosesMatrix)]
+    if not choices or not (plan.by_default or plan.failures or plan.faults):
         return plan, ()
-    default = kind.default_matrix()
-    if configured:
+    default = choices[0]
+    if configured and default.saves_time:  # perhaps only one failure shows the configuration's loss
         default = replace(default, failures=(), modes=())
-    if default.server_timeout_s and not assembly.can_simulate(plan.system):
-        plan = replace(plan, operation_timeout_s=default.server_timeout_s)
     fewer = (default.failures and plan.by_default and not plan.full) or (default.modes and not plan.modes)
     if plan.by_default and not plan.full:
         plan = replace(plan, failures=default.failures or offered)
     plan = replace(
         plan, modes=plan.modes or default.modes, time_limit_s=default.time_limit_s or plan.time_limit_s
     )
+    timeout_s = max(each.server_timeout_s for each in choices)
+    if timeout_s > plan.operation_timeout_s and not assembly.can_simulate(plan.system):
+        # The faults last longer, too, or they would end before a stuck client turns to another node.
+        plan = replace(
+            plan, operation_timeout_s=timeout_s, time_limit_s=max(plan.time_limit_s, 4 * timeout_s)
+        )
     chosen = {"modes": plan.modes, "failures": plan.failures, "faults": plan.faults}
     outline = [f"  {what}: {', '.join(names)}" for what, names in chosen.items() if names]
     return plan, [*outline, default.why] if fewer else outline

@@ -115,17 +115,24 @@ def test_a_decisive_log_line_blames_its_setting_in_any_failure(tmp_path, line, c
 def test_a_pass_names_the_risks_that_no_run_has_shown(tmp_path):
     result, trials = verify(tmp_path, {})
     assert (result.verdict, trials, result.configuration.snippet) == (Verdict.HOLDS, [], None)
-    for words in ("fsync = off", "Untried remedy: full_page_writes = on", "postgresql.auto.conf", "3 nodes"):
+    for words in (
+        "No run showed that.",
+        "fsync = off",
+        "Untried remedy: full_page_writes = on",
+        "postgresql.auto.conf",
+        "3 nodes",
+    ):
         assert any(words in line for line in result.configuration.not_tested)
 
 
-def test_a_pass_says_which_failure_a_risk_needs_if_that_did_not_run(tmp_path):
+@pytest.mark.parametrize("outcome", [None, {**HELD, "verdict": Verdict.INCONCLUSIVE}, {**HELD, "lost": None}])
+def test_the_answer_names_the_failures_that_a_risk_needs_if_none_of_them_was_judged(tmp_path, outcome):
     lines = (("fsync", "off"), ("synchronous_commit", "remote_write"), ("synchronous_standby_names", "*"))
     config = Configuration(files=("a.conf",), taken=tuple(ConfigLine(*line, "a.conf:1") for line in lines))
-    result, _ = verify(tmp_path, {}, mode=Mode.SEMI_SYNC_MEMORY, config=config)
+    result, _ = verify(tmp_path, {"all-lose-power": outcome}, mode=Mode.SEMI_SYNC_MEMORY, config=config)
     said = {re.match(r"\w+", line)[0]: line for line in result.configuration.not_tested}
-    assert "No run showed that." in said["fsync"]
-    assert "No failure ran that can show it: flush-pending." in said["synchronous_commit"]
+    assert "Acked judged none: all-lose-power" in said["fsync"]
+    assert "Acked judged none: flush-pending." in said["synchronous_commit"]
 
 
 @pytest.mark.parametrize("outcome", [None, {**HELD, "verdict": Verdict.ERROR}, {**HELD, "lost": None}])

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from harness.cli import batches, command_line
+from harness.scenario.scenario import Scenario
 from harness.verdict import ExitCode
 from nodes.vagrant import preparation, settings
 from nodes.vagrant.settings import Provider, VagrantSettings
@@ -98,12 +99,18 @@ def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_client
     monkeypatch.setattr(batches, "ask_server", lambda *_: ())
     monkeypatch.setattr(batches, "execute", lambda *arguments: calls.append(arguments))
 
-    def plan(*options: str) -> dict[str | None, float]:
-        command_line.main(["verify", "--machines", "vagrant", *options])
-        return {run.fault: run.scenario.operation_timeout_s for run in calls[-1][0].runs}
+    def plan(machines: str, *options: str) -> dict[str | None, Scenario]:
+        command_line.main(["verify", *(f"--machines={each}" for each in machines.split()), *options])
+        return {run.fault: run.scenario for run in calls[-1][0].runs}
 
-    assert set(plan().values()) == {1}
+    assert {each.operation_timeout_s for each in plan("vagrant").values()} == {1}
     postgresql = ("--system", "postgresql", "--config", str(file))
-    assert plan(*postgresql)["flush-pending"] == plan(*postgresql)["primary-lost"] == 5
+    cells = plan("vagrant", *postgresql)
+    assert cells["flush-pending"].operation_timeout_s == cells["primary-lost"].operation_timeout_s == 5
     assert not any("modes" in line or "Without KVM" in line for line in calls[-1][2].outline)
-    assert plan(*postgresql, "--set", "operation_timeout_s=2")["primary-lost"] == 2
+    (pause,) = plan("vagrant", *postgresql, "--fault", "pause:primary")["pause"].faults
+    assert pause.for_s is not None and pause.for_s > 5
+    assert plan("vagrant", *postgresql, "--set", "operation_timeout_s=2")["none"].operation_timeout_s == 2
+    cells = plan("ssh vagrant", *postgresql)
+    assert cells["none"].operation_timeout_s == 5
+    assert "flush-pending" not in cells, "the disks of hosts can't fail"

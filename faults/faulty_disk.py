@@ -20,6 +20,7 @@ from harness.api import (
     Effect,
     Fault,
     FaultyDisk,
+    HoldsFlushes,
     MisplacesWrites,
     NodeError,
     Options,
@@ -235,6 +236,40 @@ class SlowDisk(BrokenDisk):
     def __init__(self, options: Mapping[str, Any]) -> None:
         delay_ns = round(_SlowOptions.read(options).delay_ms * _MS)
         super().__init__({}, amount=delay_ns, shown_by=lambda probe: probe.took_ns >= delay_ns)
+
+
+class FlushHold(Fault):
+    """Lets no flush finish until the heal. A write called and acknowledged meanwhile was not flushed there.
+
+    The fault strikes even if the system never flushes. Another fault of the same node may end the hold early, so
+    the evidence says how long it lasted.
+    """
+
+    needs = (FaultyDisk, HoldsFlushes)
+    effects = (Effect.SLOWED,)
+    in_matrix = Column()
+
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        await together(able(world.machine(name), HoldsFlushes).hold_flushes(self.key) for name in targets)
+        return ()
+
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        return await together(self._proof(world, name) for name in targets)
+
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        return await together(self._release(world, name) for name in targets)
+
+    async def _proof(self, world: World, name: str) -> Proof:
+        hold = await able(world.machine(name), HoldsFlushes).flushes_held(self.key)
+        if not hold.for_ns:
+            return idle(f"{name}: another fault kept its disk from holding flushes", name)
+        what = f"{name}: no flush could finish for {hold.for_ns / _MS:,.0f} ms"
+        return Proof(what=". ".join(filter(None, (what, hold.caveat))), shown=True, node=name, hold=hold)
+
+    async def _release(self, world: World, name: str) -> Proof:
+        alone = await able(world.machine(name), HoldsFlushes).release_flushes(self.key)
+        state = "flushes finish again" if alone else "healed; another fault still holds its flushes"
+        return Proof(what=f"{name}: {state}", shown=True)
 
 
 class DamagingFault(BrokenDisk):

@@ -63,6 +63,7 @@ from harness.api.disks import (
     DiskFault,
     DiskProbe,
     FaultyDisk,
+    HoldsFlushes,
     MisplacesWrites,
     RepairableDisk,
     RottingDisk,

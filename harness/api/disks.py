@@ -6,6 +6,8 @@ from typing import Protocol, runtime_checkable
 
 from msgspec import Struct
 
+from harness.api.episode import Hold
+
 
 @runtime_checkable
 class WipeableDisk(Protocol):
@@ -87,6 +89,23 @@ class FaultyDisk(Protocol):
 @runtime_checkable
 class MisplacesWrites(FaultyDisk, Protocol):
     """A `FaultyDisk` that also supports lost and misdirected writes, unless `Cluster.missing` names this."""
+
+
+@runtime_checkable
+class HoldsFlushes(Protocol):
+    """A machine with a `FaultyDisk` that can keep all flushes from finishing.
+
+    The machine ends a hold early for what can't wait. A process that is in a flush can't be killed, for example.
+    """
+
+    async def hold_flushes(self, key: str) -> None:
+        """Begin a hold under the name `key`, unless the machine is off. Holds may overlap."""
+
+    async def flushes_held(self, key: str) -> Hold:
+        """Return how long a hold has lasted. Raises NodeError if a flush of the harness passes it."""
+
+    async def release_flushes(self, key: str) -> bool:
+        """End a hold, and return whether no other remains. Safe to call twice."""
 
 
 @runtime_checkable

@@ -56,6 +56,16 @@ POWER_LOST = (Effect.MEMORY_LOST, Effect.RESTARTED)
 """These effects destroy data that is only in memory."""
 
 
+class Hold(Struct, frozen=True, kw_only=True):
+    """A disk finished no flush for at least `for_ns` on the harness's clock, from the call that began the hold.
+
+    `caveat` is a sentence about what else had to wait. It is empty if the disk held only flushes.
+    """
+
+    for_ns: Whole
+    caveat: str = ""
+
+
 class Proof(Struct, frozen=True, kw_only=True):
     """One observation made from outside the injector.
 
@@ -72,6 +82,8 @@ class Proof(Struct, frozen=True, kw_only=True):
     cut: tuple[tuple[str, str], ...] = ()
     observed_ms: int = 0
     """The observation began this long before the injection ended. A probe that gets no answer takes that time."""
+    hold: Hold | None = None
+    """How long the disk of `node` held its flushes."""
 
 
 def idle(what: str, node: str | None = None) -> Proof:
@@ -114,6 +126,16 @@ class Episode(Struct, frozen=True, kw_only=True):
     def has_effect(self, *effects: Effect) -> bool:
         """Return whether the fault declares one of these effects and was not idle."""
         return self.effects is not None and not self.idle and not set(effects).isdisjoint(self.effects)
+
+    @property
+    def flushes_held(self) -> dict[str, tuple[int, int]]:
+        """For each node, the interval in which no flush could begin and finish. It may end before the heal."""
+        return {
+            proof.node: (self.injected_ns, until_ns)
+            for proof in self.injected
+            if proof.shown and proof.node and proof.hold and self.injected_ns is not None
+            if (until_ns := self.from_ns + proof.hold.for_ns) > self.injected_ns
+        }
 
     @property
     def aimed_at(self) -> tuple[str, ...]:

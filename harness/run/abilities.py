@@ -21,6 +21,7 @@ BUILT_IN: Mapping[Ability, str] = {
     disks.WipeableDisk: "machines that can lose their disk",
     controls.CrashPoints: "machines whose processes can be crashed at a chosen step",
     disks.FaultyDisk: "machines whose disks can be made to fail",
+    disks.HoldsFlushes: "machines whose disks can hold their flushes",
     disks.MisplacesWrites: "machines whose disks can lose or misdirect a write",
     disks.RottingDisk: "machines on whose disks bits can flip",
     disks.DetachableDisk: "machines whose disks can be pulled out",

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from harness import ownership, plugins
 from harness.api.controls import ClockReading, Point
 from harness.api.disks import DiskFault, DiskProbe
+from harness.api.episode import Hold
 from harness.api.machine import Completed, OnLine
 from harness.errors import NodeError
 from harness.interpreter import Imports
@@ -159,6 +160,18 @@ class SimulatedMachine:
 
     async def disk_use(self, fault: DiskFault) -> int:
         return self._injector.use(fault)
+
+    async def hold_flushes(self, key: str) -> None:
+        if self._kernel.station.powered:
+            self._kernel.holds.begin(key)
+
+    async def flushes_held(self, key: str) -> Hold:
+        return Hold(for_ns=self._kernel.holds.lasted_ns(key))
+
+    async def release_flushes(self, key: str) -> bool:
+        if alone := self._kernel.holds.end(key):
+            self._kernel.release_flushes()
+        return alone
 
     async def rot(self, bits: int) -> int:
         return self._injector.rot(bits)

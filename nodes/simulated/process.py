@@ -13,6 +13,7 @@ from typing import TypeVar
 
 from harness.api.controls import Point
 from harness.api.machine import Death, OnDeath, OnLine
+from nodes.holds import HoldTimes
 from nodes.links import MS
 from nodes.simulated.clock import MachineClock
 from nodes.simulated.disk import SimulatedDisk
@@ -62,6 +63,7 @@ class SimulatedProcess(Owner):
         self.returncode: int | None = None
         self._ends: list[asyncio.Future[int]] = []
         self._jobs_end_ns = 0
+        self._unfinished: list[Callable[[], None]] = []
         self._in_background = False
         self._loop = kernel.loop
         self._scheduler = kernel.loop.scheduler
@@ -137,7 +139,7 @@ class SimulatedProcess(Owner):
                 self.reach(Point.FLUSHED)
                 then(None)
 
-        self._scheduler.at_ns(self._loop.time_ns() + wait_ns, end, owner=self)
+        self._scheduler.at_ns(self._loop.time_ns() + wait_ns, self._unless_held, end, owner=self)
 
     def work(self, job: Callable[[], T], then: Callable[[T | None, BaseException | None], None]) -> None:
         self.spent_ns += HANDING_OVER_NS
@@ -151,7 +153,17 @@ class SimulatedProcess(Owner):
             else:
                 then(result, None)
 
-        self._scheduler.at_ns(self._jobs_end_ns, carry_out, owner=self)
+        self._scheduler.at_ns(self._jobs_end_ns, self._unless_held, carry_out, owner=self)
+
+    def _unless_held(self, finish: Callable[[], None]) -> None:
+        """Finish the work of a background thread, in its order, as soon as the disk holds no flushes."""
+        self._unfinished.append(finish)
+        self.catch_up()
+
+    def catch_up(self) -> None:
+        """Finish the background work that has waited for the disk. Call this as the process."""
+        while self._unfinished and not self.kernel.holds.active:
+            self._unfinished.pop(0)()
 
     def _background(self, job: Callable[[], T]) -> T:
         """Run a job whose flushes do not keep the process busy."""
@@ -191,6 +203,8 @@ class SimulatedProcess(Owner):
                 self.reach(Point.WRITE)
         elif call.startswith("sync"):
             if not self._in_background:
+                if self.kernel.holds.active:  # a callback can't wait half-way for an unknown time
+                    self.kernel.release_flushes()
                 self.spent_ns += self.kernel.sync_ns()
             self.reach(Point.FLUSH)
 
@@ -234,6 +248,7 @@ class SimulatedKernel:
         self.markers: set[str] = set()
         self.running: dict[int, SimulatedProcess] = {}
         self.traps: list[CrashTrap] = []
+        self.holds = HoldTimes(lambda: self.loop.scheduler.now_ns)
         self.mean_flush_ns = tape.choice(f"disk speed {name}", (MS // 2, 1 * MS, 2 * MS, 4 * MS))
         self._disk_times = tape.stream(f"disk times {name}")
         self._net = net
@@ -273,6 +288,12 @@ class SimulatedKernel:
             self.station.powered = False
             self.markers.clear()
             self.disk.power_cut()
+
+    def release_flushes(self) -> None:
+        """End all holds."""
+        self.holds.interrupt()
+        for process in self.running.values():
+            self.loop.scheduler.run_as(process, process.catch_up)
 
     def reached(self, point: Point) -> None:
         """Crash if a trap is due at the point that a process has reached."""

@@ -36,7 +36,7 @@ pytestmark = pytest.mark.slow
 
 NAMES = (
     "flaky", "clog", "reset", "lying-flush", "flush-error", "disk-full", "slow-disk", "bit-rot", "lost-write",
-    "misdirected-write", "clock-drift", "clock-jump",
+    "misdirected-write", "clock-drift", "clock-jump", "flush-hold",
 )  # fmt: skip
 
 

@@ -133,7 +133,8 @@ class DefaultMatrix(Struct, frozen=True, kw_only=True):
     """What `acked verify` runs unless the user chooses. Empty `failures` or `modes` mean all of them.
 
     `why` tells the user why some are left out. If that only `saves_time`, a user's configuration meets them all.
-    `server_timeout_s` is the least time-out that a real database's clients need there.
+    `server_timeout_s` is the least time-out that a real database's clients need there. Where a fault takes
+    seconds to strike, a system's longest timer must be at least `timer_s`, and clients keep to a lower `rate`.
     """
 
     failures: tuple[str, ...] = ()
@@ -142,3 +143,5 @@ class DefaultMatrix(Struct, frozen=True, kw_only=True):
     why: str = ""
     saves_time: bool = False
     server_timeout_s: float = 0.0
+    timer_s: float = 0.0
+    rate: float | None = None

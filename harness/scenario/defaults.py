@@ -4,3 +4,4 @@ SYSTEM = "reference"
 MACHINES = "local"
 SIMULATOR = "sim"
 ON_HOSTS = "ssh"
+RATE = 200.0

@@ -128,7 +128,7 @@ class Scenario(Struct, frozen=True, kw_only=True):
     """the workload's own options"""
     clients: int = 8
     """how many clients work at a time"""
-    rate: float = 200.0
+    rate: float = defaults.RATE
     """operations a second over all clients; 0: as many as they can"""
     quiet_s: float = 0.0
     """clients work for this long, then pause for as long, and so on; 0: no pauses"""

@@ -47,6 +47,8 @@ class Plan(Struct, frozen=True, kw_only=True):
     system: str = defaults.SYSTEM
     time_limit_s: float = 4.0
     operation_timeout_s: float = 1.0
+    timer_s: float = 0.0
+    rate: float = defaults.RATE
     seed: int = 1
     full: bool = False
     expect_no_loss: bool = False
@@ -99,7 +101,11 @@ def fit_to_machines(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
     if plan.by_default and not plan.full:
         plan = replace(plan, failures=default.failures or offered)
     plan = replace(
-        plan, modes=plan.modes or default.modes, time_limit_s=default.time_limit_s or plan.time_limit_s
+        plan,
+        modes=plan.modes or default.modes,
+        time_limit_s=default.time_limit_s or plan.time_limit_s,
+        timer_s=default.timer_s,
+        rate=default.rate or plan.rate,
     )
     timeout_s = max(each.server_timeout_s for each in choices)
     if timeout_s > plan.operation_timeout_s and not assembly.can_simulate(plan.system):

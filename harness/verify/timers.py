@@ -1,5 +1,6 @@
 """Fits a system's timers to the length of a run, so that a failure can outlast them."""
 
+import math
 from collections.abc import Iterator, Sequence
 
 from harness.api.system import Timer
@@ -22,11 +23,23 @@ Some servers silently raise a lease that is shorter than this.
 
 def shorten(cluster: Scenario) -> Scenario:
     """Return the scenario with its long timers shortened. Raises ScenarioError if the system refuses that."""
+    return change(cluster, _to_shorten(_timers(cluster)))
+
+
+def to_lengthen(cluster: Scenario, least_s: float) -> Sequence[tuple[Timer, float]]:
+    """Return new seconds for all timers, if even the longest is below `least_s`. The user's own timers stay."""
+    timers = [each for each in _timers(cluster) if each.unit_s and each.seconds <= NEVER_S]
+    chosen = cluster.config or any(each.name.partition(".")[0] in cluster.settings for each in timers)
+    if chosen or not 0 < (now_s := longest_s(cluster)) < least_s:
+        return ()
+    return [(each, each.seconds * math.ceil(least_s / now_s)) for each in timers]
+
+
+def change(cluster: Scenario, timers: Sequence[tuple[Timer, float]]) -> Scenario:
+    """Return the scenario with new seconds for these timers. Raises ScenarioError if the system refuses that."""
     changes = [
-        overrides.of_option(
-            f"the shortened {timer.name}", f"settings.{timer.name}", round(to_s / timer.unit_s)
-        )
-        for timer, to_s in _to_shorten(_timers(cluster))
+        overrides.of_option(f"the changed {timer.name}", f"settings.{timer.name}", round(to_s / timer.unit_s))
+        for timer, to_s in timers
         if timer.unit_s
     ]
     return scenario_file.change(cluster, changes) if changes else cluster

@@ -144,11 +144,18 @@ class Verification(ListedRuns):
             machines=plan.machines[0],
             time_limit_s=plan.time_limit_s,
             operation_timeout_s=plan.operation_timeout_s,
+            rate=plan.rate,
         )
         row = self._changed(PlannedRun(name=mode, cell=mode, scenario=blank))
         if row.skipped and not plan.modes and _is_refused(blank):
             self._not_offered[mode] = "; ".join(each.message for each in self._refusals[-1].problems)
             return
+        if not row.skipped and (longer := timers.to_lengthen(row.scenario, plan.timer_s)):
+            row = replace(row, scenario=timers.change(row.scenario, longer))
+            self._notes |= dict.fromkeys(
+                f"{timer.name} is {timer.seconds:g} s. It ran with {to_s:g} s, because these machines are slow."
+                for timer, to_s in longer
+            )
         if row.scenario.config:
             self._explainer = Explainer(row.scenario)
         for column in columns:

@@ -157,11 +157,12 @@ class HostService:
         """Prepare for a power cut of the host, after which another agent takes over the machine.
 
         This also flushes the software that the system has unpacked. The machine's disk is another file system and
-        is not flushed.
+        is not flushed. The processes stop last, or the cut would take their reports of writes that they answered.
         """
         (self._folder / OUTAGE_MARKER).touch()
         with kernel.opened(self._folder) as fd:
             await asyncio.to_thread(kernel.flush_file_system, fd)
+        await self.machine.processes.freeze()
 
     async def close(self) -> None:
         """End all processes and heal all faults."""

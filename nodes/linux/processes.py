@@ -158,6 +158,14 @@ class Supervisor:
             if time.monotonic() > deadline:
                 raise NodeError(f"{boot.name}: processes could not be stopped: {self._states()}")
 
+    async def freeze(self) -> None:
+        """Stop all processes without waiting for their system calls, and send what they have printed."""
+        if (boot := self._hardware.boot) is not None:
+            await boot.signal(-1, signal.SIGSTOP)
+        for process in self._running.values():
+            for pipe in process.pipes:
+                pipe.drain()
+
     async def resume(self) -> None:
         """Let all processes continue."""
         if (boot := self._hardware.boot) is not None:

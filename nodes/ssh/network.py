@@ -32,15 +32,18 @@ class HostNetwork(KeyedSwitch):
         self._agents = agents
         self._online = set(agents)
         self._cut_at = {name: set[Link]() for name in agents}
+        self._dropped: dict[Link, int] = {}
+        self._dropped_before_outage: dict[Link, int] = {}
         self._shaping = asyncio.Lock()
         self._faults: dict[str, dict[Link, PacketFaults]] = {}
         self._shaped_at = {name: dict[Link, PacketFaults]() for name in agents}
         self._earlier_counts = defaultdict[Link, Counter[str]](Counter)
 
     async def host_down(self, name: str) -> None:
-        """Stop calling a host that has lost power, and with it all its rules."""
+        """Stop calling a host that has lost power, and with it its rules. Its last known counts stay."""
         async with self._changing, self._shaping:
             self._online.discard(name)
+            self._dropped_before_outage |= {link: self._dropped.get(link, 0) for link in self._cut_at[name]}
             self._cut_at[name], self._shaped_at[name] = set(), {}
 
     async def host_up(self, name: str) -> None:
@@ -50,15 +53,16 @@ class HostNetwork(KeyedSwitch):
         await run_to_completion(self._reshape())
 
     async def dropped(self) -> Mapping[Link, int]:
-        counts = dict.fromkeys(sorted(self._links), 0)
+        counts = {link: self._dropped_before_outage.get(link, 0) for link in sorted(self._links)}
 
         async def count_at(name: str) -> None:
             dropped = await self._agents[name].firewall.dropped()
             for link in (link for link in counts if _owner(link) == name):
                 by_peer = dropped["to" if link[1] == CLIENTS else "from"]
-                counts[link] = sum(by_peer.get(peer, 0) for peer in self._peers(link))
+                counts[link] += sum(by_peer.get(peer, 0) for peer in self._peers(link))
 
         await together(map(count_at, sorted(self._online.intersection(map(_owner, counts)))))
+        self._dropped |= counts
         return counts
 
     async def shape(self, key: str, links: Collection[Link], faults: PacketFaults) -> None:

@@ -108,6 +108,13 @@ class Recorded:
     async def shape(self, links: list[ShapedLink]) -> None:
         self.lines, self.changes, self._sent = links, self.changes + 1, 0
 
+    async def cut(self, incoming: list[str], outgoing: list[str]) -> None:
+        self._sent = 0
+
+    async def dropped(self) -> dict[str, dict[str, int]]:
+        self._sent += 10
+        return {"from": dict.fromkeys(ADDRESSES.values(), self._sent)}
+
     async def packet_counts(self, links: list[ShapedLink]) -> list[dict[str, int]]:
         assert links == self.lines, "only shaped links are counted"
         self._sent += 10
@@ -115,7 +122,7 @@ class Recorded:
 
 
 def network_of(agents: Mapping[str, Recorded]) -> HostNetwork:
-    hosts: Any = {name: SimpleNamespace(injectors=agent) for name, agent in agents.items()}
+    hosts: Any = {name: SimpleNamespace(injectors=agent, firewall=agent) for name, agent in agents.items()}
     network = HostNetwork(hosts)
     own = {name: frozenset({ADDRESSES[name]}) for name in agents}
     network.addresses = AddressMap(ADDRESSES, own, dict.fromkeys(agents, ADDRESSES[CLIENTS]))
@@ -192,3 +199,16 @@ def test_duplicates_are_counted_as_packets_sent_minus_packets_received(agents: d
         return (await shaping.shaped())[link].duplicated
 
     assert asyncio.run(go()) == 3
+
+
+def test_a_power_cut_does_not_lower_the_count_of_dropped_packets(agents: dict[str, Recorded]) -> None:
+    async def go() -> list[int]:
+        network, link = network_of(agents), ("n1", "n2")
+        await network.cut("one", [link])
+        counts = [(await network.dropped())[link]]
+        for change in (network.host_down, network.host_up):
+            await change("n2")
+            counts.append((await network.dropped())[link])
+        return counts
+
+    assert asyncio.run(go()) == [10, 10, 20]

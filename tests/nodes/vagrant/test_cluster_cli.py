@@ -104,6 +104,9 @@ def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_client
         return {run.fault: run.scenario for run in calls[-1][0].runs}
 
     assert {each.operation_timeout_s for each in plan("vagrant").values()} == {1}
+    assert plan("vagrant")["primary-lost"].settings == {"lease_ms": 4800, "election_ms": 6400}
+    assert plan("vagrant", "--set", "settings.lease_ms=500")["primary-lost"].settings == {"lease_ms": 500}
+    assert plan("local")["primary-lost"].settings == {}
     postgresql = ("--system", "postgresql", "--config", str(file))
     cells = plan("vagrant", *postgresql)
     assert cells["flush-pending"].operation_timeout_s == cells["primary-lost"].operation_timeout_s == 5

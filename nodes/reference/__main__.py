@@ -1,11 +1,9 @@
 """Run one node of the reference store: `python -m nodes.reference --help`."""
 
 import asyncio
-import contextlib
 import gc
 import json
 import os
-import signal
 import sys
 import time
 from collections.abc import Callable, Coroutine
@@ -15,7 +13,6 @@ from typing import Any
 from nodes.reference.host import ThreadedHost
 from nodes.reference.options import parser, settings_from
 from nodes.reference.program import Exit, run_node
-from nodes.reference.settings import NodeSettings
 
 
 def main() -> int:
@@ -33,7 +30,7 @@ def main() -> int:
     gc.freeze()
     gc.set_threshold(20_000, 50, 100)
     host = ThreadedHost(_report if options.events else _event_logger(settings.name))
-    return _run(_serve(settings, folder, host))
+    return _run(run_node(settings, folder, host))
 
 
 def _run(coroutine: Coroutine[Any, Any, Exit]) -> Exit:
@@ -42,16 +39,6 @@ def _run(coroutine: Coroutine[Any, Any, Exit]) -> Exit:
     except ImportError:
         return asyncio.run(coroutine)
     return uvloop.run(coroutine)
-
-
-async def _serve(settings: NodeSettings, folder: Path, host: ThreadedHost) -> Exit:
-    task = asyncio.create_task(run_node(settings, folder, host))
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, task.cancel)
-    with contextlib.suppress(asyncio.CancelledError):
-        return await task
-    return Exit.STOPPED
 
 
 def _report(lines: bytes) -> None:

@@ -56,7 +56,7 @@ async def _ask(options: argparse.Namespace) -> dict[str, Any]:
         session=uuid.uuid4().hex if only is None else None,
     )
     try:
-        if options.command in ("get", "peek", "status", "bootstrap", "promote"):
+        if options.command in ("get", "peek", "status", "bootstrap", "promote", "switchover"):
             return await client.ask(_request(options))
         return await client.write(_request(options))
     finally:
@@ -91,7 +91,19 @@ def _only(options: argparse.Namespace) -> str | None:
 
 def _request(options: argparse.Namespace) -> dict[str, Any]:
     request = {"op": options.command}
-    for name in ("key", "value", "old", "new", "element", "by", "ops", "replica", "max_lag_ms", "force"):
+    for name in (
+        "key",
+        "to",
+        "value",
+        "old",
+        "new",
+        "element",
+        "by",
+        "ops",
+        "replica",
+        "max_lag_ms",
+        "force",
+    ):
         if hasattr(options, name):
             request[name] = getattr(options, name)
     if options.command == "peek":
@@ -126,7 +138,7 @@ def _parser(program: str) -> argparse.ArgumentParser:
     def command(name: str, text: str, *arguments: str) -> argparse.ArgumentParser:
         one = commands.add_parser(name, help=text, description=text)
         for argument in arguments:
-            plain = argument in ("key", "on")
+            plain = argument in ("key", "on", "to")
             one.add_argument(argument, type=str if plain else int if argument == "by" else _json)
         return one
 
@@ -142,6 +154,7 @@ def _parser(program: str) -> argparse.ArgumentParser:
     command("peek", "read one node's value, however stale (use --node)", "key")
     command("status", "show a node's role and progress", "on")
     command("bootstrap", "create the cluster, with this node as its first primary", "on")
+    command("switchover", "let the primary hand over to this node, without losing a write", "to")
     promote = command("promote", "make this node the primary", "on")
     promote.add_argument("--force", action="store_true", help="even if that loses acknowledged writes")
     return parser

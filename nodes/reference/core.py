@@ -65,7 +65,7 @@ class NodeCore:
         self.snapshots = Snapshots(settings, self.out, found.snapshot)
         self.generation = 0
         """Increases whenever entries are replaced, so that a flush of the old ones counts for nothing."""
-        self.flushing = self.reloading = self.disk_full = False
+        self.flushing = self.reloading = self.disk_full = self.stopping = False
         self.delayed: deque[tuple[int, int]] = deque()
         """The commit indexes that a replica has learned and may not apply yet, as (due time, index)."""
         self.due_commit = self.commit

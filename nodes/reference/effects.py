@@ -153,6 +153,11 @@ class Reload:
     """Read the current snapshot again. Ends in `Node.reloaded`."""
 
 
+@readonly
+class Stop:
+    """End the process, once the messages and answers of this batch have left."""
+
+
 Effect = (
     SaveMeta
     | WriteLog
@@ -171,4 +176,5 @@ Effect = (
     | WritePart
     | InstallSnapshot
     | Reload
+    | Stop
 )

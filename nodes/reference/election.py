@@ -17,8 +17,9 @@ from nodes.reference.settings import Failover
 class Candidate:
     """The `NodeRole` of a node that stands for one epoch, until it wins or a random time-out passes."""
 
-    def __init__(self, core: NodeCore, now: int) -> None:
+    def __init__(self, core: NodeCore, now: int, succeeds: int = 0) -> None:
         self._core = core
+        self._succeeds = succeeds
         self.epoch = core.settings.epoch_after(core.highest_epoch)
         self._trial = True
         self._granted: dict[str, Ballot] = {}
@@ -39,7 +40,13 @@ class Candidate:
     def connected(self, peer: str, now: int) -> None:
         """Ask `peer` for its vote."""
         end = self._core.log.end
-        request = ms.AskVote(epoch=self.epoch, log_epoch=end.epoch, log_index=end.index, trial=self._trial)
+        request = ms.AskVote(
+            epoch=self.epoch,
+            log_epoch=end.epoch,
+            log_index=end.index,
+            trial=self._trial,
+            succeeds=self._succeeds,
+        )
         self._core.send(peer, request)
 
     def disconnected(self, peer: str) -> None:
@@ -116,6 +123,8 @@ def vote_refusal(core: NodeCore, peer: str, request: ms.AskVote, now: int, *, le
         return f"has promised epoch {core.meta.promised}"
     if not core.settings.leads(peer, request.epoch):
         return f"epoch {request.epoch} is not one of {peer}'s"
+    if 0 < request.succeeds == core.meta.promised:
+        return None  # that primary needs its lease no longer, and no log is more recent than its own
     if core.settings.failover is Failover.MANUAL:
         # The last primary may resume after a restart if nobody was promoted since. A longer log on the voter
         # does not matter, because the primary flushed every write before it acknowledged the write.

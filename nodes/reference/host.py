@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import signal
 import sys
 import time
 import uuid
@@ -51,6 +52,9 @@ class StoreHost(Protocol):
     def log(self, line: str) -> None:
         """Log a line for people."""
 
+    def on_terminate(self, then: Callable[[], None]) -> None:
+        """Call `then` whenever the process is asked to end."""
+
     def close(self) -> None:
         """Wait for the background work."""
 
@@ -83,6 +87,10 @@ class ThreadedHost:
 
     def log(self, line: str) -> None:
         sys.stderr.write(f"{line}\n")
+
+    def on_terminate(self, then: Callable[[], None]) -> None:
+        for number in (signal.SIGTERM, signal.SIGINT):
+            asyncio.get_running_loop().add_signal_handler(number, then)
 
     def close(self) -> None:
         self._flusher.shutdown()

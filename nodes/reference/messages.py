@@ -42,12 +42,16 @@ class Hello:
 
 @readonly_keywords
 class AskVote:
-    """Asks for a vote in `epoch`. A `trial` only asks whether the voter would grant the vote."""
+    """Asks for a vote in `epoch`. A `trial` only asks whether the voter would grant the vote.
+
+    `succeeds` is the epoch whose primary has stepped down for this candidate, or 0.
+    """
 
     epoch: int
     log_epoch: int
     log_index: int
     trial: bool
+    succeeds: int = 0
 
 
 @readonly_keywords
@@ -199,6 +203,13 @@ class StepDown:
     epoch: int
 
 
+@readonly_keywords
+class TakeOver:
+    """Says that the primary of `epoch` has stepped down for the receiver, which holds its whole log."""
+
+    epoch: int
+
+
 Message = (
     Hello
     | AskVote
@@ -216,6 +227,7 @@ Message = (
     | Propose
     | Recorded
     | StepDown
+    | TakeOver
 )
 
 

@@ -17,6 +17,7 @@ from nodes.reference import messages as ms
 from nodes.reference import requests
 from nodes.reference.core import NodeCore, Recovered
 from nodes.reference.election import Candidate, vote_refusal, vote_reply
+from nodes.reference.leaving import SHUTS_DOWN, Stopping
 from nodes.reference.log import Log, Range
 from nodes.reference.primary import Primary
 from nodes.reference.replica import Replica, heartbeat_reply
@@ -48,6 +49,9 @@ class Node:
         """Finish a batch of events and return the effects to carry out, in order."""
         core, snapshots = self.core, self.core.snapshots
         self.role.end_batch(now)
+        if isinstance(self.role, Primary) and (change := self.role.end_handover(now)):
+            self.change_role(change, now)
+            self.role.end_batch(now)
         if snapshots.busy:
             snapshots.write_rows(core.state)
         elif not core.reloading and snapshots.is_due(core.log, core.applied, now):
@@ -64,6 +68,14 @@ class Node:
         """Do the work that is due."""
         self.change_role(self.role.tick(now), now)
 
+    def shut_down(self, now: int) -> None:
+        """Begin a clean shutdown, which ends in the effect `Stop`."""
+        self.core.stopping = True
+        if isinstance(self.role, Primary):
+            self.role.shut_down(now)
+        else:
+            self.change_role(SHUTS_DOWN, now)
+
     def change_role(self, change: RoleChange | None, now: int) -> None:
         """Carry out a change of role, if there is one."""
         core = self.core
@@ -72,9 +84,11 @@ class Node:
                 if isinstance(self.role, Primary):
                     self.role.resign(reason, now)
                 waits_for = reason if isinstance(self.role, Candidate) else ""
-                self.role = Replica(core, primary, now, waits_for=waits_for)
-            case BecomeCandidate():
-                self.role = Candidate(core, now)
+                self.role = (
+                    Stopping(core, now) if core.stopping else Replica(core, primary, now, waits_for=waits_for)
+                )
+            case BecomeCandidate(succeeds):
+                self.role = Candidate(core, now, succeeds)
                 self.change_role(self.role.request_votes(now), now)
             case BecomePrimary():
                 self.role = Primary(core, change, now)
@@ -101,6 +115,8 @@ class Node:
     def received(self, peer: str, message: ms.Message, blob: bytes, now: int) -> None:
         """Handle a peer's message. Raises ProtocolError or DamageError if the message is invalid."""
         role = self.role
+        if self.core.stopping and not isinstance(message, ms.ToPrimary):
+            return
         match message:
             case ms.FromPrimary():
                 replica = self._follow(peer, message.epoch, now)
@@ -119,6 +135,9 @@ class Node:
                     self.change_role(role.received(peer, message, now), now)
             case ms.StepDown() if isinstance(role, Primary) and role.epoch == message.epoch:
                 self.change_role(BecomeReplica(reason="an operator asked for another primary"), now)
+            case ms.TakeOver() if isinstance(role, Replica) and not self.core.reloading:
+                if (role.primary, role.epoch) == (peer, message.epoch):
+                    self.change_role(BecomeCandidate(succeeds=message.epoch), now)
             case ms.Hello():
                 raise ProtocolError("received a second Hello")
 

@@ -12,6 +12,7 @@ from nodes.reference import effects as fx
 from nodes.reference import messages as ms
 from nodes.reference.core import NodeCore
 from nodes.reference.feed import Feed, LogSender
+from nodes.reference.leaving import Handover
 from nodes.reference.protection import Protection
 from nodes.reference.records import MAX_PAYLOAD, encode
 from nodes.reference.roles import BecomePrimary, BecomeReplica, RoleChange
@@ -52,6 +53,7 @@ class Primary:
         self._pending: deque[PendingWrite] = deque()
         self._heartbeat_ns = self._since_ns = now
         self._lease_lost_ns: int | None = None
+        self.handover: Handover | None = None
         self.start = _open_epoch(core, term, now)
         self._batch_end, self._batch_ns = self.start, now + core.settings.ship_every_ns
         self.protection = Protection(core, self.feeds, term, self.start, now)
@@ -72,7 +74,23 @@ class Primary:
         core.report("stepped_down", now, epoch=self.epoch, reason=reason)
         for write in self._pending:
             core.reply(write.request, {"ok": False, "sure": False, "error": f"no longer primary: {reason}"})
+        if self.handover:
+            self.handover.give_up(reason)
         core.led_ns = now
+
+    def shut_down(self, now: int) -> None:
+        """Prepare to step down. A switchover that has begun goes first."""
+        self.handover = self.handover or Handover(self._core, now)
+
+    def end_handover(self, now: int) -> RoleChange | None:
+        """End the handover, if there is one and it is ready or overdue."""
+        if (handover := self.handover) is None:
+            return None
+        ready = handover.is_ready(self.protection.confirmed())
+        if not ready and now < handover.deadline_ns:
+            return None
+        self.handover = None
+        return handover.finish(self.epoch) if ready else handover.give_up("the log was not copied in time")
 
     # The lease
 
@@ -205,6 +223,7 @@ class Primary:
         settings = self._core.settings
         if (
             settings.ship_every_ns
+            and not self.handover
             and settings.asynchronous(peer)
             and self.protection.record.members.get(peer) == self.feeds[peer].identity
         ):

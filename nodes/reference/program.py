@@ -23,7 +23,7 @@ class Exit(enum.IntEnum):
 
 
 async def run_node(settings: NodeSettings, folder: Path, host: StoreHost) -> Exit:
-    """Run a node until it fails, and return the exit status. Cancel the task to stop the node."""
+    """Run a node until it fails or has shut down, and return the exit status."""
 
     def ended(status: Exit, why: str) -> Exit:
         host.log(f"{settings.name}: {why}")
@@ -41,7 +41,9 @@ async def run_node(settings: NodeSettings, folder: Path, host: StoreHost) -> Exi
         return ended(Exit.DISK, f"{folder} can't be used: {error}")
     me = settings.members[settings.names.index(settings.name)]
     try:
-        await Server(settings, storage, host=host).run(me.host, me.port)
+        server = Server(settings, storage, host=host)
+        host.on_terminate(server.shut_down)
+        await server.run(me.host, me.port)
     except FatalError as error:
         return ended(Exit.DISK, str(error))
     except OSError as error:

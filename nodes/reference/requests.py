@@ -8,6 +8,7 @@ from typing import Any
 
 from nodes.reference import messages as ms
 from nodes.reference.core import NodeCore
+from nodes.reference.leaving import Handover
 from nodes.reference.primary import Primary
 from nodes.reference.replica import Replica
 from nodes.reference.roles import BecomeCandidate, BecomePrimary, NodeRole, RoleChange
@@ -37,6 +38,10 @@ def serve(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now
                 core.reply(number, _peek(core, body.get("keys")))
             case "status":
                 core.reply(number, status(core, role, now))
+            case "bootstrap" | "promote" if core.stopping:
+                raise _Refusal("this node shuts down")
+            case "switchover":
+                _switch_over(core, _taking_writes(core, role), number, body.get("to"), now)
             case "bootstrap":
                 return _bootstrap(core)
             case "promote" if isinstance(role, Primary) and not core.reloading:
@@ -44,7 +49,7 @@ def serve(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now
             case "promote":
                 return _promote(core, role, force=body.get("force") is True)
             case _:
-                _write(core, role, number, body, now)
+                _write(core, _taking_writes(core, role), number, body, now)
     except _Refusal as why:
         core.reply(number, {"ok": False, "sure": True, "error": str(why), "node": core.name, **why.details})
     return None
@@ -82,10 +87,22 @@ def _not_primary(role: NodeRole) -> _Refusal:
     return _Refusal("not the primary", primary=role.primary if isinstance(role, Replica) else None)
 
 
-def _write(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now: int) -> None:
-    settings = core.settings
+def _taking_writes(core: NodeCore, role: NodeRole) -> Primary:
     if not isinstance(role, Primary):
         raise _not_primary(role)
+    if role.handover:
+        raise _Refusal(f"not ready: {core.name} is about to step down")
+    return role
+
+
+def _switch_over(core: NodeCore, role: Primary, number: int, to: Any, now: int) -> None:
+    if to == core.name or to not in core.settings.data or core.settings.third_site(to):
+        raise _Refusal(f"{to!r} is no replica that may lead")
+    role.handover = Handover(core, now, to, number)
+
+
+def _write(core: NodeCore, role: Primary, number: int, body: dict[str, Any], now: int) -> None:
+    settings = core.settings
     if error := command_error(body):
         raise _Refusal(error)
     if core.disk_full:

@@ -20,7 +20,9 @@ class BecomeReplica:
 
 @dataclass(frozen=True, slots=True)
 class BecomeCandidate:
-    """Start an election."""
+    """Start an election. For `succeeds`, see `messages.AskVote`."""
+
+    succeeds: int = 0
 
 
 @dataclass(frozen=True, slots=True)

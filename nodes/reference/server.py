@@ -45,19 +45,19 @@ class Server:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ns = 0
         self._wake_ns = 0
-        self._failure: asyncio.Future[None] | None = None
+        self._ended: asyncio.Future[None] | None = None
         self._stopped = False
 
     async def run(self, host: str, port: int) -> None:
-        """Serve until cancelled. Raises FatalError, or OSError if the address can't be used."""
+        """Serve until the node has shut down. Raises FatalError, or OSError if the address can't be used."""
         loop = self._loop = asyncio.get_running_loop()
-        self._failure = loop.create_future()
+        self._ended = loop.create_future()
         listener = await loop.create_server(lambda: ClientConnection(self), host, port, backlog=512)
         try:
             self.links.start()
             self._disk.prepare_spare()
             self.wake()
-            await self._failure
+            await self._ended
         finally:
             self._stopped = True
             listener.close()
@@ -72,6 +72,10 @@ class Server:
         if not self._scheduled:
             self._scheduled = True
             self._loop.call_soon(self._drain)
+
+    def shut_down(self) -> None:
+        """Let the node shut down cleanly."""
+        self._dispatch(self._node.shut_down, self._host.now_ns())
 
     def _hello(self) -> ms.Hello:
         meta = self._node.core.meta
@@ -126,8 +130,8 @@ class Server:
 
     def _fail(self, error: BaseException) -> None:
         self._stopped = True
-        if self._failure is not None and not self._failure.done():
-            self._failure.set_exception(error)
+        if self._ended is not None and not self._ended.done():
+            self._ended.set_exception(error)
 
     def _set_timer(self, wake_ns: int) -> None:
         if self._timer is not None:
@@ -151,6 +155,10 @@ class Server:
                 self.links.send(effect.to, effect.message, effect.blob)
             elif type(effect) is fx.SendReply:
                 replies.append(effect)
+            elif type(effect) is fx.Stop:
+                assert self._ended is not None, "only a running server drains its node"
+                self._stopped = True
+                self._ended.set_result(None)
             else:
                 if reports and type(effect) in (fx.TruncateLog, fx.InstallSnapshot):
                     self._report(reports)

@@ -25,6 +25,7 @@ from nodes.simulated.tape import Tape
 T = TypeVar("T")
 
 KILLED = -9
+TERMINATED = -15
 
 HANDING_OVER_NS = 50_000
 """The time that a process needs to hand a job to a background thread."""
@@ -62,6 +63,7 @@ class SimulatedProcess(Owner):
         self._on_line = tuple(on_line)
         self.returncode: int | None = None
         self._ends: list[asyncio.Future[int]] = []
+        self._on_terminate: Callable[[], object] = lambda: kernel.end(self, TERMINATED)
         self._jobs_end_ns = 0
         self._unfinished: list[Callable[[], None]] = []
         self._in_background = False
@@ -80,10 +82,19 @@ class SimulatedProcess(Owner):
         return await end
 
     async def stop(self, *, grace_s: float = 2.0) -> None:
-        self.awaited = True
-        self.kernel.end(self, KILLED)
+        self.terminate()
+        try:
+            async with asyncio.timeout(grace_s):
+                await self.wait()
+        except TimeoutError:
+            self.kernel.end(self, KILLED)
 
     # Start and exit
+
+    def terminate(self) -> None:
+        """Send SIGTERM. A paused process gets it when it wakes."""
+        self.awaited = True
+        self._scheduler.run_as(self, self._on_terminate)
 
     def begin(self, program: Program, argv: Sequence[str]) -> None:
         """Start the program."""
@@ -190,6 +201,9 @@ class SimulatedProcess(Owner):
             return
         self.last_line = line
         self.kernel.log(self.name, line)
+
+    def on_terminate(self, then: Callable[[], None]) -> None:
+        self._on_terminate = then
 
     def close(self) -> None:
         """Do nothing: there are no threads."""

@@ -202,12 +202,14 @@ class ReferenceSystem(System):
         )
 
     async def promote(self, node: str, *, force: bool = False) -> None:
-        try:
-            await self._ask(node, {"op": "promote", "force": force})
-        except NodeError as error:
-            if isinstance(error.__cause__, RefusedError):
-                raise OperationFailed(str(error)) from error
-            raise
+        await self._order(node, {"op": "promote", "force": force}, ANSWER_S)
+
+    async def switch_over(self, node: str) -> None:
+        """Ask the primary that `node` follows to hand over."""
+        if (primary := (await self._status(node)).get("primary")) is None:
+            raise OperationFailed(f"{node} follows no primary")
+        longest_s = max(timer.seconds for timer in self.timers)
+        await self._order(primary, {"op": "switchover", "to": node}, longest_s + ANSWER_S)
 
     async def compare(self, one: str, other: str) -> int:
         """Compare the ends of two logs as an election does: by the epoch of the last entry, then by length."""
@@ -281,6 +283,14 @@ class ReferenceSystem(System):
         except (OSError, TimeoutError, UnknownError) as error:
             raise NodeError(f"{node}: status: {str(error) or type(error).__name__}") from error
         return answer
+
+    async def _order(self, node: str, body: dict[str, Any], timeout_s: float) -> None:
+        try:
+            await self._ask(node, body, timeout_s=timeout_s)
+        except NodeError as error:
+            if isinstance(error.__cause__, RefusedError):
+                raise OperationFailed(str(error)) from error
+            raise
 
     async def _ask(self, node: str, body: dict[str, Any], *, timeout_s: float = ANSWER_S) -> dict[str, Any]:
         client = StoreClient(self._addresses, only=node, timeout_s=timeout_s)

@@ -176,6 +176,9 @@ class World:
         for pair in [pair for pair in self.linked if name in pair]:
             self._unlink(pair)
 
+    def stop(self, name: str) -> None:
+        self._later(0, name, lambda node: node.shut_down(self.now))
+
     def power_cut(self, name: str) -> None:
         self.kill(name)
         self.disks[name].lose_unflushed(self.rng)
@@ -270,6 +273,8 @@ class World:
                     disk.meta.identity, disk.frames[max(0, disk.flushed - disk.first + 1) :]
                 )
                 disk.flushed = upto
+            case fx.Stop():
+                self.at(self.now, lambda: self.kill(name))
             case fx.Vouch():
                 disk.vouches = True
             case fx.TruncateLog(after, _):

@@ -229,7 +229,7 @@ def test_the_end_of_a_process_closes_its_connections(world: World) -> None:
         pair = await Pair(little).open()
         await pair.process.stop()
         await within(1, lambda: pair.near.over is not None)
-        assert await pair.process.wait() == -9
+        assert await pair.process.wait() == -15
 
     world.run(scenario)
 

@@ -90,7 +90,7 @@ class RunFacts:
     def asked(self, promotion: Episode) -> frozenset[str]:
         """Return the nodes whose logs an operator certainly compared, to promote the most advanced."""
         if promotion.compared or promotion.aim != MOST_ADVANCED:
-            return frozenset(promotion.compared)
+            return frozenset(promotion.compared or promotion.candidates)
         return frozenset(self.contract.nodes) - perhaps_down(self.run.episodes, promotion.from_ns)
 
     def next_survivor(self, key: str, after_ns: int) -> LedgerRow | None:

@@ -146,7 +146,9 @@ def suspects(
     that hit the node in between, latest first. If none did, it is the latest episode on any node.
     """
     acted = [
-        each for each in active_episodes(episodes, since_ns=since_ns, until_ns=until_ns) if not each.idle
+        each
+        for each in active_episodes(episodes, since_ns=since_ns, until_ns=until_ns)
+        if not each.idle and not each.has_effect(Effect.PINNED)
     ]
     acted.sort(key=lambda episode: episode.from_ns, reverse=True)
     hit = tuple(episode for episode in acted if node in episode.targets)

@@ -19,11 +19,12 @@ _EFFECTS = {
     (Effect.KILLED,): ("{} is killed", "{} are killed"),
     (Effect.PARTLY_KILLED,): ("some processes of {} are killed",) * 2,
     (Effect.PAUSED,): ("{} is paused", "{} are paused"),
+    (Effect.PINNED,): ("some clients stay with {}",) * 2,
     (Effect.PROMOTED,): ("an operator promotes {}",) * 2,
 }
 """The words for the first combination of effects that a fault has."""
 
-_PLAIN = (Effect.KILLED, Effect.PARTLY_KILLED, Effect.PAUSED, Effect.PROMOTED)
+_PLAIN = (Effect.KILLED, Effect.PINNED, Effect.PARTLY_KILLED, Effect.PAUSED, Effect.PROMOTED)
 """A step need not name a fault with one of these effects, because its words do."""
 
 LINKS = 3

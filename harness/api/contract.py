@@ -143,10 +143,9 @@ class Contract(Struct, frozen=True, kw_only=True):
 
     def under(self, episodes: Iterable[Episode]) -> "Contract":
         """Return the contract that applies in a run with these faults."""
-        hindered = any(
-            each.has_effect(Effect.PARTLY_KILLED, Effect.PAUSED, Effect.SLOWED) for each in episodes
-        )
-        return replace(self, stale_reads=True) if self.supervised and hindered else self
+        hindering = (Effect.PARTLY_KILLED, Effect.PAUSED, Effect.SLOWED) if self.supervised else ()
+        unfenced = any(each.has_effect(Effect.UNFENCED, *hindering) for each in episodes)
+        return replace(self, stale_reads=True) if unfenced else self
 
     @property
     def fenced(self) -> bool:
@@ -215,6 +214,12 @@ class Contract(Struct, frozen=True, kw_only=True):
         if self.mode is Mode.SEMI_SYNC_MEMORY:
             return last in members or len(logs.difference(doubtful)) >= self._logs
         return self.mode is not Mode.SEMI_SYNC or len(logs) >= self._logs
+
+    def meets_holders(self, logs: Collection[str]) -> bool:
+        """Return whether the whole logs of these replicas include every write that was promised a replica."""
+        if self.members:
+            return not set(logs).isdisjoint(self.members)
+        return len(logs) >= (self._logs if self.copies > 1 else 1)
 
     @property
     def _majority(self) -> int:

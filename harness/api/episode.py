@@ -38,6 +38,10 @@ class Effect(enum.StrEnum):
     """Packets or connections are dropped. This can also affect nodes that are not targets."""
     CLOCK_CHANGED = "clock-changed"
     """A clock is set, or runs too fast or too slow."""
+    PINNED = "pinned"
+    """Some clients write to the target, whatever its role."""
+    UNFENCED = "unfenced"
+    """Nothing stops the target from answering as the primary after it has been replaced."""
     FAILED_OVER = "failed-over"
     """Another server takes over behind the target's endpoint."""
     PROMOTED = "promoted"
@@ -110,6 +114,8 @@ class Episode(Struct, frozen=True, kw_only=True):
     """The primary at that time, if the target depends on the primary."""
     still_primary: bool | None = True
     """False if `primary` no longer claimed that role, and None if it did not answer."""
+    candidates: tuple[str, ...] = ()
+    """The nodes whose logs were compared, if the target is the `successor`."""
     detail: str = ""
     effects: tuple[Effect, ...] | None = None
     """None if the fault declares no effects, and so may have done anything."""

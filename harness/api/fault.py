@@ -3,6 +3,7 @@
 from abc import abstractmethod
 from collections.abc import Collection, Mapping
 from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Protocol
 
@@ -15,6 +16,14 @@ from harness.errors import UsageError
 from harness.plugins import Plugin
 
 
+@dataclass(eq=False)
+class Pin:
+    """Some clients send their writes to `node`. The engine counts those `writes`."""
+
+    node: str
+    writes: int = 0
+
+
 class World(Protocol):
     """Gives a fault access to the cluster and the system, and coordinates it with other faults."""
 
@@ -25,6 +34,10 @@ class World(Protocol):
     @property
     def system(self) -> System:
         """The system under test."""
+
+    @property
+    def pins(self) -> list[Pin]:
+        """The pins that the clients obey. A fault adds its own, and removes them at the heal."""
 
     def machine(self, name: str) -> Machine:
         """Return a machine by name."""

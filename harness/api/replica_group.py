@@ -3,7 +3,7 @@
 An adapter implements `ReplicatedServer` for one node, and `ReplicaGroup` does the work of a failover manager:
 
 1. Watch: ask the primary for its position several times a second, over the clients' network.
-2. Fence: kill the old primary, so that it acknowledges nothing more.
+2. Fence: kill the old primary, so that it acknowledges nothing more. A fault can put that off (`leave_alone`).
 3. Choose: detach the replicas and take the one with the longest log. Enough replicas must answer to include one
    holder of every acknowledged write. A replica counts once it has caught up with the current primary.
 4. Promote that replica.
@@ -71,6 +71,8 @@ class _Member:
         self.needs_clone = False
         self.caught_up = False
         self.log_start = 0  # a clone may be unable to serve the log before this position
+        self.led = 0  # the epoch in which the data on its disk was the primary's, if it was
+        self.left_alone = False
         self.problem = ""
         self.joining: asyncio.Task[None] | None = None
         self._process: Process | None = None
@@ -79,6 +81,11 @@ class _Member:
     @property
     def up(self) -> bool:
         return self._guard is not None and not self._guard.done()
+
+    @property
+    def stale(self) -> bool:
+        """Whether it goes on as the primary, although it has been replaced."""
+        return self.left_alone and self.needs_clone and bool(self.led)
 
     async def boot(self) -> None:
         await self.close()
@@ -111,6 +118,10 @@ class _Member:
                 self.problem = str(error)
             await asyncio.sleep(_RETRY_S)
 
+    async def detach(self) -> None:
+        await self.interrupt()
+        await self.server.detach()
+
     async def interrupt(self) -> None:
         joining, self.joining = self.joining, None
         await _cancel(joining)
@@ -120,7 +131,10 @@ class _Member:
         await self.interrupt()
 
     async def _take_role(self, primary: "_Member") -> None:
-        if self.needs_clone:
+        if self.stale:
+            primary = self
+        elif self.needs_clone:
+            self.led = 0
             if self is primary:
                 raise NodeError("the primary has lost its data, and waits for a failover")
             await self.kill()
@@ -135,7 +149,7 @@ class _Member:
         else:
             await self.server.follow(primary.machine)
             await self.reach(await primary.reach(0))
-        self.caught_up = True
+        self.caught_up = not self.needs_clone
 
     async def reach(self, wanted: int) -> int:
         """Wait until the server answers with at least this position, and return its position."""
@@ -175,6 +189,16 @@ class ReplicaGroup:
         self.primary = next(iter(self._members))
         self.epoch = 1
 
+    @staticmethod
+    def of(system: object) -> "ReplicaGroup | None":
+        """Return the group that a system keeps in one of its attributes, if any."""
+        return next((each for each in vars(system).values() if isinstance(each, ReplicaGroup)), None)
+
+    def epoch_of(self, node: str) -> int:
+        """Return a node's `NodeStatus.epoch`. A replica belongs to an epoch once it has caught up."""
+        member = self._members[node]
+        return self.epoch if member.caught_up or node == self.primary else member.led
+
     def caught_up(self, node: str) -> bool:
         """Return whether a failover may rely on the node's log (`NodeStatus.counts`)."""
         return self._members[node].caught_up
@@ -195,11 +219,11 @@ class ReplicaGroup:
         async with self._lock:
             await member.boot()
             if (self._formed or node != self.primary) and not await member.server.has_data():
-                member.needs_clone = True
+                member.needs_clone, member.led = True, 0
             if member.needs_clone or self._contract.medium is Medium.MEMORY:
                 member.caught_up = False
-            if not member.needs_clone:
-                await member.launch(self._members[self.primary].machine)
+            if member.stale or not member.needs_clone:
+                await member.launch(self._members[node if member.stale else self.primary].machine)
             self._join(member)
 
     async def form(self) -> None:
@@ -223,6 +247,28 @@ class ReplicaGroup:
         if not await self._fail_over(lambda positions: node if node in positions else None):
             raise OperationFailed(f"{node} does not answer as a replica")
 
+    def leave_alone(self, *nodes: str) -> None:
+        """Neither watch nor fence these nodes until `take_back`. A replaced primary keeps its old role."""
+        for node in nodes:
+            self._members[node].left_alone = True
+
+    async def detach(self, replicas: Iterable[str]) -> None:
+        """Detach replicas from a primary that is left alone, so that no log grows after it has been compared."""
+        async with self._lock:
+            if self._members[self.primary].left_alone:
+                await together(self._members[node].detach() for node in replicas)
+
+    async def take_back(self, node: str) -> bool:
+        """End `leave_alone`. Return whether the node had been replaced, and so is stopped and cloned now."""
+        member = self._members[node]
+        async with self._lock:
+            if replaced := member.stale:
+                await member.interrupt()
+                await member.kill()
+            member.left_alone = False
+            self._join(*(each for each in self._members.values() if not each.joining))
+            return replaced
+
     async def replace_data(self, node: str, replace: Callable[[], Awaitable[None]]) -> int:
         """Stop a server, await `replace`, start the server, and return its position.
 
@@ -236,7 +282,7 @@ class ReplicaGroup:
             try:
                 for each in affected:
                     await each.interrupt()
-                    each.needs_clone, each.caught_up = True, False
+                    each.needs_clone, each.caught_up, each.led = True, False, 0
                     await each.kill()
                 await replace()
                 member.needs_clone = False
@@ -263,6 +309,8 @@ class ReplicaGroup:
             epoch = self.epoch
             try:
                 async with asyncio.timeout(self._silence_s):
+                    while self._members[self.primary].left_alone:  # noqa: ASYNC110 - that is its silence
+                        await asyncio.sleep(_POLL_S)
                     await self._members[self.primary].reach(0)
             except TimeoutError:
                 if epoch == self.epoch and not self._lock.locked():
@@ -271,9 +319,7 @@ class ReplicaGroup:
             await asyncio.sleep(2 * _POLL_S)
 
     def _safe_choice(self, positions: Mapping[str, int]) -> str | None:
-        copies = self._contract.copies
-        needed = len(self._members) - copies + 1 if copies > 1 else 1
-        if sum(map(self.caught_up, positions)) < needed:
+        if not self._contract.meets_holders(tuple(filter(self.caught_up, positions))):
             return None
         return max(positions, key=positions.__getitem__)
 
@@ -286,10 +332,12 @@ class ReplicaGroup:
                 return False
             try:
                 await together(member.interrupt() for member in self._members.values())
-                await self._members[self.primary].kill()
+                if not (old := self._members[self.primary]).left_alone:
+                    await old.kill()
                 positions = await self._positions(positions, detach=True)
                 if (chosen := choose(positions)) is None:
                     return False
+                old.led = 0 if old.needs_clone else self.epoch
                 self.primary, self.epoch = chosen, self.epoch + 1
                 can_follow = range(self._members[chosen].log_start, positions[chosen] + 1)
                 for name, member in self._members.items():

@@ -32,6 +32,8 @@ MOST_ADVANCED = "most-advanced"
 """The role of the replica with the most data after the primary has died."""
 LEAST_ADVANCED = "least-advanced"
 """The role of the replica with the least data."""
+SUCCESSOR = "successor"
+"""The role of the replica that may safely replace a primary which still has its disk."""
 
 STATUS_S = 3.0
 """The time-out of `System.status`."""

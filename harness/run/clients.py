@@ -6,6 +6,8 @@ The runner keeps no operations in memory. Each call and each return goes straigh
 import asyncio
 import itertools
 
+from msgspec.structs import replace
+
 from harness.api.generator import Blocked, Context, Generator, Source, lift
 from harness.history.operation import Invocation, Outcome
 from harness.run.context import RunContext
@@ -19,6 +21,9 @@ LONGEST_BACKOFF_S = 0.05
 
 ASK_AGAIN_S = 0.001
 """Blocked workers wake this long after a change, so that many changes cause only one wake-up."""
+
+PINNED_EVERY = 4
+"""Of this many workers, one obeys the pins of faults."""
 
 GRACE_S = 1.0
 """The runner abandons a call that has not returned this long after its time-out, and records no result."""
@@ -103,7 +108,7 @@ class ClientRunner:
         backoff_s = 0.0
         while (invocation := await self._next(worker, session.process)) is not None:
             try:
-                answer = await session.perform(invocation)
+                answer = await session.perform(self._pin(worker, invocation))
             finally:
                 self._busy &= ~(1 << worker)
                 self._changed()
@@ -113,6 +118,16 @@ class ClientRunner:
             else:
                 # A client that answers without waiting would otherwise starve the event loop.
                 await asyncio.sleep(0)
+
+    def _pin(self, worker: int, invocation: Invocation) -> Invocation:
+        """Send a write to a pinned node. Reads keep their route, because a named node may serve stale ones."""
+        pins = self._run.world.pins
+        turn = worker if self._workers > 1 else self.calls  # somebody must write to the successor
+        if not pins or turn % PINNED_EVERY or invocation.node or not self._run.workload.writes(invocation):
+            return invocation
+        pin = min(pins, key=lambda each: each.writes)
+        pin.writes += 1
+        return replace(invocation, node=pin.node)
 
     async def _next(self, worker: int, process: int) -> Invocation | None:
         now_ns = self._run.clock.now_ns

@@ -166,6 +166,7 @@ class FaultSchedule:
             targets=found.nodes,
             aim=aim,
             primary=found.primary,
+            candidates=found.candidates,
             still_primary=found.still_primary,
             from_ns=self.clock.now_ns(),
         )

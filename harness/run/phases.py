@@ -12,6 +12,7 @@ from harness.api import (
     Generator,
     Machine,
     System,
+    runbook,
     wait_for_roles,
 )
 from harness.api.generators import by_turns, rate, time_limit
@@ -168,6 +169,7 @@ def _schedule(run: RunContext) -> FaultSchedule:
         runs=run.world.runs,
         down=run.world.down,
         sampled=run.sampled.items,
+        ruined=lambda: runbook.struck(run.episodes.episodes, runbook.RUINS),
     )
     return FaultSchedule(
         run.plan,

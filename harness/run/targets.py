@@ -12,7 +12,17 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.contract import Failover
-from harness.api.system import LEAST_ADVANCED, MOST_ADVANCED, STATUS_S, NodeStatus, Role, System, primary_of
+from harness.api.replica_group import ReplicaGroup
+from harness.api.system import (
+    LEAST_ADVANCED,
+    MOST_ADVANCED,
+    STATUS_S,
+    SUCCESSOR,
+    NodeStatus,
+    Role,
+    System,
+    primary_of,
+)
 from harness.draws import Draws
 from harness.errors import NodeError
 from harness.run.status import ask, describe, extremes
@@ -42,18 +52,20 @@ async def _anyone(node: str) -> bool:
 
 
 class ResolvedTargets(Struct, frozen=True, kw_only=True):
-    """The nodes that a target stands for, in cluster order. `Episode` explains `primary` and `still_primary`."""
+    """The nodes that a target stands for, in cluster order. `Episode` explains the other fields."""
 
     nodes: tuple[str, ...]
     primary: str | None = None
     still_primary: bool | None = None
+    candidates: tuple[str, ...] = ()
 
 
 class Targets:
     """Resolves the targets of one run, and remembers the targets that steps have named.
 
     `primary` is the initial primary. `runs` and `down` are the methods of `RunWorld`. `sampled` returns the
-    latest sample of each node. It shows a new primary that is too busy to answer within `silent_s`.
+    latest sample of each node. It shows a new primary that is too busy to answer within `silent_s`. `ruined`
+    returns the nodes whose disks a fault has struck.
     """
 
     def __init__(
@@ -66,6 +78,7 @@ class Targets:
         runs: Suits = _anyone,
         down: Callable[[], Awaitable[Collection[str]]] = _nobody,
         sampled: Callable[[], Iterable[tuple[str, NodeStatus | None]]] = tuple,
+        ruined: Callable[[], Collection[str]] = tuple,
     ) -> None:
         self._system = system
         self._nodes = nodes
@@ -77,6 +90,7 @@ class Targets:
         self._runs = runs
         self._down = down
         self._sampled = sampled
+        self._ruined = ruined
         self._bound: dict[str, tuple[str, ...]] = {}
 
     def bind(self, name: str, targets: tuple[str, ...]) -> None:
@@ -133,6 +147,8 @@ class Targets:
             nodes = (*able, *(node for node in order if node not in able))[:count]
         elif part in (MOST_ADVANCED, LEAST_ADVANCED):
             nodes = (draws.choice(await self.extremes(part)),)
+        elif part == SUCCESSOR:
+            return await self._successor(draws)
         elif part in ROLES:
             return await self._role(part, draws, suits)
         else:
@@ -204,6 +220,34 @@ class Targets:
                 if others or not replicas:
                     raise NodeError(f"can't determine which node is {role}: {_complaint(others, statuses)}")
                 return await extremes(role, self._system, replicas)
+            except NodeError:
+                if loop.time() >= end:
+                    raise
+            await asyncio.sleep(ASK_EVERY_S)
+
+    async def _successor(self, draws: Draws) -> ResolvedTargets:
+        """Return the replica with the longest whole log, once such logs include every acknowledged write."""
+        await self.statuses()
+        loop, contract = asyncio.get_running_loop(), self._system.contract()
+        end, group = loop.time() + PRIMARY_WAIT_S, ReplicaGroup.of(self._system)
+        while True:
+            absent = {self.primary, *await self._down()}
+            statuses = await ask(self._system, tuple(node for node in contract.nodes if node not in absent))
+            whole = {
+                node: status
+                for node, status in statuses.items()
+                if status.role is Role.REPLICA
+                and (node not in self._ruined() if status.counts is None else status.counts)
+            }
+            try:
+                if not contract.meets_holders(whole):
+                    why = f"too few replicas have a whole log ({', '.join(whole) or 'none'})"
+                    raise NodeError(f"the operator waits for {self.primary}, because {why}")
+                if group:
+                    await group.detach(whole)
+                best = await extremes(MOST_ADVANCED, self._system, whole)
+                chosen = draws.choice([node for node in best if node in contract.members] or best)
+                return ResolvedTargets(nodes=(chosen,), candidates=tuple(whole))
             except NodeError:
                 if loop.time() >= end:
                     raise

@@ -10,6 +10,7 @@ from collections import Counter, defaultdict
 from contextlib import AbstractAsyncContextManager
 
 from harness.api.controls import Pausable, PowerControl
+from harness.api.fault import Pin
 from harness.api.machine import Cluster, Machine
 from harness.api.system import System
 from harness.errors import HarnessError, NodeError
@@ -22,6 +23,7 @@ class RunWorld:
     def __init__(self, *, cluster: Cluster, system: System) -> None:
         self.cluster = cluster
         self.system = system
+        self.pins: list[Pin] = []
         self._holds: Counter[str] = Counter()
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._pausing: defaultdict[str, set[object]] = defaultdict(set)

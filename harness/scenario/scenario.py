@@ -23,6 +23,7 @@ ROLES = (
     "slowest",
     "most-advanced",
     "least-advanced",
+    "successor",
     "minority",
     "majority",
     "all",

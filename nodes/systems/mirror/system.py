@@ -233,16 +233,12 @@ class MirrorSystem(System):
 
     @override
     def client(self, node: str) -> Client:
-        return self._application.client(self.machines[node])
+        client = self._application.client(self.machines[node])
+        return _CountingClient(client, self._ask) if self._options.alone_after_ms else client
 
     async def route(self, turn: int, current: str | None) -> str:
         """Try the sides in turn."""
         return self._sides[turn % 2]
-
-    @override
-    def routed_client(self, process: int) -> Client:
-        client = super().routed_client(process)
-        return _CountingClient(client, self._ask) if self._options.alone_after_ms else client
 
     async def disconnect(self) -> None:
         """Close the connections to the mirror."""
@@ -273,7 +269,7 @@ class _CountingClient:
 
     def __init__(self, client: Any, status: Callable[[str], Awaitable[dict[str, Any]]]) -> None:
         self._client, self._status = client, status
-        self.get, self.close = client.get, client.close
+        self.get, self.peek, self.close = client.get, client.peek, client.close
 
     async def append(self, key: str, element: int) -> Reply:
         called_s = time.monotonic()

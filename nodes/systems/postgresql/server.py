@@ -33,7 +33,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
             "listen_addresses": self.machine.address,
             "port": str(self._settings.ports["server"]),
             "cluster_name": self.machine.name,
-            "primary_conninfo": self._primary_conninfo(primary),
+            "primary_conninfo": "" if primary is self.machine else self._primary_conninfo(primary),
         }
         await self.account.write("data/postgresql.conf", "".join(starmap(line, parameters.items())))
         # After a power cut another process may have the id that is in postmaster.pid.

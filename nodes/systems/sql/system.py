@@ -104,11 +104,10 @@ class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[ServerT]):
         await self._group.form()
 
     async def status(self, node: str) -> NodeStatus:
-        """Ask a server. A replica belongs to the current epoch once it has caught up with the primary."""
+        """Ask a server, and add what the group knows."""
         status = await self._servers[node].status()
-        counts, leads = self._group.caught_up(node), status.role is Role.PRIMARY
-        note = self._group.problems() if leads else status.note
-        epoch = self._group.epoch if counts or leads else 0
+        counts, epoch = self._group.caught_up(node), self._group.epoch_of(node)
+        note = self._group.problems() if status.role is Role.PRIMARY else status.note
         return replace(status, epoch=epoch, counts=counts, joining=self._group.joining(), note=note)
 
     async def version(self, node: str) -> str:

@@ -1,0 +1,91 @@
+"""Clients that miss a failover, as those with an old connection or a stale address do."""
+
+import contextlib
+from collections.abc import Collection
+
+from faults.base import able
+from faults.downtime import Downtime
+from harness.api import (
+    Ability,
+    Effect,
+    Failover,
+    Fault,
+    Killable,
+    NodeError,
+    Proof,
+    ReplicaGroup,
+    Role,
+    System,
+    World,
+    idle,
+    status_of,
+    together,
+)
+from harness.api.fault import Pin
+from harness.text import plural
+
+
+class PinClients(Fault):
+    """Makes every fourth client send its writes to the target, whatever the target's role.
+
+    Acked's operator can't reach the target meanwhile. So a primary that is replaced stays alive, and restarts in
+    its old role. At the heal, the operator stops such a primary and lets it rejoin.
+    """
+
+    needs: tuple[Ability, ...] = (Killable,)
+    _system: System | None = None
+    _pins: tuple[Pin, ...] = ()
+
+    def bind(self, system: System) -> None:
+        self._system = system
+
+    @property
+    def effects(self) -> Collection[Effect]:  # type: ignore[override]
+        """A system that relies on Acked's operator loses its only fence."""
+        operated = self._system is not None and ReplicaGroup.of(self._system)
+        return (Effect.PINNED, Effect.UNFENCED) if operated else (Effect.PINNED,)
+
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        self._pins = tuple(map(Pin, targets))
+        world.pins.extend(self._pins)
+        if group := ReplicaGroup.of(world.system):
+            group.leave_alone(*targets)
+        return ()
+
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        return tuple(
+            Proof(what=f"clients sent {plural(pin.writes, 'write')} to {pin.node}", shown=True)
+            if pin.writes
+            else idle(f"no client sent a write to {pin.node}", pin.node)
+            for pin in self._pins
+        )
+
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        world.pins[:] = [pin for pin in world.pins if pin not in self._pins]
+        return await together(_release(world, name) for name in targets)
+
+
+async def _release(world: World, name: str) -> Proof:
+    if any(pin.node == name for pin in world.pins):
+        return Proof(what=f"another fault still keeps clients with {name}", shown=True)
+    stopped = f"Acked's operator stopped the old primary {name}"
+    if group := ReplicaGroup.of(world.system):
+        if await group.take_back(name):
+            return Proof(what=f"{stopped}, which is cloned from {group.primary}, not rewound", shown=True)
+    elif world.system.contract().failover is Failover.MANUAL and await _has_rival(world, name):
+        downtime = Downtime()
+        await downtime.begin(world, name)
+        await able(world.machine(name), Killable).kill()
+        proof = await downtime.end(world, name)
+        return Proof(what=f"{stopped}, and left its data to the system; {proof.what}", shown=proof.shown)
+    return Proof(what=f"clients are free to leave {name}", shown=True)
+
+
+async def _has_rival(world: World, name: str) -> bool:
+    """Return whether a node claims to be the primary, beside another one whose epoch is not older."""
+    epochs = {}
+    for node in world.system.contract().nodes:
+        with contextlib.suppress(NodeError):
+            if (status := await status_of(world.system, node)).role is Role.PRIMARY:
+                epochs[node] = status.epoch
+    return name in epochs and epochs.pop(name) <= max(epochs.values(), default=-1)

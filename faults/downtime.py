@@ -1,6 +1,6 @@
 """Keeps nodes down for a fault, and restarts each node when the last such fault heals."""
 
-from harness.api import Killable, Proof, World
+from harness.api import Killable, Proof, World, database_pids
 from harness.text import first_few
 
 
@@ -39,7 +39,7 @@ class Downtime:
         machine = world.machine(name)
         if name not in self._known and isinstance(machine, Killable):
             await machine.kill()  # the injection was cut short: half of the processes may be gone
-        again = "" if await machine.alive() else " again"
+        again = "" if await database_pids(world.system, machine) else " again"
         self._held.discard(name)
         self._to_start.add(name)
         started = await world.release(name)
@@ -47,7 +47,7 @@ class Downtime:
         if not started:
             proof = Proof(what=f"{name} released; another fault still keeps it down", shown=True)
         else:
-            pids = sorted(await machine.alive())
+            pids = sorted(await database_pids(world.system, machine))
             what = (
                 f"{name} runs{again}, {listing(pids)}" if pids else f"nothing runs on {name} after its start"
             )

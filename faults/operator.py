@@ -1,4 +1,4 @@
-"""What operators do, rightly or wrongly: promote a node, or call a method of the system."""
+"""What operators do, rightly or wrongly: promote a node, order a switchover, or call a method of the system."""
 
 import asyncio
 import inspect
@@ -24,6 +24,7 @@ from harness.api import (
     World,
     idle,
     status_of,
+    together,
 )
 from harness.api.planning import Drawn, Strike
 
@@ -59,9 +60,7 @@ class Promote(Fault):
         After a manual or forced promotion a new epoch is evidence enough, because the node may not serve until its
         replicas are back.
         """
-        if len(targets) != 1:
-            raise NodeError(f"one node can be promoted, not {len(targets)}: {', '.join(targets) or 'none'}")
-        (name,) = targets
+        name = _only(targets)
         by_hand = self._force or world.system.contract().failover is Failover.MANUAL
         before = (await _role(world, name))[1] if by_hand else 0
         try:
@@ -82,6 +81,54 @@ class Promote(Fault):
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         return (Proof(what="a promotion is not undone", shown=True),)
+
+
+class Switchover(Fault):
+    """Makes the living primary hand over to the target. The episode ends at once, and undoes nothing.
+
+    Unlike a promotion, a switchover excuses no loss, unless the system's contract permits that.
+    """
+
+    needs: tuple[Ability, ...] = (System.switch_over,)
+    effects = (Effect.SWITCHED_OVER,)
+
+    def target(self) -> str | None:
+        return "replica"
+
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        """Order the switchover. The evidence is that a replica has become the primary.
+
+        Some systems choose the successor themselves. That node then becomes the target.
+        """
+        name, nodes = _only(targets), world.system.contract().nodes
+
+        async def primaries() -> set[str]:
+            roles = await together(_role(world, node) for node in nodes)
+            return {node for node, (role, _) in zip(nodes, roles, strict=True) if role is Role.PRIMARY}
+
+        before = await primaries()
+        if not before or name in before:
+            return (idle(f"no other node was the primary, so none could hand over to {name}", name),)
+        doubt, by = "", f"by {world.system.switchover_by}"
+        try:
+            await world.system.switch_over(name)
+        except OperationFailed as error:
+            return (idle(f"there was no switchover to {name}: {error}", name),)
+        except NodeError as error:
+            doubt = f": {error}"
+        loop = asyncio.get_running_loop()
+        end = loop.time() + _PROMOTED_S + world.cluster.patience_s / 4
+        while not (new := await primaries() - before):
+            if loop.time() > end:
+                return (Proof(what=f"no node has taken over after the switchover {by}{doubt}", shown=False),)
+            await asyncio.sleep(_ASK_EVERY_S)
+        successor = name if name in new else min(new)
+        what = f"{successor} says that it is the primary, after a switchover {by}"
+        proof = Proof(what=what, shown=True, node=successor, remark=by)
+        return (proof,) if successor == name else (proof, idle(f"{name} was passed over", name))
+
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        return (Proof(what="a switchover is not undone", shown=True),)
 
 
 class _OperateOptions(Options, frozen=True):
@@ -130,6 +177,12 @@ class Operate(Fault):
         return (
             Proof(what=f"{self._method} returned no sentence about what it observed on {name}", shown=False),
         )
+
+
+def _only(targets: tuple[str, ...]) -> str:
+    if len(targets) != 1:
+        raise NodeError(f"one node can be promoted, not {len(targets)}: {', '.join(targets) or 'none'}")
+    return targets[0]
 
 
 async def _once_heard(world: World, name: str, promote: Callable[[], Awaitable[None]]) -> None:

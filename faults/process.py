@@ -1,4 +1,4 @@
-"""Faults of processes: killed, stopped, or stopped so often that they only crawl."""
+"""Faults of processes: killed, shut down, paused, or paused so often that they only crawl."""
 
 import asyncio
 from collections.abc import Collection, Mapping
@@ -16,11 +16,14 @@ from harness.api import (
     Fault,
     Killable,
     NamedProcesses,
+    NodeError,
+    OperationFailed,
     Options,
     Pausable,
     Proof,
     SettingError,
     World,
+    database_pids,
     idle,
     together,
 )
@@ -33,6 +36,7 @@ _GOES_ON_S = 2.0
 """How long a machine is looked at until it is seen to go on: other faults may stop or trace it for moments."""
 
 _LOOK_EVERY_S = 0.01
+_GONE_EVERY_S = 0.05
 
 
 class _ProcessFault(Fault):
@@ -45,6 +49,7 @@ class _ProcessFault(Fault):
 
 class _KillOptions(crash_point.CrashOptions, frozen=True):
     process: Annotated[str, Meta(description="kill only the processes of this name")] = ""
+    keep_coordinator: Annotated[bool, Meta(description="spare a coordinator, such as Patroni's etcd")] = False
 
 
 class Kill(_ProcessFault):
@@ -61,6 +66,9 @@ class Kill(_ProcessFault):
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _KillOptions.read(options)
         self._point, self._process = crash_point.read(options, read), read.process
+        self._keep_coordinator = read.keep_coordinator
+        if self._keep_coordinator and (self._process or self._point):
+            raise SettingError("keep_coordinator", "this goes with neither process nor at")
         if self._process and self._point:
             raise SettingError("process", "a crash at a step kills all processes: leave out process or at")
         self.needs: tuple[Ability, ...] = (Killable, *crash_point.needs(self._point))
@@ -100,7 +108,9 @@ class Kill(_ProcessFault):
     async def _kill(self, world: World, name: str) -> Proof:
         await self._downtime.begin(world, name)
         target = able(world.machine(name), Killable)
-        if self._point is None:
+        if self._keep_coordinator:
+            victims = await database_pids(world.system, world.machine(name), kill=True)
+        elif self._point is None:
             victims = await target.kill()
         else:
             victims = await self._point.crash(world, name, power=False)
@@ -108,6 +118,64 @@ class Kill(_ProcessFault):
         if not victims:
             return idle(self._point.missed(name) if self._point else f"nothing ran on {name}", name)
         return await _gone(world, name, victims)
+
+
+class _StopOptions(Options, frozen=True):
+    grace_s: Annotated[
+        float, Meta(gt=0, lt=25, description="a server that still runs after this time is killed")
+    ] = 20.0
+
+
+class Stop(_ProcessFault):
+    """Shuts the targets' servers down as their service unit does, by default with SIGTERM. The heal starts them.
+
+    A coordinator, such as Patroni's etcd, stays up. Slow machines get more time than `grace_s`.
+    """
+
+    needs: tuple[Ability, ...] = (Killable,)
+    effects: tuple[Effect, ...] = (Effect.KILLED, Effect.SHUT_DOWN)
+    in_matrix = Column(variants=aimed_at("primary", "replica", "all"))
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        self._grace_s = _StopOptions.read(options).grace_s
+        self._downtime = Downtime()
+
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        return await together(self._stop(world, name) for name in targets)
+
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        return await together(self._downtime.end(world, name) for name in targets)
+
+    async def _stop(self, world: World, name: str) -> Proof:
+        await self._downtime.begin(world, name)
+        if not (pids := await database_pids(world.system, world.machine(name))):
+            proof = idle(f"nothing ran on {name}", name)
+        elif (why := await self._shut_down(world, name)) is None:
+            proof = Proof(what=f"{name} has shut down: {listing(sorted(pids))} gone", shown=True)
+        else:
+            self.effects = (Effect.KILLED,)
+            left = await database_pids(world.system, world.machine(name), kill=True)
+            gone = await _gone(world, name, left or pids)
+            proof = Proof(what=f"{why}, so Acked killed it. {gone.what}", shown=gone.shown, remark=why)
+        self._downtime.confirm(name)
+        return proof
+
+    async def _shut_down(self, world: World, name: str) -> str | None:
+        """Wait until the server has ended by itself, or return why it must be killed."""
+        system, machine = world.system, world.machine(name)
+        grace_s = self._grace_s + world.cluster.patience_s / 4
+        for process in system.database_processes or ("",):
+            await machine.terminate(process, by=0)  # `stop` may use a command, which the machine does not see
+        try:
+            async with asyncio.timeout(grace_s):
+                await system.stop(name)
+                while await database_pids(system, machine):  # noqa: ASYNC110 - only a request shows the change
+                    await asyncio.sleep(_GONE_EVERY_S)
+        except TimeoutError:
+            return f"{name} had not shut down after {grace_s:g} s"
+        except (NodeError, OperationFailed, OSError) as error:
+            return f"{name} could not be shut down: {error}"
+        return None
 
 
 async def _gone(world: World, name: str, victims: Collection[int]) -> Proof:

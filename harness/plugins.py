@@ -49,6 +49,7 @@ _SYNONYMS = {
     "cleanup": "disconnect",
     "failover": "promote",
     "promotion": "promote",
+    "handover": "switch_over",
     "logs": "log_files",
 }
 """Other people's words for our members."""

@@ -29,7 +29,7 @@ class ExternalMachine(Machine):
     def _no_shell(self, *_: Any, **__: Any) -> NoReturn:
         raise UsageError(ExternalMachines.no_shell)
 
-    run = put = get = exists = flush = start = _no_shell
+    run = put = get = exists = flush = start = terminate = _no_shell
     address = directory = property(_no_shell)
 
 

@@ -4,6 +4,7 @@ Local machines call the service in-process. SSH and Vagrant machines call it ove
 only the abilities that the other kinds lack.
 """
 
+import signal
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
@@ -88,6 +89,9 @@ class AgentMachine:
 
     async def alive(self) -> Collection[int]:
         return frozenset(await self.service.processes.alive())
+
+    async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
+        await self.service.processes.terminate(name, int(by))
 
     async def find_processes(self, name: str, *, kill: bool = False) -> Collection[int]:
         return frozenset(await self.service.processes.find(name, kill=kill))

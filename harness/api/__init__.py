@@ -143,6 +143,7 @@ from harness.api.system import (
     System,
     SystemConfig,
     Timer,
+    database_pids,
     status_of,
     wait_for_roles,
 )

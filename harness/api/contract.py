@@ -80,6 +80,7 @@ class Permit(enum.StrEnum):
     UNFLUSHED_COPIES_LOST = "unflushed_copies_lost"
     GAVE_UP_ON_PRIMARY = "gave_up_on_primary"
     OPERATOR_PROMOTED_NON_HOLDER = "operator_promoted_non_holder"
+    SWITCHOVER_SUFFIX = "switchover_suffix"
 
 
 TEXTS: dict[Permit, str] = {
@@ -96,6 +97,7 @@ TEXTS: dict[Permit, str] = {
         "stopped waiting for the primary after the configured time"
     ),
     Permit.OPERATOR_PROMOTED_NON_HOLDER: "an operator promoted a node that did not hold the write",
+    Permit.SWITCHOVER_SUFFIX: "at a switchover: the last writes of the old primary, which its successor lacked",
 }
 
 
@@ -247,6 +249,7 @@ def contract_for(
     members: tuple[str, ...] = (),
     degrades: bool = False,
     gives_up: bool = False,
+    lossy_switchover: bool = False,
     visibility: Visibility = Visibility.ON_ACK,
     failover: Failover = Failover.AUTOMATIC,
 ) -> Contract:
@@ -255,6 +258,7 @@ def contract_for(
     `k` replicas confirm each write in the semi-sync modes. `members` is the sync set of `sync` (default: all
     nodes) or the pair of `hybrid` (default: the first two). `gives_up` applies to `semi_sync_memory`: after a
     time-out, an election proceeds without the old primary, even if no other node is certain to hold every write.
+    A switchover may lose no write, even in `async`. Set `lossy_switchover` if the system's manual says otherwise.
     """
     permits: tuple[Permit, ...]
     match mode:
@@ -283,6 +287,8 @@ def contract_for(
             members = members or nodes[:2]
             copies, permits = 2, (Permit.HOLDERS_DISKS_LOST,)
             promise = f"on both disks of the pair ({', '.join(members)})"
+    if lossy_switchover:
+        permits = (*permits, Permit.SWITCHOVER_SUFFIX)
     return Contract(
         mode=mode,
         nodes=nodes,

@@ -28,6 +28,8 @@ class Effect(enum.StrEnum):
     """Reads, writes or flushes fail with an error."""
     KILLED = "killed"
     """The processes end at the injection, and do not restart before the heal."""
+    SHUT_DOWN = "shut-down"
+    """With `KILLED`: the processes were asked to end, and have ended by themselves."""
     PARTLY_KILLED = "partly-killed"
     """Some processes end at the injection. The node may be silent until the heal, or may work on."""
     PAUSED = "paused"
@@ -48,6 +50,8 @@ class Effect(enum.StrEnum):
     """An operator makes the target the primary."""
     FORCED = "forced"
     """The operator overrides the system's refusal to promote."""
+    SWITCHED_OVER = "switched-over"
+    """The living primary hands over to the target. That excuses a loss only if the contract says so."""
 
 
 DAMAGE = (Effect.DISK_DAMAGED, Effect.BIT_FLIPPED)
@@ -84,6 +88,8 @@ class Proof(Struct, frozen=True, kw_only=True):
     idle: bool = False
     node: str | None = None
     cut: tuple[tuple[str, str], ...] = ()
+    remark: str = ""
+    """What the story of a loss adds to this fault, such as who carried it out."""
     observed_ms: int = 0
     """The observation began this long before the injection ended. A probe that gets no answer takes that time."""
     hold: Hold | None = None

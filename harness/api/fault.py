@@ -73,7 +73,10 @@ class Fault(Plugin):
     """What the fault requires: protocols of the machines or the network, or optional methods of `System`."""
 
     effects: Collection[Effect] | None = None
-    """What the fault does, and so which losses it excuses. With None, each loss after it is inconclusive."""
+    """What the fault does, and so which losses it excuses. With None, each loss after it is inconclusive.
+
+    `inject` may change them to what has really happened.
+    """
 
     in_search: Drawn | None = None
     """On the class: how `acked fuzz` draws the fault."""

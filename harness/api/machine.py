@@ -218,6 +218,12 @@ class Machine(Protocol):
     async def alive(self) -> Collection[int]:
         """Return the ids of all processes that now run on the machine for the system under test."""
 
+    async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
+        """Send a signal that asks processes to end, without waiting for them. Their end is then no `Death`.
+
+        It goes to all processes, or to those that `NamedProcesses` finds by `name`. With 0, nothing is sent.
+        """
+
 
 @runtime_checkable
 class UserFolders(Protocol):

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from harness.api.configuration import Configuration, Deployment, Procedure, Remedy, Risk, ServerSetting
 from harness.api.contract import Contract, Mode
+from harness.api.controls import Killable, NamedProcesses
 from harness.api.episode import Effect
 from harness.api.events import NodeEvent
 from harness.api.machine import DISK_MB, Cluster, Machine
@@ -249,6 +250,24 @@ class System(Plugin):
 
     # What operators do
 
+    async def stop(self, node: str) -> None:
+        """Ask a node's server to shut down, as its service unit does. Acked waits for the end of its processes.
+
+        By default SIGTERM goes to all processes, or to the first of the `database_processes`.
+        """
+        await self.machines[node].terminate(*self.database_processes[:1])
+
+    async def switch_over(self, node: str) -> None:
+        """Make the living primary hand over to `node`, as the manual says. Without this, Acked offers none.
+
+        Raise OperationFailed if the primary surely keeps its role, and NodeError if that is unknown. No write may
+        be lost, unless the contract has a `lossy_switchover`.
+        """
+        raise NotImplementedError
+
+    switchover_by: str = "the adapter"
+    """Who carries out `switch_over`, for the report: the system's own command, or "Acked's operator"."""
+
     async def promote(self, node: str, *, force: bool = False) -> None:
         """Make `node` the primary, even if it lags. Without this, Acked skips every manual failover.
 
@@ -274,7 +293,10 @@ class System(Plugin):
     """
 
     database_processes: tuple[str, ...] = ()
-    """The processes that `replicas-down` kills, if the machines also run a coordination service that must stay."""
+    """The database's processes, the main one first, if the machines also run a coordinator such as etcd.
+
+    Some faults end only these. `start` must then leave a running coordinator alone.
+    """
 
     # For the record
 
@@ -406,6 +428,13 @@ async def status_of(system: System, node: str) -> NodeStatus:
     # The newest answer comes first, so that a living primary outranks a dead one of the same epoch.
     system._last_statuses = {node: status} | system._last_statuses | {node: status}
     return status
+
+
+async def database_pids(system: System, machine: Machine, *, kill: bool = False) -> Collection[int]:
+    """Return the ids of a machine's processes, without those of a coordinator. With `kill`, end them."""
+    if (names := system.database_processes) and isinstance(machine, NamedProcesses):
+        return {pid for name in names for pid in await machine.find_processes(name, kill=kill)}
+    return await (machine.kill() if kill and isinstance(machine, Killable) else machine.alive())
 
 
 async def wait_for_roles(system: System) -> None:

@@ -34,6 +34,7 @@ BUILT_IN: Mapping[Ability, str] = {
     network.ResetsConnections: "a network that can break connections",
     System.identity: "a system that can identify the server behind an endpoint",
     System.promote: "a system in which an operator can promote a node",
+    System.switch_over: "a system whose primary can hand over to a replica",
 }
 """How messages describe each built-in ability. Any other ability is shown by its class name."""
 

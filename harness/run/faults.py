@@ -180,7 +180,7 @@ class FaultSchedule:
                     episode.has_effect(Effect.PROMOTED) and episode.injection_proven
                 ):  # an act, which does not last
                     await _after_promotion(episode, self.on_promoted, self._ending)
-                else:
+                elif Effect.SWITCHED_OVER not in (episode.effects or ()):
                     await self._ends_before(_heal_at_s(step), step.for_s)
                 episode = await _prove(await self._hold(episode, step), fault, self.world, self._inject_s)
         finally:
@@ -222,7 +222,9 @@ class FaultSchedule:
         except Exception as error:
             episode = replace(episode, error=f"inject: {_text(error)}")
         else:
-            episode = replace(episode, injected=proofs, injected_ns=self.clock.now_ns())
+            episode = replace(
+                episode, effects=effects_of(fault), injected=proofs, injected_ns=self.clock.now_ns()
+            )
         self.log.record(episode)
         return episode
 

@@ -12,7 +12,7 @@ from contextlib import AbstractAsyncContextManager
 from harness.api.controls import Pausable, PowerControl
 from harness.api.fault import Pin
 from harness.api.machine import Cluster, Machine
-from harness.api.system import System
+from harness.api.system import System, database_pids
 from harness.errors import HarnessError, NodeError
 from harness.tasks import together
 
@@ -47,19 +47,19 @@ class RunWorld:
                 return False
             if isinstance(machine, PowerControl) and not await machine.powered():
                 raise NodeError(f"{name} is off, though no fault keeps it off: the system can't be started")
-            if not await machine.alive():
+            if not await self.runs(name):
                 await self.system.start(machine)
             return True
 
     async def runs(self, name: str) -> bool:
-        """Return whether any process of the system runs on a node."""
-        return bool(await self.cluster.machines[name].alive())
+        """Return whether any process runs on a node. A coordinator does not count."""
+        return bool(await database_pids(self.system, self.cluster.machines[name]))
 
     async def down(self) -> frozenset[str]:
         """Return the nodes that a fault holds and on which no process runs."""
         held = tuple(name for name, faults in self._holds.items() if faults)
-        alive = await together(self.cluster.machines[name].alive() for name in held)
-        return frozenset(name for name, pids in zip(held, alive, strict=True) if not pids)
+        running = await together(map(self.runs, held))
+        return frozenset(name for name, runs in zip(held, running, strict=True) if not runs)
 
     async def pause(self, name: str, by: object) -> None:
         machine = self._pausable(name)

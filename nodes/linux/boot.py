@@ -77,7 +77,7 @@ class Boot:
                 await self.signal(-(await task).pid, signal.SIGKILL)
             raise
 
-    async def signal(self, to: int, number: signal.Signals) -> None:
+    async def signal(self, to: int, number: int) -> None:
         """Call kill(2) on the machine.
 
         -1 signals every process except PID 1 atomically. The kernel locks its process list meanwhile, so no

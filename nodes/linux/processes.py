@@ -112,12 +112,7 @@ class Supervisor:
         """Return the process started as `name`, or those with `name` in their command line; `kill` ends them."""
         if (boot := self._hardware.boot) is None:
             return []
-        depth = len(procfs.identity(boot.pid)[0]) - 1
-        started, found = self._by_name.get(name), {}
-        for pid in self._states():
-            ids, command = procfs.identity(pid)
-            if ids and (ids[depth] == started.pid and started.boot is boot if started else name in command):
-                found[pid] = ids[depth]
+        found = self._named(boot, name)
         if kill:
             victims = [process for process in self._running.values() if process.pid in found.values()]
             for process in victims:
@@ -128,6 +123,16 @@ class Supervisor:
             for process in victims:
                 await process.exited.wait()
         return sorted(found)
+
+    async def terminate(self, name: str, number: int) -> None:
+        """Signal the processes that `find` returns, or all without a `name`, and expect them to exit."""
+        if (boot := self._hardware.boot) is None:
+            return
+        pids = list(self._named(boot, name).values()) if name else [-1]
+        for process in self._running.values():
+            process.expect_exit |= not name or process.pid in pids
+        for pid in pids:
+            await boot.signal(pid, number)
 
     def expect_kill(self) -> None:
         """Note that the running processes are about to be killed, so that a SIGKILL is no unexpected exit."""
@@ -175,6 +180,16 @@ class Supervisor:
         """Return whether the machine has processes and all their threads are stopped."""
         states = self._states()
         return bool(states) and procfs.all_stopped(states)
+
+    def _named(self, boot: Boot, name: str) -> dict[int, int]:
+        """Return the processes that `find` describes: their ids on the machine, by those on the host."""
+        depth = len(procfs.identity(boot.pid)[0]) - 1
+        started, found = self._by_name.get(name), {}
+        for pid in self._states():
+            ids, command = procfs.identity(pid)
+            if ids and (ids[depth] == started.pid and started.boot is boot if started else name in command):
+                found[pid] = ids[depth]
+        return found
 
     def _states(self) -> dict[int, frozenset[str]]:
         boot = self._hardware.boot

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import random
+import signal
 from collections.abc import Collection, Mapping, Sequence
 from itertools import dropwhile
 from pathlib import Path
@@ -102,6 +103,13 @@ class SimulatedMachine:
 
     async def alive(self) -> Collection[int]:
         return tuple(self._kernel.running)
+
+    async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
+        """Treat every signal as SIGTERM."""
+        for process in [each for each in self._kernel.running.values() if name in ("", each.name)]:
+            process.awaited = True
+            if by:
+                process.terminate()
 
     # Faults
 

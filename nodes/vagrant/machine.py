@@ -1,6 +1,7 @@
 """A Vagrant machine: an SSH machine whose host can lose power, can panic, and has a disk that can fail."""
 
 import asyncio
+import signal
 from collections import Counter
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -85,6 +86,10 @@ class VagrantMachine(SshMachine):
 
     async def alive(self) -> Collection[int]:
         return frozenset() if self._off else await super().alive()
+
+    async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
+        if not self._off:
+            await super().terminate(name, by=by)
 
     async def find_processes(self, name: str, *, kill: bool = False) -> Collection[int]:
         return frozenset() if self._off else await super().find_processes(name, kill=kill)

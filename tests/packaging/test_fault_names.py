@@ -18,6 +18,7 @@ NAMED = {
 """Where faults are named, and why."""
 
 OTHER_WORDS = {
+    "checkers/linearizability/": "a reason why a search ends",
     "harness/plugins.py": "a method of an adapter",
     "harness/verify/conformance.py": "a step of the check of an adapter",
     "harness/verdict.py": "a cell that held at its second try",

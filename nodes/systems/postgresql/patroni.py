@@ -24,6 +24,7 @@ from harness.api import (
     Failover,
     Machine,
     Mode,
+    NamedProcesses,
     NodeError,
     NodeStatus,
     Procedure,
@@ -178,7 +179,7 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
         await node.account.make_home()
         await node.account.write("patroni.yml", json.dumps(self._configuration(node)))
         # A member of etcd that has lost its votes must stay away. Patroni uses the other members.
-        if not self._watchers or await node.account.has("etcd"):
+        if not self._watchers or (await node.account.has("etcd") and not await _runs_etcd(machine)):
             machines = (each.machine for each in self._nodes.values())
             await node.account.start("etcd", *_etcd_command(machine, machines, self.ports, v2=self._etcd_v2))
         await node.account.start("patroni", "patroni", "patroni.yml")
@@ -318,6 +319,10 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
                 "basebackup": [{"checkpoint": "fast"}],
             },
         }
+
+
+async def _runs_etcd(machine: Machine) -> bool:
+    return isinstance(machine, NamedProcesses) and bool(await machine.find_processes("etcd"))
 
 
 def _etcd_command(

@@ -245,7 +245,7 @@ class FlushHold(Fault):
     the evidence says how long it lasted.
     """
 
-    needs = (FaultyDisk, HoldsFlushes)
+    needs = (HoldsFlushes,)
     effects = (Effect.SLOWED,)
     in_matrix = Column()
 

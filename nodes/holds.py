@@ -1,4 +1,4 @@
-"""Keeps the times of the holds of one disk's flushes, for every kind of machine."""
+"""The times of the holds of one disk's flushes, which every kind of machine keeps on the harness's clock."""
 
 from collections.abc import Callable
 

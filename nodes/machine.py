@@ -4,16 +4,23 @@ Local machines call the service in-process. SSH and Vagrant machines call it ove
 only the abilities that the other kinds lack.
 """
 
+import asyncio
 import signal
-from collections.abc import Collection, Mapping, Sequence
+import time
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 
+from harness.api.episode import Hold
 from harness.api.machine import ClusterConfig, Completed, OnLine
 from harness.draws import Draws, derive
 from harness.errors import NodeError
+from harness.tasks import run_to_completion
 from nodes.agent.service import MachineService
 from nodes.download import download
+from nodes.holds import HoldTimes
 from nodes.linux import user_folders
+from nodes.linux.disk import LONGEST_HOLD_S
 from nodes.linux.programs import last_line
 from nodes.processes import ProcessHandle, ProcessTable
 
@@ -35,6 +42,11 @@ class AgentMachine:
         self.processes = processes
         self._limit_mb = config.log_limit_mb
         self._draws = Draws(derive(config.seed, "disk", self.name))
+        self._holds = HoldTimes(time.monotonic_ns)
+        self._holding = False
+        self._caveat = ""
+        self._changing_holds = asyncio.Lock()
+        self._disk_users = 0
 
     async def run(
         self,
@@ -61,14 +73,16 @@ class AgentMachine:
         """Start a supervised process; raises NodeError if it can't start, or if one of that name still runs."""
         process = self.processes.add(name, self.service.processes, on_line)
         try:
-            await self.service.processes.start(process.number, name, list(argv), dict(env or {}))
+            async with self._without_holds():
+                await self.service.processes.start(process.number, name, list(argv), dict(env or {}))
         except Exception:
             process.abandon()
             raise
         return process
 
     async def put(self, local: Path, remote: str) -> None:
-        await self.service.files.put(str(local), remote)
+        async with self._without_holds():
+            await self.service.files.put(str(local), remote)
 
     async def get(self, remote: str, local: Path) -> None:
         await download(self.service.files, remote, local, limit_mb=self._limit_mb)
@@ -77,7 +91,8 @@ class AgentMachine:
         return await self.service.files.exists(remote)
 
     async def flush(self, remote: str, *, file_system: bool = False) -> None:
-        await self.service.files.flush(remote, file_system=file_system)
+        async with self._without_holds():
+            await self.service.files.flush(remote, file_system=file_system)
 
     async def folder_of(self, user: str) -> str:
         done = await self.run(["sh", "-ec", user_folders.CREATE_SCRIPT, "sh", user])
@@ -94,13 +109,16 @@ class AgentMachine:
         await self.service.processes.terminate(name, int(by))
 
     async def find_processes(self, name: str, *, kill: bool = False) -> Collection[int]:
-        return frozenset(await self.service.processes.find(name, kill=kill))
+        async with self._without_holds() if kill else nullcontext():
+            return frozenset(await self.service.processes.find(name, kill=kill))
 
     async def kill(self) -> Collection[int]:
-        return frozenset(await self.service.processes.kill())
+        async with self._without_holds():
+            return frozenset(await self.service.processes.kill())
 
     async def pause(self) -> None:
-        await self.service.processes.pause()
+        async with self._without_holds():
+            await self.service.processes.pause()
 
     async def resume(self) -> None:
         await self.service.processes.resume()
@@ -109,19 +127,64 @@ class AgentMachine:
         return await self.service.processes.stopped()
 
     async def wipe(self) -> None:
-        await self.service.wipe()
+        async with self._without_holds(outage=True):
+            await self.service.wipe()
 
     async def disk_identity(self) -> str:
         return await self.service.disk_identity()
 
     async def rot(self, bits: int) -> int:
-        return await self.service.rot(bits, self._draws.bits())
+        async with self._without_holds():
+            return await self.service.rot(bits, self._draws.bits())
 
     async def cut_power(self) -> None:
-        await self.service.cut_power()
+        async with self._without_holds(outage=True):
+            await self.service.cut_power()
 
     async def restore_power(self) -> None:
         await self.service.hardware.switch_on()
 
     async def powered(self) -> bool:
         return await self.service.powered()
+
+    async def hold_flushes(self, key: str) -> None:
+        async def hold() -> None:
+            async with self._changing_holds:
+                if not self._disk_users and (caveat := await self.service.hold_flushes()) is not None:
+                    self._holding, self._caveat = True, caveat
+                else:
+                    self._holds.end(key)
+
+        self._holds.begin(key)
+        await run_to_completion(hold())
+
+    async def flushes_held(self, key: str) -> Hold:
+        for_ns = min(self._holds.lasted_ns(key), LONGEST_HOLD_S * 10**9)
+        async with self._changing_holds:
+            if key in self._holds.active and await self.service.flush_passes():
+                raise NodeError(f"a flush has passed the hold of {self.name}")
+        return Hold(for_ns=for_ns, caveat=self._caveat)
+
+    async def release_flushes(self, key: str) -> bool:
+        async with self._changing_holds:
+            if (alone := self._holds.end(key)) and self._holding:
+                await self.service.release_flushes()
+                self._holding = False
+        return alone
+
+    @asynccontextmanager
+    async def _without_holds(self, *, outage: bool = False) -> AsyncIterator[None]:
+        """End the holds, and allow none during an action that would wait for them.
+
+        An `outage` ends them by itself, so that the held flushes never succeed.
+        """
+        self._disk_users += 1
+        try:
+            async with self._changing_holds:
+                self._holds.interrupt()
+                if self._holding and not outage:
+                    await self.service.release_flushes()
+                self._holding = False
+            yield
+        finally:
+            self._disk_users -= 1

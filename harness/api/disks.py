@@ -93,19 +93,19 @@ class MisplacesWrites(FaultyDisk, Protocol):
 
 @runtime_checkable
 class HoldsFlushes(Protocol):
-    """A machine with a `FaultyDisk` that can keep all flushes from finishing.
+    """A machine whose disk can keep all flushes from finishing, unless `Cluster.missing` names this.
 
     The machine ends a hold early for what can't wait. A process that is in a flush can't be killed, for example.
     """
 
     async def hold_flushes(self, key: str) -> None:
-        """Begin a hold under the name `key`, unless the machine is off. Holds may overlap."""
+        """Begin a hold under the name `key`, unless another fault prevents it. Holds may overlap."""
 
     async def flushes_held(self, key: str) -> Hold:
         """Return how long a hold has lasted. Raises NodeError if a flush of the harness passes it."""
 
     async def release_flushes(self, key: str) -> bool:
-        """End a hold, and return whether no other remains. Safe to call twice."""
+        """End a hold. Return False if another remains, and else True once flushes finish. Safe to call twice."""
 
 
 @runtime_checkable

@@ -60,6 +60,7 @@ def _clean_once(folder: Path) -> Iterator[str]:
     """Run every undo step and then every check, and yield the problems."""
     steps: list[Callable[[], Iterator[str] | None]] = []
     if os.geteuid() == 0:
+        steps += [mapped_disk.unblock]
         steps += [firewall.clear, lambda: cgroup.remove(folder), netem.clear, lambda: clock.restore(folder)]
         steps += [
             mapped_disk.clear,

@@ -11,11 +11,15 @@ from pathlib import Path
 
 from harness.draws import Draws
 from harness.errors import NodeError
+from nodes.injectors.own_files import TrialFlush
 from nodes.linux import rot, user_folders
-from nodes.linux.disk import DataDisk
+from nodes.linux.disk import RELEASE_S, DataDisk, HoldingDisk
 from nodes.linux.files import MachineFiles
 from nodes.linux.hardware import Cable, Hardware
 from nodes.linux.processes import Emit, Supervisor
+
+_TRIAL_S = 0.02
+"""A healthy disk finishes a flush within this time."""
 
 
 class MachineService:
@@ -43,6 +47,7 @@ class MachineService:
         self.files = MachineFiles(name, self.root)
         self.injecting = asyncio.Lock()
         """Held while a thread injects a fault."""
+        self._trial: TrialFlush | None = None
 
     def root(self) -> Path:
         """Return the host's path of the machine's root folder; raises NodeError without power."""
@@ -63,6 +68,31 @@ class MachineService:
     async def disk_identity(self) -> str:
         """Return the identity of the disk."""
         return await asyncio.to_thread(self.disk.identity)
+
+    async def hold_flushes(self) -> str | None:
+        """Call `HoldingDisk.hold`. Return None if the machine is off."""
+        return await asyncio.to_thread(self._holding_disk.hold) if self.hardware.boot else None
+
+    async def flush_passes(self) -> bool:
+        """Begin a flush, and return whether it finishes as on a healthy disk."""
+        trial = self._trial = TrialFlush(Path(f"{self.root()}{self.disk.directory}"))
+        trial.start()
+        await asyncio.to_thread(trial.join, _TRIAL_S)
+        return trial.passed
+
+    async def release_flushes(self) -> None:
+        """End the hold, and wait until the flush of `flush_passes` has ended; raises NodeError."""
+        await asyncio.to_thread(self._holding_disk.release)
+        if trial := self._trial:
+            await asyncio.to_thread(trial.join, RELEASE_S)
+            if trial.is_alive():
+                raise NodeError(f"{self.hardware.name}: a flush still waits {RELEASE_S:g} s after its hold")
+
+    @property
+    def _holding_disk(self) -> HoldingDisk:
+        if not isinstance(self.disk, HoldingDisk):
+            raise NodeError(f"the disk of {self.hardware.name} can't hold its flushes")
+        return self.disk
 
     async def rot(self, bits: int, seed: int) -> int:
         """Flip bits of durable data, and return how many flips the files show."""

@@ -19,6 +19,7 @@ from harness import interpreter
 from harness.draws import Draws
 from harness.errors import NodeError
 from nodes.fuse import tracepoints
+from nodes.fuse.image import HELD
 from nodes.injectors import mapper
 from nodes.linux import kernel
 from nodes.linux.disk import Ext4Disk
@@ -27,7 +28,7 @@ from nodes.linux.programs import last_line
 
 
 class FuseDisk(Ext4Disk):
-    """An `Ext4Disk` that can fail (also `WatchingDisk`). The first `format` starts its server."""
+    """An `Ext4Disk` that can fail (also `WatchingDisk`, `HoldingDisk`). The first `format` starts its server."""
 
     def __init__(self, folder: Path, size_mb: int, draws: Draws) -> None:
         super().__init__(folder, size_mb, draws)
@@ -58,6 +59,15 @@ class FuseDisk(Ext4Disk):
     def watch(self, init: int) -> None:
         """Let the server count the calls of the machine's processes."""
         self._ask("watch", init)
+
+    def hold(self) -> str:
+        """Hold all flushes. A loop device passes its requests on one by one, so others wait behind a flush."""
+        self._ask("begin", HELD, HELD, 0)
+        return "Once a flush waits on a local disk, direct writes wait behind it, and buffered writes may"
+
+    def release(self) -> None:
+        """Let the flushes finish."""
+        self._ask("end", HELD)
 
     def lose_power(self, root: Path) -> None:
         """End the faults first, because the shutdown of ext4 would wait for a slow flush."""

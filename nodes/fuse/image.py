@@ -1,7 +1,7 @@
-"""The image of an ext4 file system as a disk that can be slow, lie about its flushes, and fail a flush.
+"""The image of an ext4 file system as a disk that can delay, hold, fail and lie about its flushes.
 
 Every write goes to the image at once, and the disk keeps the blocks that it replaces until the next real flush. If
-the power is cut while the disk is slow or lies, it puts those blocks back.
+the power is cut while the disk is slow, holds or lies, it puts those blocks back.
 """
 
 import errno
@@ -15,6 +15,7 @@ from nodes.linux.extents import BLOCK
 
 _ERROR, _FULL, _LYING, _SLOW = "flush error", "full", "lying flush", "slow"
 """The values of `harness.api.disks.DiskFault`, which takes long to import."""
+HELD = "held"
 
 _CHOOSY_S = 1.0
 """For this long, a flush error waits for a write that fills its block. A log writes a partly filled block again
@@ -96,7 +97,7 @@ class FaultyImage:
     def lose_power(self) -> bool:
         """End all faults, and return whether one held writes back. No later write becomes durable."""
         self._count()
-        held = bool(self.amounts(_SLOW) or self.amounts(_LYING))
+        held = bool(self.amounts(_SLOW) or self.amounts(HELD) or self.amounts(_LYING))
         if not held and not self._off:
             self._replaced.clear()
         self._active.clear()
@@ -138,6 +139,7 @@ class FaultyImage:
             begun = time.monotonic()
             while (left_s := begun + sum(self.amounts(_SLOW)) / 1e9 - time.monotonic()) > 0:
                 self.lock.wait(left_s)
+        self.lock.wait_for(lambda: not self.amounts(HELD))
         if not self._off and not self.amounts(_LYING):
             self._replaced.clear()
 

@@ -22,7 +22,7 @@ from nodes.injectors.memory import MemoryDevice
 from nodes.injectors.write_cache import VolatileCache
 from nodes.injectors.write_log import ReplayCounts
 from nodes.linux import kernel
-from nodes.linux.disk import RELEASE_S, make_ext4, mount_ext4
+from nodes.linux.disk import LONGEST_HOLD_S, RELEASE_S, make_ext4, mount_ext4
 from nodes.linux.extents import BlockDevice
 from nodes.linux.programs import call, find, last_line
 
@@ -47,7 +47,7 @@ class ActiveFault(NamedTuple):
 
 
 class MappedDisk:
-    """A `nodes.linux.disk.DataDisk` on `device`, mounted on `folder/disk`. Only `LOOP` heeds `size_mb`."""
+    """A `DataDisk` and `HoldingDisk` on `device`, mounted on `folder/disk`. Only `LOOP` heeds `size_mb`."""
 
     def __init__(self, folder: Path, device: str, size_mb: int) -> None:
         self.directory = folder / "disk"
@@ -60,6 +60,7 @@ class MappedDisk:
         self._journal = mapper.Range(0, 0)
         self._active: dict[str, ActiveFault] = {}
         self._bites: Counter[str] = Counter()
+        self._holding = False
 
     def format(self) -> None:
         self.directory.mkdir(parents=True, exist_ok=True)
@@ -72,13 +73,34 @@ class MappedDisk:
         self._journal = mapper.journal(str(mapper.PATH))
         return f"mkdir -p {shlex.quote(str(self.directory))}\n{mount_ext4(mapper.PATH, self.directory, 'noatime')}"
 
+    def hold(self) -> str | None:
+        if self._faults() - {"full"}:
+            return None  # the table is theirs
+        writes = not mapper.needs_flushes(str(mapper.PATH))
+        if not self._holding:
+            delay_ms = 2000 * LONGEST_HOLD_S  # twice as long, because this host's clock may run fast
+            mapper.exchange(mapper.holding(self._device, self._sectors, delay_ms, writes=writes))
+            self._holding = True
+        return (
+            "This disk can make a write durable without a flush, so direct writes waited too"
+            if writes
+            else ""
+        )
+
+    def release(self) -> None:
+        if self._holding:
+            mapper.exchange(mapper.linear(self._device, self._sectors))
+            self._holding = False
+
     def lose_power(self, root: Path) -> None:
+        self.release()
         with kernel.opened(Path(f"{root}{self.directory}"), os.O_DIRECTORY) as fd:
             # If the disk is not mounted yet, the shutdown would hit the host's file system.
             if os.fstat(fd).st_dev != self.directory.stat().st_dev:
                 kernel.stop_ext4(fd)
 
     async def released(self) -> None:
+        await asyncio.to_thread(self.release)  # a machine whose PID 1 died has not lost power
         await asyncio.to_thread(_await_release)
         # Only now, so that no process sees the writes of a lying disk disappear.
         if self._cache.active:
@@ -244,6 +266,12 @@ def check() -> str:
     if done.returncode not in (0, 1):
         raise NodeError(f"e2fsck can't repair the disk: {last_line(done.stderr or done.stdout)}")
     return "e2fsck has corrected errors" if done.returncode else "e2fsck found no error"
+
+
+def unblock() -> None:
+    """Take the disk of a killed agent away, because a process can't die while it waits for a held flush."""
+    if mapper.PATH.exists():
+        mapper.exchange(mapper.gone(mapper.sectors_of(str(mapper.PATH))))
 
 
 def clear() -> None:

@@ -46,6 +46,11 @@ def slow(device: str, sectors: int, spared: Range, delay_ms: int) -> str:
     return _around(device, sectors, spared, target)
 
 
+def holding(device: str, sectors: int, delay_ms: int, *, writes: bool) -> str:
+    """Return a table that holds back all flushes, and perhaps all `writes`. The next table releases them."""
+    return f"0 {sectors} delay {device} 0 0 {device} 0 {delay_ms if writes else 0} {device} 0 {delay_ms}\n"
+
+
 def failing(device: str, sectors: int, spared: Range) -> str:
     """Return a table that fails all writes outside the spared range."""
     return _flakey(device, sectors, spared, "error_writes")
@@ -155,12 +160,19 @@ def flushes(device: str) -> int:
     return _statistic(device, 16)
 
 
+def needs_flushes(device: str) -> bool:
+    """Return whether only a flush makes a write durable: the device has a write cache, and no FUA to bypass it."""
+    return (_attribute(device, "queue/write_cache"), _attribute(device, "queue/fua")) == ("write back", "0")
+
+
 def _statistic(device: str, field: int) -> int:
     """Return a field of Documentation/block/stat.rst, counted from 1."""
+    return int(_attribute(device, "stat").split()[field - 1])
+
+
+def _attribute(device: str, name: str) -> str:
     number = Path(device).stat().st_rdev
-    return int(
-        Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}/stat").read_text().split()[field - 1]
-    )
+    return Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}", name).read_text().strip()
 
 
 def journal(device: str) -> Range:

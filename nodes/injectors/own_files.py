@@ -1,13 +1,15 @@
-"""The files that Acked itself writes on a machine's disk: one fills the disk, and one probes it."""
+"""The files that Acked itself writes on a machine's disk: one fills the disk, and others probe it."""
 
 import errno
 import os
+import threading
 import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from harness.errors import HarnessError
+from nodes.linux import kernel
 from nodes.linux.disk import FILLER
 
 _PROBE = ".acked-probe"
@@ -49,6 +51,21 @@ def probe(folder: Path) -> dict[str, Any]:
     if full and (folder / FILLER).exists():
         error, took_ns = _write(folder / FILLER, "r+b")
     return {"error": os.strerror(error) if error else "", "full": full, "took_ns": took_ns}
+
+
+class TrialFlush(threading.Thread):
+    """Flushes a nameless file in `folder`. It has its own thread, because held flushes could use up a pool."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(name="trial flush", daemon=True)
+        self._folder = folder
+        self.passed = False
+
+    def run(self) -> None:
+        """Flush. An error does not count as passing."""
+        with suppress(OSError), kernel.opened(self._folder, os.O_TMPFILE | os.O_WRONLY) as fd:
+            os.fsync(fd)
+            self.passed = True
 
 
 def _write(path: Path, mode: str) -> tuple[int, int]:

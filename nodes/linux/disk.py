@@ -60,6 +60,21 @@ class WatchingDisk(Protocol):
         """Observe the new PID 1 of the machine, and the processes that it starts from now on. May block."""
 
 
+LONGEST_HOLD_S = 300
+"""A disk may let a flush pass that it has held for longer, so that nothing hangs forever."""
+
+
+@runtime_checkable
+class HoldingDisk(Protocol):
+    """A `DataDisk` that can keep flushes from finishing. A power cut ends the hold. The methods may block."""
+
+    def hold(self) -> str | None:
+        """Hold all flushes. Return a sentence about what else waits, or None if another fault is in the way."""
+
+    def release(self) -> None:
+        """Let the flushes finish. Idempotent."""
+
+
 class Ext4Disk:
     """A `DataDisk` in an image file in `folder`, mounted on `folder/disk`.
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from harness import files, host, interpreter, ownership
 from harness.api.controls import Clocks, OwnKernel
-from harness.api.disks import DetachableDisk, FaultyDisk, MisplacesWrites, WriteCache
+from harness.api.disks import DetachableDisk, FaultyDisk, HoldsFlushes, MisplacesWrites, WriteCache
 from harness.api.machine import CLIENTS, Check, Cluster, ClusterConfig, Elsewhere, require
 from harness.api.machine_kind import MachineKind
 from harness.api.network import ResetsConnections
@@ -46,6 +46,7 @@ ELSEWHERE: Mapping[str, Elsewhere] = {
 
 LEAST_OPEN_FILES = 256
 
+_ON_FUSE = (FaultyDisk, HoldsFlushes)
 _NEEDED = ("ip", "nft", "unshare", "mount")
 _SELF_CHECK_S = 60.0
 
@@ -104,8 +105,8 @@ class LocalCluster(BridgeShaper):
         no_ext4 = why_no_ext4(self._data)
         self.missing: dict[str, str | Elsewhere] = {**ELSEWHERE, **missing_abilities(no_ext4)}
         if no_fuse := no_ext4 or why_no_fuse():
-            self.missing[FaultyDisk.__name__] = no_fuse
-        faulty = not no_fuse and (config.needs is None or FaultyDisk in config.needs)
+            self.missing |= {ability.__name__: no_fuse for ability in _ON_FUSE}
+        faulty = not no_fuse and (config.needs is None or any(each in config.needs for each in _ON_FUSE))
         ext4 = FuseDisk if faulty else Ext4Disk
         self.machines: dict[str, LocalMachine] = {}
         for name in config.names:

@@ -53,7 +53,7 @@ class LocalMachine(AgentMachine):
         if not (victims := await self.alive()):
             return frozenset()
         arguments = [point, str(count), self._nodes, self._clients, *map(str, victims)]
-        async with _trapped(arguments, within_s) as sprung:
+        async with self._without_holds(), _trapped(arguments, within_s) as sprung:
             if not sprung:
                 return frozenset()
             await (self.cut_power() if power else self.kill())
@@ -85,7 +85,8 @@ class LocalMachine(AgentMachine):
 
     async def probe_disk(self) -> DiskProbe:
         boot = self.service.hardware.powered_boot()
-        async with self.service.injecting:  # the end of another probe would make room on a full disk
+        # One probe at a time, because the end of another one would make room on a full disk.
+        async with self._without_holds(), self.service.injecting:
             lying = await self._disk.ask("amounts", DiskFault.LYING_FLUSH)
             fields = await asyncio.to_thread(own_files.probe, Path(f"{boot.root}{self.directory}"))
         if self.service.hardware.boot is not boot:
@@ -94,7 +95,7 @@ class LocalMachine(AgentMachine):
 
     async def _fill(self) -> None:
         """Leave as much room as the fullest of the active faults does."""
-        async with self.service.injecting:
+        async with self._without_holds(), self.service.injecting:
             free_bytes = min(await self._disk.ask("amounts", DiskFault.FULL), default=None)
             if (boot := self.service.hardware.boot) is None:
                 return

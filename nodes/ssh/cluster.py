@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from harness.api.controls import Clocks, CrashPoints, OwnKernel
-from harness.api.disks import DetachableDisk, FaultyDisk, MisplacesWrites, WriteCache
+from harness.api.disks import DetachableDisk, FaultyDisk, HoldsFlushes, MisplacesWrites, WriteCache
 from harness.api.hosts import Hosts
 from harness.api.machine import CLIENTS, ClusterConfig, Elsewhere
 from harness.api.network import Cloggable, ResetsConnections, Switch
@@ -30,6 +30,7 @@ _ELSEWHERE: Mapping[type, str | Elsewhere] = {
     Cloggable: Elsewhere("the network between hosts can't hold packets back", ["sim"]),
     ResetsConnections: Elsewhere("connections between hosts can't be reset", ["sim"]),
     FaultyDisk: Elsewhere("the disks of hosts can't be made to fail", ["sim", "vagrant"]),
+    HoldsFlushes: Elsewhere("the disks of hosts can't hold their flushes", ["sim", "local", "vagrant"]),
     MisplacesWrites: Elsewhere("the disks of hosts can't be made to fail", ["sim", "vagrant"]),
     DetachableDisk: Elsewhere("the disks of hosts can't be detached", ["vagrant"]),
     WriteCache: Elsewhere("the disks of hosts can't be given a write cache", ["vagrant"]),

@@ -45,16 +45,18 @@ class VagrantMachine(SshMachine):
     async def cut_power(self) -> None:
         if self._off:
             return
-        await self._before_outage()
-        self._off = True
+        async with self._without_holds(outage=True):
+            await self._before_outage()
+            self._off = True
         await self._vms.power.cut(self.name)
         await self._after_outage()
 
     async def panic(self) -> str:
         self._require_power()
         offset = self._vms.console(self.name).size()
-        await self._before_outage()
-        self._off = self._panicked = True
+        async with self._without_holds(outage=True):
+            await self._before_outage()
+            self._off = self._panicked = True
         with suppress(NodeError, TimeoutError):  # the kernel may panic before the reply leaves
             async with asyncio.timeout(_PANIC_S):
                 await self._injectors.panic()
@@ -125,11 +127,16 @@ class VagrantMachine(SshMachine):
         self._require_power()
         return await super().rot(bits)
 
+    async def hold_flushes(self, key: str) -> None:
+        if not self._off:
+            await super().hold_flushes(key)
+
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
-        await self._injectors.break_disk(key, fault, amount)
+        await self._break(key, fault, amount)
 
     async def mend_disk(self, key: str) -> bool:
-        return self._off or await self._injectors.mend_disk(key)
+        async with self._without_holds():
+            return self._off or await self._injectors.mend_disk(key)
 
     async def disk_bites(self) -> Mapping[DiskFault, int]:
         """Count unwritten sectors for a lying disk, flushes for a slow one, and failed calls for a full one."""
@@ -137,14 +144,16 @@ class VagrantMachine(SshMachine):
         return {fault: total[fault.value] for fault in DiskFault}
 
     async def probe_disk(self) -> DiskProbe:
-        return DiskProbe(**await self._injectors.probe_disk())
+        async with self._without_holds():
+            return DiskProbe(**await self._injectors.probe_disk())
 
     async def repair_disk(self) -> str:
         self._require_power()
-        return await self._injectors.repair_disk()
+        async with self._without_holds():
+            return await self._injectors.repair_disk()
 
     async def detach_disk(self) -> str:
-        await self._injectors.break_disk(_DETACHED, _DETACHED, 0)
+        await self._break(_DETACHED, _DETACHED, 0)
         return (await self.probe_disk()).error
 
     async def attach_disk(self) -> None:
@@ -154,7 +163,7 @@ class VagrantMachine(SshMachine):
         return (await self._bites())[_DETACHED]
 
     async def begin_caching(self, *, lost_flushes: int = 0) -> None:
-        await self._injectors.break_disk(_CACHED, _CACHED, lost_flushes)
+        await self._break(_CACHED, _CACHED, lost_flushes)
 
     async def cached(self) -> int:
         return (await self._bites())[_CACHED]
@@ -164,6 +173,10 @@ class VagrantMachine(SshMachine):
         if self._off:
             return CacheContents(writes=0, flushes=0, forgotten=0)
         return CacheContents(**await self._injectors.lost_cache())
+
+    async def _break(self, key: str, fault: str, amount: int) -> None:
+        async with self._without_holds():
+            await self._injectors.break_disk(key, fault, amount)
 
     async def _bites(self) -> Counter[str]:
         return Counter({} if self._off else await self._injectors.disk_bites())

@@ -1,7 +1,9 @@
 """What the faults of a real machine's disk must do, seen by its processes. Each check needs a blank disk."""
 
+import asyncio
 import time
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 
 from harness.api.disks import DiskFault
 from nodes.local.machine import LocalMachine
@@ -9,6 +11,7 @@ from nodes.vagrant.machine import VagrantMachine
 
 Machine = LocalMachine | VagrantMachine
 MS = 1_000_000
+_WRITER = Path(__file__).with_name("disk_writer.py").read_text()
 
 
 async def say(machine: Machine, script: str) -> str:
@@ -110,6 +113,95 @@ async def what_a_lying_disk_kept_is_durable_after_the_heal(machine: Machine) -> 
     assert await durable(machine, blocks=1) == "a"
 
 
+class Writer:
+    """Runs `disk_writer.py` on a machine."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self.lines = asyncio.Queue[str]()
+
+    async def start(self) -> "Writer":
+        await say(self._machine, "rm -f /dev/shm/orders; mkfifo /dev/shm/orders")
+        argv = ["python3", "-uc", _WRITER, self._machine.directory]
+        await self._machine.start(
+            "writer", argv, on_line=lambda _, line: self.lines.put_nowait(line.decode())
+        )
+        assert await self.answer() == "ready"
+        return self
+
+    async def begin(self, way: str, file: str = "log", letter: str = "b") -> None:
+        await say(self._machine, f"echo {way} {file} {letter} >/dev/shm/orders")
+        assert await self.answer() == "begun"
+
+    async def answer(self) -> str:
+        return await asyncio.wait_for(self.lines.get(), 60)
+
+    async def give_time(self) -> None:
+        """Give the write the time to finish: a command takes longer than a flush, on a slow host too."""
+        await say(self._machine, "sleep 0.05")
+
+
+async def no_kind_of_flush_finishes_during_a_hold(machine: Machine) -> None:
+    writer = await Writer(machine).start()
+    for way in ("fsync", "fdatasync", "dsync", "direct-dsync", "msync", "aio-dsync", "aio-fdatasync"):
+        for file in ("log", f"allocated-{way}", f"sparse-{way}"):  # only the first needs no journal
+            await machine.hold_flushes("k")
+            begun_ns = time.monotonic_ns()
+            await writer.begin(way, file)
+            await writer.give_time()
+            assert time.monotonic_ns() - begun_ns <= (await machine.flushes_held("k")).for_ns
+            assert writer.lines.empty(), (way, file)
+            assert await machine.release_flushes("k")
+            assert await writer.answer() == "done", (way, file)
+
+
+async def writes_without_a_flush_pass_a_hold(machine: Machine) -> None:
+    await say(machine, "mount -o remount,commit=600 .")  # or ext4 itself may flush
+    writer = await Writer(machine).start()
+    await machine.hold_flushes("k")
+    for way in ("direct", "buffered"):
+        await writer.begin(way)
+        assert await writer.answer() == "done"
+    if not (await machine.flushes_held("k")).caveat:  # from now on, a flush waits
+        for way in ("direct", "buffered"):
+            await writer.begin(way)
+            assert await writer.answer() == "done"
+    await machine.release_flushes("k")
+
+
+async def the_last_of_two_holds_releases_the_flushes(machine: Machine) -> None:
+    writer = await Writer(machine).start()
+    await machine.hold_flushes("one")
+    await writer.begin("fsync")
+    await machine.hold_flushes("other")
+    assert not await machine.release_flushes("one")
+    await writer.give_time()
+    assert writer.lines.empty()
+    assert await machine.release_flushes("other")
+    assert await machine.release_flushes("other")
+    assert await writer.answer() == "done"
+
+
+async def other_faults_end_a_hold_and_its_evidence(machine: Machine) -> None:
+    async def fill() -> None:
+        await machine.break_disk("full", DiskFault.FULL)
+        await machine.mend_disk("full")
+
+    for fault in (machine.kill, machine.pause, machine.probe_disk, fill, machine.wipe, machine.cut_power):
+        writer = await Writer(machine).start()
+        await machine.hold_flushes("k")
+        await writer.begin("fsync")
+        await writer.give_time()
+        await fault()
+        hold = await machine.flushes_held("k")
+        assert hold.for_ns > 0
+        await machine.restore_power()
+        await machine.kill()
+        await say(machine, write("c", block=0))
+        assert await machine.flushes_held("k") == hold
+        assert await machine.release_flushes("k")
+
+
 CHECKS: tuple[Callable[[Machine], Awaitable[None]], ...] = (
     a_slow_disk_takes_its_time_only_while_it_lasts,
     a_power_cut_destroys_what_a_slow_flush_covers,
@@ -117,4 +209,8 @@ CHECKS: tuple[Callable[[Machine], Awaitable[None]], ...] = (
     a_full_disk_has_room_after_a_power_cut,
     one_flush_fails_and_the_file_system_lives_on,
     what_a_lying_disk_kept_is_durable_after_the_heal,
+    no_kind_of_flush_finishes_during_a_hold,
+    writes_without_a_flush_pass_a_hold,
+    the_last_of_two_holds_releases_the_flushes,
+    other_faults_end_a_hold_and_its_evidence,
 )

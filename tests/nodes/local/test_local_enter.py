@@ -67,7 +67,8 @@ LocalMachines.enter()
 FAULTS = {{"flush error": 0, "full": 0, "slow": 600 * 10**9, "lying flush": 0}}
 WRITE = "cd; while :; do date >>dirty; yes | dd of=log bs=4096 count=9 conv=fsync; done 2>/dev/null"
 async def main():
-    cluster = LocalCluster(ClusterConfig(names=("n1", "n2", "n3", "n4"), folder=Path(sys.argv[2]), needs=None))
+    names = ("n1", "n2", "n3", "n4", "n5")
+    cluster = LocalCluster(ClusterConfig(names=names, folder=Path(sys.argv[2]), needs=None))
     await cluster.up()
     for machine, (fault, amount) in zip(cluster.machines.values(), FAULTS.items()):
         await machine.break_disk("k", DiskFault(fault), amount=amount)
@@ -77,6 +78,10 @@ async def main():
     probe = asyncio.create_task(cluster.machines["n3"].probe_disk())
     while not any(") D " in thread.read_text() for thread in Path("/proc/self/task").glob("*/stat")):
         await asyncio.sleep(0.01)  # until a thread of the harness itself waits for the slow disk
+    held = cluster.machines["n5"]
+    await held.start("writer", ["sh", "-c", WRITE, "{MARK}"])
+    await held.hold_flushes("k")
+    await held.flushes_held("k")
     print("up", flush=True)
     await probe
 asyncio.run(main())
@@ -270,7 +275,7 @@ def test_a_kill_during_each_disk_fault_leaves_nothing(victim: str, tmp_path: Pat
         (harness,) = children(init)
         exited = kernel.open_process(init)
         names = {Path(file).name for file in loop_devices().values() if str(tmp_path) in file}
-        assert len(names) == 4
+        assert len(names) == 5
         os.kill({"supervisor": process.pid, "init": init, "harness": harness}[victim], signal.SIGKILL)
         process.wait(20)
         # PID 1 exits only after all other processes, and a connection of FUSE ends with its file's last user.

@@ -33,6 +33,7 @@ class RunFacts:
         self.first_fault_ns = min((each.from_ns for each in run.episodes if not each.idle), default=FOREVER)
         forced = (each.from_ns for each in run.episodes if each.has_effect(Effect.FORCED))
         self.forced_ns = min(forced, default=FOREVER)
+        self.switchovers = [episode for episode in run.episodes if episode.has_effect(Effect.SWITCHED_OVER)]
         self.promotions = [episode for episode in run.episodes if episode.has_effect(Effect.PROMOTED)]
 
     @cached_property

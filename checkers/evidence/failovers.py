@@ -176,6 +176,10 @@ def _doubt(facts: RunFacts, before: _Term, term: _Term, until_ns: int) -> str | 
     # Only a fault that began in the former primary's term, and can stop writes, excuses a time without writes.
     stopping = [each for each in episodes if before.at_ns <= each.from_ns <= term.at_ns and _may_stop(each)]
     own = [each for each in stopping if former in each.targets]
+    if not hits and active_episodes(
+        facts.switchovers, since_ns=term.vacant_ns or term.at_ns, until_ns=term.at_ns
+    ):
+        return f"{former} handed over to {term.node}, and had not failed"
     if not (hits or _unheard(term.election, former) or _replaced_in_recovery(facts.run, term, own)):
         return f"nothing shows that {former} was away when {term.node} became the primary"
     hits = hits or own

@@ -16,15 +16,24 @@ _EFFECTS = {
     (Effect.DISK_LOST,): ("{} loses its data", "{} lose their data"),
     (Effect.MEMORY_LOST,): ("{} loses its unflushed data", "{} lose their unflushed data"),
     (Effect.BIT_FLIPPED,): ("a bit flips on the disk of {}", "bits flip on the disks of {}"),
+    (Effect.SHUT_DOWN,): ("{} shuts down cleanly", "{} shut down cleanly"),
     (Effect.KILLED,): ("{} is killed", "{} are killed"),
     (Effect.PARTLY_KILLED,): ("some processes of {} are killed",) * 2,
     (Effect.PAUSED,): ("{} is paused", "{} are paused"),
     (Effect.PINNED,): ("some clients stay with {}",) * 2,
     (Effect.PROMOTED,): ("an operator promotes {}",) * 2,
+    (Effect.SWITCHED_OVER,): ("a switchover to {} begins",) * 2,
 }
 """The words for the first combination of effects that a fault has."""
 
-_PLAIN = (Effect.KILLED, Effect.PINNED, Effect.PARTLY_KILLED, Effect.PAUSED, Effect.PROMOTED)
+_PLAIN = (
+    Effect.KILLED,
+    Effect.PINNED,
+    Effect.PARTLY_KILLED,
+    Effect.PAUSED,
+    Effect.PROMOTED,
+    Effect.SWITCHED_OVER,
+)
 """A step need not name a fault with one of these effects, because its words do."""
 
 LINKS = 3
@@ -33,7 +42,8 @@ LINKS = 3
 
 def fault_step(episode: Episode) -> StoryStep:
     """Return the start of a fault. The step names an effect only if evidence shows that the fault acted."""
-    detail = f" ({textwrap.shorten(episode.detail, 90, placeholder=' …')})" if episode.detail else ""
+    remarks = ", ".join(filter(None, (*(proof.remark for proof in episode.injected), episode.detail)))
+    detail = f" ({textwrap.shorten(remarks, 90, placeholder=' …')})" if remarks else ""
     if not episode.injection_proven:
         seen = "has no effect" if episode.idle else "is tried, but no evidence shows that it acted"
         return StoryStep(episode.from_ns, f"{fault_name(episode)}{detail} {seen}")
@@ -81,6 +91,10 @@ def _blocked(episode: Episode) -> str:
 
 def fault_name(episode: Episode) -> str:
     """Name a fault within a sentence."""
+    if episode.has_effect(Effect.SWITCHED_OVER):
+        return f"the switchover to {listed(episode.targets)}"
+    if episode.has_effect(Effect.SHUT_DOWN):
+        return f"the clean shutdown of {listed(episode.targets)}"
     return f"the fault '{episode.fault}'" + (f" on {listed(episode.targets)}" if episode.targets else "")
 
 

@@ -28,6 +28,7 @@ class Breach(enum.StrEnum):
     NOT_IN_STATE = "in-the-log-but-not-in-the-state"
     TOO_FEW_COPIES = "too-few-copies"
     DISKS_LOST = "disks-lost"
+    AT_SWITCHOVER = "lost-at-a-switchover"
     NO_FAILOVER = "no-failover"
     COPY_REMAINED = "promised-copy-not-destroyed"
 

@@ -16,7 +16,7 @@ from checkers.evidence.holders import Copies, count_copies
 from checkers.evidence.incidents import FOREVER, suspects
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.text import at, names
-from checkers.losses import by_holders, by_roles
+from checkers.losses import by_holders, by_roles, switchovers
 from checkers.losses.by_reports import ReportClassifier
 from checkers.losses.classification import Breach, Classification, LossStatus, unproved
 from checkers.losses.unreported import UnreportedLoss, WriteTrace
@@ -114,7 +114,8 @@ class LossClassifier:
         found = self._after_force(found, trace)
         until_ns = min(loss.horizon_ns, facts.run.stopped_ns)
         causes = suspects(facts.run.episodes, node=loss.node, since_ns=loss.call_ns, until_ns=until_ns)
-        return replace(found, episodes=tuple(episode.id for episode in causes))
+        found = replace(found, episodes=tuple(episode.id for episode in causes))
+        return switchovers.reclassify(facts, trace.write, found, loss.horizon_ns)
 
     def _after_force(self, found: Classification, trace: WriteTrace) -> Classification:
         """Withdraw an accusation if an election could not know that a forced primary went on alone."""
@@ -137,5 +138,8 @@ class LossClassifier:
             ):
                 write = ledger.write(row)
                 reported = self._by_reports.classify(write, copies)
+                if reported.election:
+                    until_ns = reported.election.at_ns + self._facts.tolerance_ns
+                    reported = switchovers.reclassify(self._facts, write, reported, until_ns)
                 trace = WriteTrace.of(write, self._facts.contract)
                 yield LostElement(write=write, classification=self._after_force(reported, trace))

@@ -19,7 +19,7 @@ from checkers.losses.classification import Breach, Classification, LossStatus
 from checkers.losses.classifier import LostElement
 from harness.api import Cause, Diagnosis, Elected, Episode, Started, Stored, StoryStep, Truncated, decisive
 from harness.api.diagnosis import in_order
-from harness.api.episode import POWER_LOST, Effect
+from harness.api.episode import POWER_LOST, Effect, only_planned_work
 from harness.api.system import LEAST_ADVANCED
 from harness.text import lost_of, plural
 
@@ -36,6 +36,12 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         LossStatus.UNPROVED: f"the evidence does not show whether {mode} permits it",
         LossStatus.PERMITTED: f"{mode} permits it",
     }[found.status]
+    if (
+        found.status is LossStatus.PERMITTED
+        and only_planned_work(facts.run.episodes)
+        and not facts.run.deaths
+    ):
+        ruling += ", although no machine failed"
     alone = None if found.copies or found.election else _acknowledged_alone(facts, ids)
     first = replace(first, write=alone or first.write)
     faults, last = _faults(facts, first), _last_destroyer(facts, first, alone=alone is not None)
@@ -229,6 +235,7 @@ def _vanished(
         turn = StoryStep(successor.end_ns, f"{successor.node} acknowledges writes in place of {primary}")
         steps.append(turn)
     later = [each for each in faults if each.from_ns > lost.write.end_ns]
+    handovers = [each for each in faults if each in facts.switchovers]
     if alone and kind == Breach.COPY_REMAINED:
         turn, kind = acknowledged, "acknowledged-while-cut-off"
     elif not (successor or found.copies) and later and later[0].has_effect(*POWER_LOST):
@@ -242,12 +249,12 @@ def _vanished(
         sentence = f"At {at(lost.write.end_ns)} {primary or 'the system'} acknowledged {which}"
         if alone:
             sentence += " while it was cut off from all replicas"
-        elif faults and faults[0] not in later and not last:
+        elif faults and faults[0] not in later and not (last or handovers):
             sentence += f", during {fault_name(faults[0])}"
         if not (last or successor):  # a killed process loses what it has not yet written
             last = min(later, key=lambda each: not each.has_effect(Effect.KILLED), default=None)
         after = f"after {fault_name(last)} at {at(last.from_ns)}, " if last else ""
-        sentence += f"; {after}{_afterwards(facts, later, successor)}."
+        sentence += f"; {after}{_afterwards(facts, (*later, *handovers), successor)}."
         if found.status is LossStatus.UNPROVED:
             sentence += f" The evidence does not decide: {found.reason}."
     return sentence, [replace(step, kind=kind, decisive=True) if step is turn else step for step in steps]
@@ -258,6 +265,8 @@ def _afterwards(facts: RunFacts, faults: Sequence[Episode], successor: LedgerRow
     if successor is None:
         return f"{facts.run.survivor} lacked the write in the end"
     for each in faults:
+        if each in facts.switchovers and successor.node in each.targets and each.from_ns < successor.end_ns:
+            return f"{fault_name(each)} began at {at(each.from_ns)}, and the write was lost"
         if each in facts.promotions and successor.node in each.targets and each.from_ns < successor.end_ns:
             which = ", the least advanced replica," * (each.aim == LEAST_ADVANCED)
             return (

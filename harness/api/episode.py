@@ -1,6 +1,7 @@
 """An episode is one fault from injection to heal, with its effects and the evidence that it worked."""
 
 import enum
+from collections.abc import Iterable
 
 from msgspec import Struct
 
@@ -172,3 +173,9 @@ class Episode(Struct, frozen=True, kw_only=True):
     def heal_proven(self) -> bool:
         """Whether the heal has at least one proof, and all its proofs are shown."""
         return bool(self.healed) and all(proof.shown for proof in self.healed)
+
+
+def only_planned_work(episodes: Iterable[Episode]) -> bool:
+    """Return whether there were clean shutdowns or switchovers, and no other fault than a delay."""
+    acted = [each for each in episodes if not each.idle and each.effects != (Effect.SLOWED,)]
+    return bool(acted) and all(each.has_effect(Effect.SHUT_DOWN, Effect.SWITCHED_OVER) for each in acted)

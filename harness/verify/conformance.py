@@ -31,6 +31,7 @@ from harness.run import phases
 from harness.run.hangs import CURE, Watchdog
 from harness.run.interrupts import unless
 from harness.run.status import ask, silences
+from harness.run.world import RunWorld
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.tasks import cancel_and_wait
@@ -465,6 +466,41 @@ async def _rejoin(subject: _Subject) -> str:
     return f"{subject.killed} started again, and has the newest write"
 
 
+async def _stop(subject: _Subject) -> str:
+    if (proof := await _strike(subject, "stop", _replica(subject) or subject.primary)).remark:
+        raise _Missing(f"{proof.remark}. Define `stop`, or Acked kills the server at each shutdown")
+    return f"{proof.what}. It started again, and has the newest write"
+
+
+async def _switch_over(subject: _Subject) -> str:
+    if not plugins.implements(subject.system, System.switch_over):
+        raise _Missing("without `switch_over`, no run can show what a switchover loses")
+    await subject.settle()
+    awaited = (await status_of(subject.system, subject.primary)).awaited
+    if not (successor := next(iter(awaited), _replica(subject))):
+        raise _Missing("a switchover needs a replica")
+    return (await _strike(subject, "switchover", successor)).what
+
+
+def _replica(subject: _Subject) -> str | None:
+    return max(
+        (node for node in subject.nodes if node != subject.primary), key=subject.is_needed, default=None
+    )
+
+
+async def _strike(subject: _Subject, name: str, node: str) -> api.Proof:
+    """Inject a fault as a run does, heal it, and wait until the cluster works again."""
+    fault, world = plugins.make(api.Fault, name, {}), RunWorld(cluster=subject.cluster, system=subject.system)
+    try:
+        proof, *_ = await fault.inject(world, (node,))
+    finally:
+        await fault.heal(world, (node,))
+    await subject.settle()
+    if not proof.shown:
+        raise _Wrong(proof.what)
+    return proof
+
+
 async def _timers(subject: _Subject) -> str:
     """Compare the declared timers with a failover. A second try allows for a split vote or a busy host."""
     contract = subject.system.contract()
@@ -568,6 +604,8 @@ _STEPS = (  # the name, the step, and whether the later steps depend on it
     ("compare", _compare, False),
     ("failover", _fail_over, False),
     ("rejoin", _rejoin, True),
+    ("stop", _stop, True),
+    ("switchover", _switch_over, False),
     ("timers", _timers, False),
     ("order", _order, False),
     ("time-out", _time_out, False),  # last, because some servers refuse to fail over after a long pause

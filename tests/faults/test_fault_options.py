@@ -31,7 +31,7 @@ SHAPES = tuple(shape.value for shape in Shape)
 @pytest.mark.parametrize(
     ("fault", "options", "field", "allowed"),
     [
-        (Kill, {"hard": True}, "hard", ("at", "count", "within_s", "process")),
+        (Kill, {"hard": True}, "hard", ("at", "count", "within_s", "process", "keep_coordinator")),
         (Pause, {"share": 0.5}, "share", ()),
         (PowerCut, {"flush": False}, "flush", ("at", "count", "within_s")),
         (DiskLoss, {"x": 1}, "x", ()),

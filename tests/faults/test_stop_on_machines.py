@@ -1,0 +1,75 @@
+"""The fault `stop` on real processes, looked at by other means than its own proofs."""
+
+from pathlib import Path
+
+import pytest
+from local_cluster import Lines, on_cluster
+
+from checkers.evidence.steps import fault_step
+from faults.process import Kill, Stop
+from harness.api import Death, Effect, Episode, Machine, System
+from harness.run.world import RunWorld
+from nodes.local import LocalCluster
+
+pytestmark = pytest.mark.needs("machines")
+
+
+class Shell:
+    """A server that runs `on_term` at SIGTERM, with a coordinator if it names its `database_processes`."""
+
+    stop = System.stop
+
+    def __init__(self, cluster: LocalCluster, on_term: str, *database_processes: str) -> None:
+        self.machines, self.database_processes = cluster.machines, database_processes
+        self._script = f"trap '{on_term}' TERM; echo ready; while :; do sleep 0.05; done"
+
+    async def start(self, machine: Machine) -> None:
+        lines = Lines()
+        self.server = await machine.start("server", ["sh", "-c", self._script], on_line=lines)
+        await lines.wait_for(b"ready")
+
+
+async def started(cluster: LocalCluster, *shell: str) -> tuple[RunWorld, Shell]:
+    system = Shell(cluster, *shell)
+    await system.start(cluster.machines["n1"])
+    return RunWorld(cluster=cluster, system=system), system
+
+
+async def takes_its_time(cluster: LocalCluster, deaths: list[Death]) -> None:
+    world, system = await started(cluster, "sleep 0.2; exit 7")
+    stop, server = Stop({}), system.server
+    assert [proof.shown for proof in await stop.inject(world, ("n1",))] == [True]
+    assert not await cluster.machines["n1"].alive() and Effect.SHUT_DOWN in stop.effects
+    assert [proof.shown for proof in await stop.heal(world, ("n1",))] == [True]
+    assert (server.returncode, system.server.returncode, deaths) == (7, None, [])
+
+
+def test_a_stop_waits_for_the_server_and_its_end_is_no_death(tmp_path: Path) -> None:
+    on_cluster(takes_its_time, tmp_path, machines=1)
+
+
+async def hangs(cluster: LocalCluster) -> None:
+    world, system = await started(cluster, "")
+    stop = Stop({"grace_s": 0.2})
+    proofs = await stop.inject(world, ("n1",))
+    assert system.server.returncode == -9
+    episode = Episode(id=0, fault="stop", targets=("n1",), effects=stop.effects, from_ns=0, injected=proofs)
+    assert fault_step(episode).text == "n1 is killed (n1 had not shut down after 0.2 s)"
+
+
+def test_a_server_that_does_not_stop_is_killed_and_the_story_says_so(tmp_path: Path) -> None:
+    on_cluster(hangs, tmp_path, machines=1)
+
+
+async def has_a_coordinator(cluster: LocalCluster) -> None:
+    world, system = await started(cluster, "exit 0", "server")
+    coordinator = await cluster.machines["n1"].start("coordinator", ["sleep", "600"])
+    for fault, status in ((Stop({}), 0), (Kill({"keep_coordinator": True}), -9)):
+        await fault.inject(world, ("n1",))
+        assert await system.server.wait() == status and await world.down() == {"n1"}
+        await fault.heal(world, ("n1",))
+        assert (system.server.returncode, coordinator.returncode) == (None, None)
+
+
+def test_a_coordinator_outlives_the_fault_and_its_heal(tmp_path: Path) -> None:
+    on_cluster(has_a_coordinator, tmp_path, machines=1)

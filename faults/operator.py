@@ -17,6 +17,7 @@ from harness.api import (
     NodeError,
     OperationFailed,
     Options,
+    Permit,
     Proof,
     Role,
     SettingError,
@@ -90,7 +91,7 @@ class Switchover(Fault):
     """
 
     needs: tuple[Ability, ...] = (System.switch_over,)
-    effects = (Effect.SWITCHED_OVER,)
+    effects: tuple[Effect, ...] = (Effect.SWITCHED_OVER,)
 
     def target(self) -> str | None:
         return "replica"
@@ -116,6 +117,8 @@ class Switchover(Fault):
             return (idle(f"there was no switchover to {name}: {error}", name),)
         except NodeError as error:
             doubt = f": {error}"
+            if Permit.SWITCHOVER_SUFFIX not in world.system.contract().permits:
+                self.effects = ()  # what follows may be an ordinary failover, so the stricter rule is off
         loop = asyncio.get_running_loop()
         end = loop.time() + _PROMOTED_S + world.cluster.patience_s / 4
         while not (new := await primaries() - before):
@@ -123,7 +126,7 @@ class Switchover(Fault):
                 return (Proof(what=f"no node has taken over after the switchover {by}{doubt}", shown=False),)
             await asyncio.sleep(_ASK_EVERY_S)
         successor = name if name in new else min(new)
-        what = f"{successor} says that it is the primary, after a switchover {by}"
+        what = f"{successor} says that it is the primary, after a switchover {by}{doubt}"
         proof = Proof(what=what, shown=True, node=successor, remark=by)
         return (proof,) if successor == name else (proof, idle(f"{name} was passed over", name))
 

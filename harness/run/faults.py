@@ -180,7 +180,7 @@ class FaultSchedule:
                     episode.has_effect(Effect.PROMOTED) and episode.injection_proven
                 ):  # an act, which does not last
                     await _after_promotion(episode, self.on_promoted, self._ending)
-                elif Effect.SWITCHED_OVER not in (episode.effects or ()):
+                elif Effect.SWITCHED_OVER not in (blank.effects or ()):
                     await self._ends_before(_heal_at_s(step), step.for_s)
                 episode = await _prove(await self._hold(episode, step), fault, self.world, self._inject_s)
         finally:

@@ -149,11 +149,22 @@ class Targets:
             nodes = (draws.choice(await self.extremes(part)),)
         elif part == SUCCESSOR:
             return await self._successor(draws)
+        elif part in ("next", "others"):
+            nodes = (await self._unnamed())[: 1 if part == "next" else None]
         elif part in ROLES:
             return await self._role(part, draws, suits)
         else:
             raise NodeError(f"{part!r} is neither a node ({', '.join(self._nodes)}) nor a role")
         return replace(before, nodes=nodes)
+
+    async def _unnamed(self) -> tuple[str, ...]:
+        """Return the data nodes that no step has named: awaited replicas first, and the primary last."""
+        contract, statuses = self._system.contract(), await self.statuses()
+        awaited = {*contract.members, *(node for status in statuses.values() for node in status.awaited)}
+        left = [node for node in contract.nodes if not any(node in each for each in self._bound.values())]
+        if not left:
+            raise NodeError("earlier steps have named all nodes")
+        return tuple(sorted(left, key=lambda node: (node == self.primary, node not in awaited)))
 
     async def _role(self, role: str, draws: Draws, suits: Suits) -> ResolvedTargets:
         loop = asyncio.get_running_loop()

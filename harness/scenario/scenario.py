@@ -24,6 +24,8 @@ ROLES = (
     "most-advanced",
     "least-advanced",
     "successor",
+    "next",
+    "others",
     "minority",
     "majority",
     "all",

@@ -289,6 +289,7 @@ class Nothing:
     """A system that starts nothing."""
 
     name = "nothing"
+    database_processes = ()
 
     async def start(self, machine: Any) -> None:
         pass

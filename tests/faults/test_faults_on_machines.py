@@ -60,6 +60,7 @@ class Beats:
     """Nodes that send each other heartbeats, report how many they heard, and store lines."""
 
     name = "beats"
+    database_processes = ()
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._addresses = {name: machine.address for name, machine in cluster.machines.items()}

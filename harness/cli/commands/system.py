@@ -155,5 +155,5 @@ async def _probe(
         async for each in conformance.probe(scenario, system, cluster, alarms):
             probed.append(each)
             state = Coloured(f"{each.state:<10}", _VERDICTS.get(each.state, Verdict.HOLDS))
-            display.say(state, f"{each.step:<9} {each.detail}")
+            display.say(state, f"{each.step:<10} {each.detail}")
     return probed

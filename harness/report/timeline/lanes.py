@@ -96,7 +96,9 @@ def _struck(node: str, nodes: Sequence[str], episodes: Sequence[Episode], end_ns
         if not episode.injection_proven:
             continue
         period = episode.from_ns, episode.healing_ns or episode.until_ns or end_ns
-        if node in episode.targets and episode.has_effect(Effect.KILLED):
+        if node in episode.targets and episode.has_effect(Effect.SHUT_DOWN):  # it may work until its exit
+            yield TrackSpan(episode.injected_ns or period[0], period[1], DOWN, "shut down")
+        elif node in episode.targets and episode.has_effect(Effect.KILLED):
             yield TrackSpan(*period, DOWN, f"down ({episode.fault})")
         elif node in episode.targets and episode.has_effect(Effect.PAUSED):
             yield TrackSpan(*period, DOWN, "paused")

@@ -34,7 +34,9 @@ def test_only_the_contract_excuses_a_loss_at_a_switchover(mode, failover, writte
 
 
 def test_a_lossy_switchover_does_not_excuse_the_successor():
-    assert judge(Mode.ASYNC, SWITCHOVER, written=600, by="n2", lossy_switchover=True).clause == "forbidden-loss"
+    assert (
+        judge(Mode.ASYNC, SWITCHOVER, written=600, by="n2", lossy_switchover=True).clause == "forbidden-loss"
+    )
 
 
 def test_a_primary_that_dies_during_its_switchover_has_failed_over():

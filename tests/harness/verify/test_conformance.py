@@ -24,6 +24,7 @@ ADAPTERS = Path(__file__).with_name("wrong_adapters.py")
         ("Manual", None, ""),
         ("Backwards", "order", "but they are -1 and 1"),
         ("NeverBehind", "order", "but they are 1 and 0"),
+        ("NeverHandsOver", "switchover", "no node has taken over"),
         ("Raises", "version", f"KeyError: 'n1' (in `version`, {ADAPTERS}:"),
         ("NeverReturns", "cancel", f"`status` has ignored its cancellation, and waits at {ADAPTERS}:"),
         ("SpoiltConnection", "cancel", "since calls were cancelled (no status from n3"),

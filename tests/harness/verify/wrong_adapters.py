@@ -115,3 +115,8 @@ class RoutedByStatus(ReferenceSystem):
         await asyncio.sleep(10)
         await machine.resume()
         return "1"
+
+
+class NeverHandsOver(ReferenceSystem):
+    async def switch_over(self, node: str) -> None:
+        """Report a success, and do nothing."""

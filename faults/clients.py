@@ -47,7 +47,7 @@ class PinClients(Fault):
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         self._pins = tuple(map(Pin, targets))
-        world.pins.extend(self._pins)
+        _set_pins(world, [*world.pins, *self._pins])
         if group := ReplicaGroup.of(world.system):
             group.leave_alone(*targets)
         return ()
@@ -61,12 +61,16 @@ class PinClients(Fault):
         )
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        world.pins[:] = [pin for pin in world.pins if pin not in self._pins]
+        _set_pins(world, [pin for pin in world.pins if pin not in self._pins])
         return await together(_release(world, name) for name in targets)
 
 
+def _set_pins(world: World, pins: list[Pin]) -> None:
+    world.pins[:], world.system.pinned = pins, {pin.node for pin in pins}
+
+
 async def _release(world: World, name: str) -> Proof:
-    if any(pin.node == name for pin in world.pins):
+    if name in world.system.pinned:
         return Proof(what=f"another fault still keeps clients with {name}", shown=True)
     stopped = f"Acked's operator stopped the old primary {name}"
     if group := ReplicaGroup.of(world.system):

@@ -28,6 +28,7 @@ from harness.api import (
     together,
 )
 from harness.api.planning import MANY, ONE, Column, Drawn, Strike, aimed_at
+from harness.api.servers import until
 
 _LONGEST_PERIOD_S = 5.0
 """With a longer one the first stop and go would take more time than the engine gives an injection."""
@@ -144,7 +145,18 @@ class Stop(_ProcessFault):
         return await together(self._stop(world, name) for name in targets)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._downtime.end(world, name) for name in targets)
+        return await all_proofs(self._start(world, name) for name in targets)
+
+    async def _start(self, world: World, name: str) -> tuple[Proof, ...]:
+        release = await world.system.upgrade(name)
+        started = await self._downtime.end(world, name)
+        if not release:
+            return (started,)
+        try:
+            version = await until(f"the version of {name}", lambda: world.system.version(name))
+        except NodeError:  # the checkers judge a node that stays away
+            return started, Proof(what=f"{name} has got {release}, and does not answer yet", shown=True)
+        return started, Proof(what=f"{name} says that it runs {version} now", shown=release in version)
 
     async def _stop(self, world: World, name: str) -> Proof:
         await self._downtime.begin(world, name)

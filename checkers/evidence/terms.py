@@ -75,6 +75,11 @@ class Terms:
         begun = (term for term in reversed(self.terms) if term.first_ns <= at_ns)
         return next((term for term in begun if node in (None, term.node)), None)
 
+    def newest(self, at_ns: int) -> Term | None:
+        """Return the term with the highest epoch of those that had begun by a time. Of equals, the last."""
+        begun = (term for term in reversed(self.terms) if term.first_ns <= at_ns)
+        return max(begun, key=attrgetter("epoch"), default=None)
+
     def serves(self, node: str, at_ns: int) -> bool:
         """Return whether the first sample of a node after a time comes soon, and shows it as the primary."""
         sample = self._next(node, at_ns)

@@ -5,8 +5,8 @@ only if the contract permits the loss, even if the writer never got an answer. W
 allowed and only counted. A write with an unknown outcome that becomes visible later is no dirty read.
 
 Eager replicas may show a write that still waits for its copies. That write is judged only if a primary showed
-it. With `eager_peek` it is judged only if another read than `peek` showed it.
-The promise `READS_LAST` forbids every dirty read.
+it, and a replaced primary counts as a replica there. With `eager_peek` it is judged only if another read than
+`peek` showed it. The promise `READS_LAST` forbids every dirty read.
 """
 
 from bisect import bisect_left, bisect_right
@@ -154,16 +154,21 @@ def _judged_sightings(run: RecordedRun) -> dict[Element, Sighting]:
     for read in facts.operations(sightings.saw_absent):
         if read.call_ns >= run.stopped_ns or (eager_peek and read.f == "peek"):
             continue
-        if not eager_replicas or _by_primary(read, samples[read.node or run.contract.nodes[0]]):
+        if not eager_replicas or _by_primary(
+            read, samples[read.node or run.contract.nodes[0]], run.derived(Terms)
+        ):
             for element in filter(waiting.__contains__, run.workload.sees(read)):
                 found.setdefault(element, Sighting.of(read))
     return found
 
 
-def _by_primary(read: Operation, samples: Sequence[StatusSample]) -> bool:
+def _by_primary(read: Operation, samples: Sequence[StatusSample], terms: Terms) -> bool:
     """Return whether a primary answered. A named node must have said so in every sample around the read."""
     if read.f not in NODE_READS:
         return True
+    newest = terms.newest(read.call_ns)
+    if read.node and newest and newest.node != read.node:
+        return False
     first = bisect_right(samples, read.call_ns, key=attrgetter("at_ns")) - 1
     last = bisect_left(samples, read.return_ns or read.call_ns, key=attrgetter("at_ns"))
     around = samples[first : last + 1] if first >= 0 and last < len(samples) else ()

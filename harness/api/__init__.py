@@ -132,7 +132,7 @@ from harness.api.planning import (
     aimed_at,
 )
 from harness.api.planted_bug import Bug, Edit, Where
-from harness.api.replica_group import ReplicaGroup, ReplicatedServer
+from harness.api.replica_group import Demotable, ReplicaGroup, ReplicatedServer
 from harness.api.system import (
     Client,
     ConfigurableSystem,

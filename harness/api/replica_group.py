@@ -8,20 +8,30 @@ An adapter implements `ReplicatedServer` for one node, and `ReplicaGroup` does t
    holder of every acknowledged write. A replica counts once it has caught up with the current primary.
 4. Promote that replica.
 5. Rejoin: replicas whose log is a prefix of the new primary's log follow it. All other nodes are cloned again.
+
+A switchover fences in another way. The old primary stops acknowledging, and its successor receives the rest of its
+log. The old primary then follows without a clone.
 """
 
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Protocol
+from typing import Protocol, cast
 
 from harness.api.contract import Contract, Failover
 from harness.api.controls import Pausable
 from harness.api.events import Medium
 from harness.api.machine import Machine, Process
+from harness.api.servers import WAIT_S
 from harness.errors import NodeError, OperationFailed, PluginError, UsageError
 from harness.plugins import require_methods
 from harness.tasks import cancel_and_wait, together
+
+OPERATOR = "Acked's operator"
+"""Who carries out a switchover by the manual (`System.switchover_by`)."""
+
+MARKER = "node-marker"
+"""The idle process beside each server. A `System.stop` that does not signal all processes must end it, too."""
 
 _POLL_S = 0.1
 _RETRY_S = 0.5
@@ -57,6 +67,16 @@ class ReplicatedServer(Protocol):
         """Replicate from `primary`. Also called after each start of a replica."""
 
 
+class Demotable(Protocol):
+    """A `ReplicatedServer` that can hand over in a switchover."""
+
+    async def demote(self, successor: Machine) -> int:
+        """Stop acknowledging writes, and return the final position. The server may shut down for that.
+
+        If the switchover fails, `promote` undoes this.
+        """
+
+
 class _Member:
     """One node, and the task that brings it into its role.
 
@@ -90,7 +110,7 @@ class _Member:
     async def boot(self) -> None:
         await self.close()
         self._process = None
-        marker = await self.machine.start("node-marker", ["sleep", "infinity"])
+        marker = await self.machine.start(MARKER, ["sleep", "infinity"])
         self._guard = asyncio.create_task(self._watch_processes(marker))
 
     async def launch(self, primary: Machine) -> None:
@@ -121,6 +141,19 @@ class _Member:
     async def detach(self) -> None:
         await self.interrupt()
         await self.server.detach()
+
+    async def hand_over(self, successor: "_Member") -> int:
+        """Demote the server, wait until the successor has all its log, and return that position."""
+        process, self._process = self._process, None  # a shutdown must not give up the node
+        try:
+            async with asyncio.timeout(WAIT_S):
+                await successor.reach(end := await cast(Demotable, self.server).demote(successor.machine))
+        except (NodeError, TimeoutError) as error:
+            why = str(error) or f"{successor.machine.name} lacked a part of its log after {WAIT_S:g} s"
+            raise OperationFailed(f"{self.machine.name} stays the primary: {why}") from error
+        finally:
+            self._process = process if process and process.returncode is None else None
+        return end
 
     async def interrupt(self) -> None:
         joining, self.joining = self.joining, None
@@ -242,10 +275,12 @@ class ReplicaGroup:
 
     async def promote(self, node: str) -> None:
         """Fail over to `node`, however far behind it is. Raises OperationFailed if it can't be promoted."""
-        if node == self.primary:
-            raise OperationFailed(f"{node} is the primary already")
-        if not await self._fail_over(lambda positions: node if node in positions else None):
-            raise OperationFailed(f"{node} does not answer as a replica")
+        await self._move_to(node, planned=False)
+
+    async def switch_over(self, node: str) -> None:
+        """Let a `Demotable` primary hand over to `node`. Raises OperationFailed if it keeps its role."""
+        require_methods(self._members[node].server, Demotable)
+        await self._move_to(node, planned=True)
 
     def leave_alone(self, *nodes: str) -> None:
         """Neither watch nor fence these nodes until `take_back`. A replaced primary keeps its old role."""
@@ -323,21 +358,32 @@ class ReplicaGroup:
             return None
         return max(positions, key=positions.__getitem__)
 
-    async def _fail_over(self, choose: Callable[[Mapping[str, int]], str | None]) -> bool:
+    async def _move_to(self, node: str, *, planned: bool) -> None:
+        if node == self.primary:
+            raise OperationFailed(f"{node} is the primary already")
+        if not await self._fail_over(lambda positions: node if node in positions else None, planned=planned):
+            raise OperationFailed(f"{node} does not answer as a replica")
+
+    async def _fail_over(
+        self, choose: Callable[[Mapping[str, int]], str | None], *, planned: bool = False
+    ) -> bool:
         """Promote the replica that `choose` picks. If it picks none, the old primary keeps its role."""
         async with self._lock:
             replicas = (name for name, member in self._members.items() if member.up and name != self.primary)
             positions = await self._positions(replicas, detach=False)
-            if choose(positions) is None:
+            if (chosen := choose(positions)) is None:
                 return False
+            old, handed = self._members[self.primary], {}
             try:
                 await together(member.interrupt() for member in self._members.values())
-                if not (old := self._members[self.primary]).left_alone:
+                if planned:
+                    handed[self.primary] = await old.hand_over(self._members[chosen])
+                elif not old.left_alone:
                     await old.kill()
-                positions = await self._positions(positions, detach=True)
+                positions = await self._positions(positions, detach=True) | handed
                 if (chosen := choose(positions)) is None:
                     return False
-                old.led = 0 if old.needs_clone else self.epoch
+                old.led = 0 if planned or old.needs_clone else self.epoch
                 self.primary, self.epoch = chosen, self.epoch + 1
                 can_follow = range(self._members[chosen].log_start, positions[chosen] + 1)
                 for name, member in self._members.items():

@@ -250,12 +250,19 @@ class System(Plugin):
 
     # What operators do
 
+    pinned: Collection[str] = ()
+    """The nodes that the fault `pin-clients` keeps from the operator. A replaced primary keeps its old role."""
+
     async def stop(self, node: str) -> None:
         """Ask a node's server to shut down, as its service unit does. Acked waits for the end of its processes.
 
         By default SIGTERM goes to all processes, or to the first of the `database_processes`.
         """
         await self.machines[node].terminate(*self.database_processes[:1])
+
+    async def upgrade(self, node: str) -> str:
+        """Give a node another release after a `stop`, and return its version. By default the release stays."""
+        return ""
 
     async def switch_over(self, node: str) -> None:
         """Make the living primary hand over to `node`, as the manual says. Without this, Acked offers none.

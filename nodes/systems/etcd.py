@@ -153,7 +153,7 @@ class EtcdSystem(SystemWithBuild):
             **self._parameters,
         }
         arguments = (f"--{name}={value}" for name, value in flags.items())
-        await machine.start("etcd", [self._programs[machine.name], *arguments])
+        await machine.start("etcd", [self._build.current(machine, self._programs[machine.name]), *arguments])
 
     async def form(self) -> None:
         """Wait until the first node leads."""

@@ -115,6 +115,7 @@ class LitestreamSystem(SystemWithBuild):
         path, database = f"{machine.directory}/litestream.yml", _database(machine)
         entry = {"path": database, "replica": {"path": self._replica}, **self._parameters}
         await write_file(machine, path, json.dumps({"dbs": [entry]}))
+        self._program = self._build.current(machine, self._program)
         await output_of(machine, self._program, "restore", "-config", path, "-if-db-not-exists", database)
         self._process = await machine.start("litestream", [self._program, "replicate", "-config", path])
 

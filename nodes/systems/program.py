@@ -68,6 +68,7 @@ class _Promises(Options, frozen=True):
 
     failover: Literal["automatic", "manual"]
     k: Annotated[int, Meta(ge=1)] = 1
+    lossy_switchover: bool = False
     degrades: bool = False
     visibility: Visibility = Visibility.ON_ACK
     stale_reads: bool = False
@@ -84,10 +85,12 @@ class ProgramSystem(System):
     """Your own server, driven by a client program in any language. `--system FILE.yaml` gives its settings."""
 
     modes = tuple(Mode)  # the settings narrow them
+    switchover_by = "the client program"
 
     def __init__(self, config: SystemConfig) -> None:
         self._options = options = _Options.read(config.settings)
         optional = {"promote": self._promote, "compare": self._compare, "version": self._version}
+        optional |= {"stop": self._stop, "switch_over": self._switch_over}
         _refuse_unknown("modes", options.modes, *Mode)
         _refuse_unknown("requests", options.requests, "rejoin", *optional)
         self.name, self.modes, self.disk_mb = options.name, tuple(map(Mode, options.modes)), options.disk_mb
@@ -101,6 +104,7 @@ class ProgramSystem(System):
         _refuse_unknown("start", _placeholders(" ".join(self._start_argv)), *known, "members", "primary")
         self._program = ClientProgram([self._path(str(word)) for word in options.client])
         self._formed, self._complaint, self._primary = False, "", config.nodes[0]
+        self._replaced: set[str] = set()
 
     @override
     def contract(self) -> Contract:
@@ -108,7 +112,12 @@ class ProgramSystem(System):
             promises = asdict(_Promises.read(self._options.contract))
         except SettingError as error:
             raise SettingError(f"contract.{error.field}", str(error), error.allowed) from error
-        contract = contract_for(self.config.mode, self.config.nodes, k=promises.pop("k"))
+        contract = contract_for(
+            self.config.mode,
+            self.config.nodes,
+            k=promises.pop("k"),
+            lossy_switchover=promises.pop("lossy_switchover"),
+        )
         if contract.copies > len(contract.nodes):
             raise SettingError(
                 "contract.k", f"k must be less than the number of nodes, {len(contract.nodes)}"
@@ -128,9 +137,13 @@ class ProgramSystem(System):
     async def start(self, machine: Machine) -> None:
         """Run the command. Before a restart, the program may admit the node, and may add words to the command."""
         own = self._placeholders_of(machine)
-        argv = [self._path(_fill(word, own), machine) for word in self._start_argv]
         blank = not await machine.exists(own["directory"])
-        if self._formed and "rejoin" in self._options.requests:
+        if stale := machine.name in self._replaced and machine.name in self.pinned and not blank:
+            own["primary"] = machine.address
+        else:
+            self._replaced.discard(machine.name)
+        argv = [self._path(_fill(word, own), machine) for word in self._start_argv]
+        if self._formed and not stale and "rejoin" in self._options.requests:
             argv += await self._insist("rejoin", machine.name, list[str] | None, _REJOIN_S, blank=blank) or ()
         if blank:
             await output_of(machine, "mkdir", "-m", "700", own["directory"])
@@ -159,7 +172,15 @@ class ProgramSystem(System):
 
     async def _promote(self, node: str, *, force: bool = False) -> None:
         await self._ask("promote", node, Any, force=force)
+        self._replaced.add(self._primary)
         self._primary = node
+
+    async def _switch_over(self, node: str) -> None:
+        await self._ask("switch_over", node, Any)
+        self._primary = node
+
+    async def _stop(self, node: str) -> None:
+        await self._ask("stop", node, Any)
 
     async def _compare(self, one: str, other: str) -> Any:
         return await self._ask("compare", one, int | None, other=self._server(other))
@@ -178,7 +199,7 @@ class ProgramSystem(System):
                 f"{self._options.client[0]} answered `{f}` with a wrong value: {error}"
             ) from error
         except OperationFailed as error:
-            if f == "promote":
+            if f in ("promote", "switch_over"):
                 raise
             raise NodeError(f"{node}: {error}") from error
 

@@ -65,10 +65,13 @@ class ReleaseOptions(ServerOptions, frozen=True):
 
     version: Annotated[Any, Meta(description="an installed release, in quotes")] = None
     build: Annotated[Any, Meta(description="the folder of your own build")] = None
+    upgrade_to: Annotated[
+        Any, Meta(description="the installed release with which a stopped node returns")
+    ] = None
 
 
 class Build:
-    """The build of a system that the settings `version` and `build` select.
+    """The build of a system that the settings `version`, `build` and `upgrade_to` select.
 
     The constructor raises only SettingError. A missing build is reported later, because a recorded run must be
     checkable on a host that does not have the server.
@@ -78,20 +81,30 @@ class Build:
         version, folder = settings.get("version"), settings.get("build")
         if version is not None and folder is not None:
             raise SettingError("build", "set either version or build, not both")
-        if version is not None and system not in INSTALLABLE:
-            raise SettingError("version", f"Acked can't install releases of {system}: set build to a folder")
-        if version is not None and not (isinstance(version, str) and VERSION.fullmatch(version)):
-            raise SettingError("version", f'version is a release in quotes, such as "16.4", not {version!r}')
+        self.upgrade_to: str | None = settings.get("upgrade_to")
+        for name, value in (("version", version), ("upgrade_to", self.upgrade_to)):
+            if value is not None and system not in INSTALLABLE:
+                way = ": set build to a folder" * (name == "version")
+                raise SettingError(name, f"Acked can't install releases of {system}{way}")
+            if value is not None and not (isinstance(value, str) and VERSION.fullmatch(value)):
+                raise SettingError(name, f'{name} is a release in quotes, such as "16.4", not {value!r}')
+        if version is not None and version == self.upgrade_to:
+            raise SettingError("upgrade_to", f"the nodes begin with {version} already")
         # The slash marks the setting as code, which a recorded run may only name with --trust.
         if folder is not None and not (isinstance(folder, str) and "/" in folder):
             raise SettingError("build", f"build is a path with a slash, such as ./out, not {folder!r}")
         self._system = system
         self._own_folder: str | None = folder
+        self._remote_name = f"{system}-{version}" if version else system
+        self._upgrade = Build(system, {"version": self.upgrade_to}) if self.upgrade_to else None
+        self._upgraded: set[str] = set()
+        self._upgraded_paths: dict[tuple[str, str], str] = {}
         self._copied_to: set[str] = set()
         self._servers: dict[str, tuple[Machine, str]] = {}
         # Look now. Once an ordinary user's run is in its user namespace, root and strangers have the same id.
         self._release: Release | AckedError | None = None
         spare = [] if version or folder or SOURCES[system].debian else _versions(system)
+        spare = [each for each in spare if each != self.upgrade_to]
         self._spare = _look_up(system, spare[-1]) if spare else None
         if version is not None:
             self._release = _look_up(system, version)
@@ -121,7 +134,20 @@ class Build:
                 raise MissingError(f"there is no {name} in {folder}, nor in its bin or lib")
             path = f"{await self.folder_on(machine)}/{file.relative_to(folder)}"
         self._servers.setdefault(machine.name, (machine, path))
+        if self._upgrade:
+            self._upgraded_paths[machine.name, path] = await self._upgrade.program(machine, name)
         return path
+
+    def upgrade(self, node: str) -> str:
+        """Implement `System.upgrade`."""
+        self._upgraded.add(node)
+        return self.upgrade_to or ""
+
+    def current(self, machine: Machine, path: str) -> str:
+        """Return a `program`, or its counterpart once the machine is upgraded. Call this at each start."""
+        return (
+            self._upgraded_paths.get((machine.name, path), path) if machine.name in self._upgraded else path
+        )
 
     async def folder_on(self, machine: Machine) -> str | None:
         """Return the folder of the build on a machine; None without `version` and `build`."""
@@ -136,7 +162,7 @@ class Build:
                     f"{machine.name} can't see {folder}, because it has its own {hiding}: move it elsewhere"
                 )
             return str(folder)
-        remote = f"{machine.software}/{self._system}"
+        remote = f"{machine.software}/{self._remote_name}"
         if machine.name not in self._copied_to:
             await _copy(folder, machine, remote)
             self._copied_to.add(machine.name)
@@ -207,6 +233,10 @@ class SystemWithBuild(System):
         """Say where the server came from."""
         return await self._build.origin(node)
 
+    async def upgrade(self, node: str) -> str:
+        """Give the node the release that `upgrade_to` names."""
+        return self._build.upgrade(node)
+
     async def which_release(self, node: str) -> str:
         """Say which version a node has, and how to run another."""
         return await self._build.which_release(node)
@@ -260,6 +290,8 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
 
     With a scenario's `settings`, only the build that they select counts.
     """
+    if settings and settings.get("upgrade_to") and system in INSTALLABLE:
+        yield from find_servers(system, {"version": settings["upgrade_to"]})
     for name in (system, *ALSO_NEEDED.get(system, ())) if system in SOURCES else ():
         source = SOURCES[name]
         program = source.programs[0]

@@ -20,7 +20,7 @@ USUAL = {
     "Settings and errors": "Options PortOptions ServerSetting SettingError UsageError MissingError NodeError",
     "Helpers": "servers.asking servers.until servers.output_of servers.write_file servers.endpoint "
     "servers.cannot_connect together",
-    "What operators do": "ReplicaGroup ReplicatedServer Effect",
+    "What operators do": "ReplicaGroup ReplicatedServer Demotable Effect",
 }
 """The names that the page describes in full, by heading."""
 

@@ -26,6 +26,7 @@ from harness.api import (
     NodeError,
     NodeStatus,
     OperationFailed,
+    Process,
     Reply,
     Role,
     SettingError,
@@ -34,6 +35,7 @@ from harness.api import (
     Timer,
     contract_for,
 )
+from harness.api.replica_group import MARKER, OPERATOR
 from harness.api.servers import output_of, until
 from nodes.loading import OWN_CODE
 from nodes.mirror import network, settings, term
@@ -90,6 +92,7 @@ class MirrorSystem(System):
     client_class = sqlite.SqliteClient  # the clients of all applications have the same operations
     planted_bugs = planted.BUGS
     unsafe_settings = ()
+    switchover_by = OPERATOR
     modes = tuple(map(Mode, term.MirrorMode))
 
     def __init__(self, config: SystemConfig) -> None:
@@ -105,13 +108,20 @@ class MirrorSystem(System):
         alone = Timer("alone_after_ms", options.alone_after_ms / 1000, 0.001)
         self.timers = (lease, takeover, alone) if alone.seconds else (lease, takeover)
         self._connections = KeptConnections(self._exchange_proofs)
+        self._processes: dict[str, Process] = {}
         self._folders: dict[str, str] = {}
         """Where the application finds its data on each side."""
 
     def contract(self) -> Contract:
         """Promise the mode's copies. The mirror, not the application, stops a former primary."""
         degrades = self._options.alone_after_ms > 0
-        contract = contract_for(self._mode, self._sides, degrades=degrades, failover=Failover.WITNESS)
+        contract = contract_for(
+            self._mode,
+            self._sides,
+            degrades=degrades,
+            lossy_switchover=self._mode is Mode.ASYNC,
+            failover=Failover.WITNESS,
+        )
         return replace(contract, supervised=True, repairs_in_place=True)
 
     async def setup(self, cluster: Cluster) -> None:
@@ -150,7 +160,9 @@ class MirrorSystem(System):
         )
         await output_of(machine, "sh", "-c", 'umask 077 && cat > "$0"', _FILE, stdin=text.encode())
         argv, env = own_code.command(machine, self._code, "nodes.mirror")
-        await machine.start("mirror", [*argv, _FILE, "serve", machine.address], env=env)
+        self._processes[machine.name] = await machine.start(
+            "mirror", [*argv, _FILE, "serve", machine.address], env=env
+        )
 
     async def form(self) -> None:
         """Force the first side, and wait until the witness knows that the second is in sync."""
@@ -187,6 +199,24 @@ class MirrorSystem(System):
             await self._application.initialise(machine, _files(machine))
         if reason := (await self._ask(node, "force", FORCE_S, erase_peer=True)).get("refused"):
             raise OperationFailed(f"{node} refuses: {reason}")
+
+    async def switch_over(self, node: str) -> None:
+        """Stop the primary's mirror until `node` has taken over. A marker shows whether a fault has come."""
+        if (await self._ask(node))["state"] != State.SECONDARY:
+            raise OperationFailed(f"{node} is no secondary that is in sync")
+        (old,) = (self.machines[side] for side in self._sides if side != node)
+
+        async def has_taken_over() -> bool:
+            return (await self.status(node)).role is Role.PRIMARY
+
+        marker = await old.start(MARKER, ["sleep", "infinity"])
+        try:
+            await self._processes[old.name].stop()
+            await until(f"{node} to take over", has_taken_over)
+        finally:
+            if marker.returncode is None:
+                await self.start(old)
+                await marker.stop()
 
     async def compare(self, one: str, other: str) -> int | None:
         """Prefer the later generation, and within it the primary. Nothing says what an inconsistent side holds."""

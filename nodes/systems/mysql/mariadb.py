@@ -64,6 +64,12 @@ class MariaDBServer(BinlogServer, BackedUpServer):
         await self.restore("clone")
 
     @override
+    async def demote(self, successor: Machine) -> int:
+        position = await super().demote(successor)
+        await self.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
+        return position
+
+    @override
     async def _initialize(self, *options: str) -> None:
         own = ("--skip-test-db", "--skip-name-resolve", "--extra-file=schema.sql", "--debug-no-sync")
         await self._run("mariadb-install-db", *options, *own)

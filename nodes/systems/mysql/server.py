@@ -120,6 +120,12 @@ class BinlogServer(SqlServer):
         await self.execute("STOP REPLICA", "RESET REPLICA ALL", *waits, "SET GLOBAL read_only = 0")
 
     @override
+    async def demote(self, successor: Machine) -> int:
+        """Become read-only, which waits for the commits in progress. The server gives up before Acked does."""
+        await self.execute(f"SET SESSION lock_wait_timeout = {WAIT_S // 3:.0f}, GLOBAL read_only = 1")
+        return await self._logged()
+
+    @override
     async def follow(self, primary: Machine) -> None:
         if (await self.link()).get("Source_Host") != primary.address:
             source = {
@@ -129,7 +135,9 @@ class BinlogServer(SqlServer):
                 "password": self._password,
                 "connect_retry": CONNECT_RETRY_S,
             }
-            await self.execute("STOP REPLICA", "RESET REPLICA ALL", self._change_source(source))
+            # A demoted primary would wait for replicas of its own.
+            waits = [f"SET GLOBAL {self._settings.source}_enabled = 0"] * self._settings.semi_sync
+            await self.execute("STOP REPLICA", "RESET REPLICA ALL", *waits, self._change_source(source))
         await self.execute("START REPLICA")  # as the server does by default when it restarts
 
     async def link(self) -> dict[str, Any]:
@@ -199,7 +207,8 @@ class BinlogServer(SqlServer):
     async def _launch(self, folder: str, *options: str) -> Process:
         return await self.account.start(
             self.programs[0],
-            *(self._paths[self.programs[0]], "--no-defaults", *self._folders(folder), *self._parameters()),
+            self._settings.build.current(self.machine, self._paths[self.programs[0]]),
+            *("--no-defaults", *self._folders(folder), *self._parameters()),
             f"--server-id={self._settings.contract.nodes.index(self.machine.name) + 1}",
             "--socket=",  # none: after a crash, its lock file may name a process that exists again
             "--read-only",

@@ -114,7 +114,7 @@ class NatsSystem(SystemWithBuild):
         path = f"{machine.directory}/nats.conf"
         if not await machine.exists(path):
             await write_file(machine, path, json.dumps(self._configuration(machine), indent=2))
-        argv = [self._programs[machine.name], "--config", path]
+        argv = [self._build.current(machine, self._programs[machine.name]), "--config", path]
         self._processes[machine.name] = await machine.start("nats", argv)
 
     async def form(self) -> None:

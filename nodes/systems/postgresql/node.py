@@ -47,21 +47,29 @@ class PostgresNode:
         self.admin = AdminPool(
             machine.name, lambda: PostgresClient(self._conninfo("postgres")), psycopg.Error
         )
-        self.programs = ""
+        self._server = ""
         self._settings = settings
         self._password = password
+
+    @property
+    def programs(self) -> str:
+        """The folder of the server's programs."""
+        return self._settings.build.current(self.machine, self._server).rpartition("/")[0]
 
     async def find_programs(self) -> None:
         """Find the folder of the server's programs; raises MissingError."""
         packaged = await packaged_program(self.machine, "postgres")
-        server = await self._settings.build.program(self.machine, packaged)
-        self.programs = server.rpartition("/")[0]
+        server = self._server = await self._settings.build.program(self.machine, packaged)
         await self.account.make_home()
         version = (await self.account.run(server, "--version")).partition(") ")[2]
         # Before 13 a standby must restart to follow another primary.
         oldest = 12 if len(self._settings.contract.nodes) == 1 else 13
         if (major := re.match(r"\d+", version)) and int(major[0]) < oldest:
             raise MissingError(f"Acked needs PostgreSQL 13 or newer, or 12 on one node, not {version}")
+        if major and (upgrade := self._settings.build.upgrade_to) and not upgrade.startswith(f"{major[0]}."):
+            raise MissingError(
+                f"PostgreSQL {upgrade} can't read the data of {version}: set upgrade_to to {major[0]}.x"
+            )
         if version.startswith("12"):
             self._settings.parameters.written.pop("wal_keep_size", None)
 

@@ -1,5 +1,8 @@
 """A PostgreSQL server that Acked itself initializes, starts, clones and promotes."""
 
+import asyncio
+import re
+import signal
 from functools import partial
 from itertools import starmap
 
@@ -15,11 +18,15 @@ from nodes.systems.sql.connections import WAIT_S, AdminPool
 from nodes.systems.sql.empty_folder import EmptyFolders
 from nodes.systems.sql.system import BackedUpServer
 
+_CHECKPOINT_BYTES = 114
+"""The least size of a checkpoint's record in the WAL."""
+
 
 class PostgresServer(PostgresNode, BackedUpServer):
     """Keeps its cluster in the folder `data`. Each start writes the configuration anew and undoes ALTER SYSTEM."""
 
     _created = False
+    _process: Process
 
     @override
     async def has_data(self) -> bool:
@@ -41,7 +48,26 @@ class PostgresServer(PostgresNode, BackedUpServer):
         if primary is not self.machine and not await self.account.has("data/standby.signal"):
             await self.account.run("dd", "if=/dev/null", "of=data/standby.signal", "conv=fsync")
         await self.admin.close()
-        return await self.account.start("postgres", f"{self.programs}/postgres", "-D", "data")
+        self._process = await self.account.start("postgres", f"{self.programs}/postgres", "-D", "data")
+        return self._process
+
+    async def stop(self) -> None:
+        """Ask for a fast shutdown, as the service units do. SIGTERM would wait for all clients to leave."""
+        await self.machine.terminate("postgres", by=signal.SIGINT)
+
+    @override
+    async def demote(self, successor: Machine) -> int:
+        """Shut down. The server first sends all WAL to its standbys, and its last record is a checkpoint."""
+        try:
+            await self.stop()
+            await self._process.wait()
+        except asyncio.CancelledError:
+            await self.kill()  # nothing can call off a shutdown
+            raise
+        control = await self.account.run("env", "LC_ALL=C", await self._tool("pg_controldata"), "data")
+        if not (found := re.search(r"state: +shut down\n.*\n.*checkpoint location: +(\w+)/(\w+)", control)):
+            raise NodeError(f"{self.machine.name} has not shut down cleanly")
+        return (int(found[1], 16) << 32) + int(found[2], 16) + _CHECKPOINT_BYTES
 
     @override
     async def kill(self) -> None:
@@ -50,9 +76,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
 
     @override
     async def back_up(self, source: Machine, name: str) -> None:
-        program = f"{self.programs}/pg_basebackup"
-        if not await self.machine.exists(program):
-            program = await packaged_program(self.machine, "pg_basebackup")
+        program = await self._tool("pg_basebackup")
         keepalives = "keepalives_idle=2 keepalives_interval=1 keepalives_count=3"
         options = ("--checkpoint=fast", "--no-sync", "--no-manifest", "--pgdata=partial")
         await self.account.run("rm", "-rf", name, "partial")
@@ -97,6 +121,11 @@ class PostgresServer(PostgresNode, BackedUpServer):
         if DELAY in self._settings.parameters.written:
             await self.admin.execute(f"ALTER SYSTEM RESET {DELAY}", timeout_s=WAIT_S)
         await self.set_parameter("primary_conninfo", self._primary_conninfo(primary))
+
+    async def _tool(self, name: str) -> str:
+        """Return the path of a program. If the build lacks it, take the machine's own."""
+        path = f"{self.programs}/{name}"
+        return path if await self.machine.exists(path) else await packaged_program(self.machine, name)
 
     async def _create(self) -> None:
         """Only a run's first cluster may be a copy. A later one needs a system identifier of its own."""

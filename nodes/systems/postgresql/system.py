@@ -17,6 +17,7 @@ from harness.api import (
     SystemConfig,
     UsageError,
 )
+from harness.api.replica_group import MARKER
 from harness.api.servers import FAILOVER_AFTER_S, FailoverAfter
 from nodes.systems.configuration import roles
 from nodes.systems.postgresql.configuration import (
@@ -59,6 +60,11 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         self._left_out = config.configuration.left_out if config.configuration else {}
         self._configure(self._settings.contract, options.failover_after_s, options.isolation)
         self._cluster = tuple(self._name_standbys()) if config.configuration else ()
+
+    async def stop(self, node: str) -> None:
+        """Ask for a fast shutdown."""
+        await self.machines[node].terminate(MARKER)
+        await self._servers[node].stop()
 
     def deployment(self) -> Deployment:
         """Describe the cluster, with the name that each standby takes."""

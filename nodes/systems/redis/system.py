@@ -125,6 +125,8 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
 
     async def start(self, machine: Machine) -> None:
         """Start a node in its current role."""
+        server = self._servers[machine.name]
+        server.program = self._build.current(machine, server.program)
         await self._group.start(machine.name)
 
     async def form(self) -> None:

@@ -12,6 +12,7 @@ from harness.api import (
     Cluster,
     ConfigurableSystem,
     Contract,
+    Demotable,
     Effect,
     IsolationLevel,
     Machine,
@@ -23,6 +24,7 @@ from harness.api import (
     sharing,
     together,
 )
+from harness.api.replica_group import OPERATOR
 from harness.api.servers import failover_timers
 from nodes.systems.releases import SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
@@ -30,7 +32,7 @@ from nodes.systems.sql.connections import AdminPool, SqlClient, WorkloadClient
 from nodes.systems.sql.settings import require_users
 
 
-class SqlServer(ReplicatedServer, Protocol):
+class SqlServer(ReplicatedServer, Demotable, Protocol):
     """A server that can also report its status."""
 
     account: ServiceAccount
@@ -70,6 +72,7 @@ class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[ServerT]):
     """Runs the servers that a subclass makes. Its `__init__` calls `_configure`."""
 
     client_class = WorkloadClient
+    switchover_by = OPERATOR
 
     def _configure(self, contract: Contract, silence_s: float, isolation: IsolationLevel) -> None:
         self._contract = contract
@@ -131,6 +134,10 @@ class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[ServerT]):
     async def promote(self, node: str, *, force: bool = False) -> None:
         """Fence the primary and promote `node`. The servers never object, so `force` changes nothing."""
         await self._group.promote(node)
+
+    async def switch_over(self, node: str) -> None:
+        """Stop the primary's writes, wait until `node` has them all, and promote that node."""
+        await self._group.switch_over(node)
 
     async def compare(self, one: str, other: str) -> int | None:
         """Compare how much of the log two nodes have received."""

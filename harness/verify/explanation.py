@@ -175,7 +175,7 @@ class Explainer:
         if self._cluster.nodes > 1 and (
             self._contract.failover is Failover.MANUAL or not self._system.failover_by
         ):
-            yield "Acked fenced the old primary and promoted the most advanced replica. Your failover may not."
+            yield "Acked detached all replicas and promoted the most advanced one. Your failover may not."
 
 
 def plan_trial(planned: PlannedRun, scenario: Scenario) -> PlannedRun:

@@ -6,14 +6,12 @@ from msgspec.structs import replace
 
 from harness.api import Risk
 from harness.api.servers import timer_s
-from nodes.systems.configuration import FAILOVERS, POWER_CUTS, RESTARTS, is_on
+from nodes.systems.configuration import FAILOVERS, LEFT_ALONE, POWER_CUTS, RESTARTS, is_on
 from nodes.systems.mysql.configuration import MYSQL
 from nodes.systems.mysql.settings import NEVER_MS, BinlogSettings
 
 LATE_RESTART, LATE_POWER = "late-replicas-restart", "late-replicas-lose-power"
 
-_ALONE = ("primary-cut-off", "replicas-down")
-_BRIEFLY_ALONE = (*_ALONE, "flush-pending", "logs-diverge")
 _DAY_S = 86_400
 
 _PAGES = {  # in the manuals of MySQL and of MariaDB
@@ -89,19 +87,19 @@ def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
         return
     if (seconds := timer_s(values, timeout, unit_s=0.001)) < NEVER_MS // 1000:
         effect = "After this many milliseconds the primary stops waiting for replicas, and tells no client."
-        failures = _BRIEFLY_ALONE if seconds < 2 else _ALONE if seconds <= _DAY_S else ()
+        failures = (*LEFT_ALONE, "flush-pending") if seconds < 2 else LEFT_ALONE if seconds <= _DAY_S else ()
         log = gave_up if failures else ""
         yield _risk(settings, timeout, "semi-sync", effect, *failures, mend=NEVER_MS, log=log)
     if not is_on(values[name := settings.of_source("wait_no_{}")]):
         effect = "The primary stops waiting as soon as too few replicas are connected."
-        yield _risk(settings, name, "semi-sync", effect, *_ALONE, mend=1, log="replication switched OFF")
+        yield _risk(settings, name, "semi-sync", effect, *LEFT_ALONE, mend=1, log="replication switched OFF")
     if values[name := "sync_relay_log"] != "1":
         effect = "A replica confirms a commit before it has flushed its relay log."
         yield _risk(settings, name, "replica", effect, LATE_POWER, "flush-pending", mend=1)
 
 
 def _relay_log(settings: BinlogSettings) -> Iterator[Risk]:
-    restarts = (LATE_RESTART, LATE_POWER, "replicas-down", "flush-pending")
+    restarts = (LATE_RESTART, LATE_POWER, "replicas-down", "replicas-stopped", "flush-pending")
     if settings.parameters.values[name := "sync_relay_log"] != "1":
         effect = "A power cut tears the relay log. The replica stops there until somebody repairs it."
         torn = "corrupted data in log event|Relay log read failure|Failed to (open|initialize) the relay log"

@@ -20,7 +20,7 @@ from nodes.systems.postgresql.configuration import NAMES, SENDERS
 _OWN = "patroni."
 _PARTS = ("live", "bootstrap", "local")
 _MANUAL = "https://patroni.readthedocs.io/en/latest/replication_modes.html"
-_FAILOVERS = (*FAILOVERS, *RESTARTS, "primary-paused", "logs-diverge")
+_FAILOVERS = (*FAILOVERS, *RESTARTS)
 
 _DEFAULTS = {
     "synchronous_mode": False,

@@ -168,7 +168,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
     effect = (
         "The primary answers before a replica has the write. min-replicas-to-write only shortens the loss."
     )
-    failures: tuple[str, ...] = (*FAILOVERS, "primary-paused", "logs-diverge") if sentinel else FAILOVERS
+    failures: tuple[str, ...] = FAILOVERS
     if waits:
         effect, failures = "WAIT counts replicas that have not flushed the write.", ("flush-pending",)
     yield Risk(

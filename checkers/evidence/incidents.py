@@ -101,10 +101,9 @@ def lying_disks(episodes: Iterable[Episode]) -> tuple[LyingDisk, ...]:
 
 def proved_during(episode: Episode) -> tuple[int, int] | None:
     """Return the interval in which a fault was certainly active, or None if no evidence shows that it acted."""
-    if not episode.injection_proven or episode.injected_ns is None:
+    if not episode.injection_proven or episode.struck_ns is None:
         return None
-    observed_ns = max(proof.observed_ms for proof in episode.injected) * 1_000_000
-    return episode.injected_ns - observed_ns, _first(episode.healing_ns)
+    return episode.struck_ns, _first(episode.healing_ns)
 
 
 def perhaps_down(episodes: Iterable[Episode], at_ns: int) -> frozenset[str]:

@@ -151,6 +151,12 @@ class Episode(Struct, frozen=True, kw_only=True):
         }
 
     @property
+    def struck_ns(self) -> int | None:
+        """When the observations of the injection began, or None if the injection has not ended."""
+        observed_ms = max((proof.observed_ms for proof in self.injected), default=0)
+        return None if self.injected_ns is None else self.injected_ns - observed_ms * 1_000_000
+
+    @property
     def aimed_at(self) -> tuple[str, ...]:
         """All nodes that the fault was meant to strike."""
         return (*self.targets, *self.spared)

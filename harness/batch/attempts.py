@@ -74,8 +74,8 @@ class Attempts:
         limit_s = planned.limit_s or _limit_s(scenario)
         simulated, hung = assembly.is_simulator(scenario.machines), False
         try:
-            if planned.skipped:
-                summary = summarise(unjudged(scenario, skipped=planned.skipped), folder=None)
+            if why := scenario.does_not_apply or planned.skipped:
+                summary = summarise(unjudged(scenario, skipped=why), folder=None)
             elif simulated and (self._remote or not planned.keep):
                 reply, hung = await self._in_worker(planned, folder, limit_s, left_s)
                 summary, features, digest = reply.summary, reply.features, reply.digest

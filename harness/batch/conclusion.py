@@ -29,8 +29,8 @@ def conclude_batch(
     """Return the result of a batch, or of only one `shard`. The verdict is that of the cells and the gaps."""
     gaps = (*_gaps(batch, shard), *gaps)
     allow_skipped = any(each.allow_skipped for each in batch.shards)
-    left_out = (CellState.WAITING, CellState.SKIPPED) if allow_skipped else (CellState.WAITING,)
-    verdicts = [cell.state.verdict for cell in cells if cell.state not in left_out]
+    left_out = CellState.SKIPPED if allow_skipped else None
+    verdicts = [cell.state.verdict for cell in cells if cell.state.counts and cell.state is not left_out]
     verdicts += [Verdict.INCONCLUSIVE] * bool(gaps) + [Verdict.ERROR] * bool(batch.failure)
     seconds, budget_s = max(each.spent_s for each in batch.shards), batch.shards[0].budget_s
     resumed = sum(each.starts - 1 for each in batch.shards)
@@ -51,7 +51,9 @@ def conclude_batch(
         gaps=gaps,
         damaged=bool(batch.damaged or batch.failure),
         warnings=tuple(_warnings(batch.runs)),
-        certainty=certainty.by_mode([run.summary for run in batch.runs if not run.provoked]),
+        certainty=certainty.by_mode(
+            [run.summary for run in batch.runs if run.summary.applies and not run.provoked]
+        ),
         folder=str(batch.folder),
     )
 

@@ -205,6 +205,8 @@ def _without_waits(
             for_s=round((episode.healing_ns - episode.injected_ns) / 1e9, 6) or None,
             when=None,
             until=None,
+            before=(),
+            during=(),
             wait_s=None,
             bind=None,
         )

@@ -88,6 +88,7 @@ def unjudged(
         mode=scenario.mode,
         seed=scenario.seed,
         skipped=skipped and mask.text(skipped),
+        applies=not scenario.does_not_apply,
         error=error and mask.text(error),
         interrupted=interrupted,
     )

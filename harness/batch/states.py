@@ -86,7 +86,7 @@ def _state(run: JournalEntry, known: Sequence[KnownFinding]) -> CellState:
             rest.append(Verdict.ERROR if summary.error else Verdict.INCONCLUSIVE)
         return CellState.KNOWN if merge(rest) is Verdict.HOLDS else CellState.of(merge(rest))
     if summary.skipped:
-        return CellState.SKIPPED
+        return CellState.SKIPPED if summary.applies else CellState.INAPPLICABLE
     if run.provoked and summary.verdict is not Verdict.ERROR:
         return CellState.PASSING if summary.verdict is Verdict.VIOLATED else CellState.INCONCLUSIVE
     return CellState.FLAKY if summary.flaky else CellState.of(summary.verdict)

@@ -34,6 +34,10 @@ OF_EVERY_STEP = (
     OptionField("for_s", meaning="how long the fault lasts; without it, until the clients stop"),
     OptionField("when", meaning="a condition for which the fault waits after at_s", allowed=tuple(Condition)),
     OptionField("until", meaning="such a condition, for which the heal waits after for_s"),
+    OptionField(
+        "before", meaning="premises for which the fault waits; a run that misses one is inconclusive"
+    ),
+    OptionField("during", meaning="such premises, for which the heal waits"),
     OptionField("wait_s", WAIT_S, meaning="the longest wait for each condition"),
     OptionField(
         "optional", False, meaning="leave the step out if it waits in vain, or has nothing to act on"

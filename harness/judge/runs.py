@@ -13,7 +13,7 @@ from harness import installation, memory, plugins
 from harness.api import System, undeclared
 from harness.api.checker import CheckResult, Limits, RecordedRun, not_judged
 from harness.history.history import without_positions
-from harness.judge import checking, expectations, figures, folding, soundness
+from harness.judge import checking, expectations, figures, folding, premises, soundness
 from harness.judge.guard import blaming_damage, guarded, out_of_memory
 from harness.record.causes import RootCause
 from harness.record.recording import Recording
@@ -47,7 +47,7 @@ def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = 
             verdict = Verdict.ERROR if state.error else check.verdict
             return with_checks(unjudged(scenario, state, verdict), [check])
         with blaming_damage(run):
-            result = _judge(run, scenario, recording.state, _judge_before_cut(run, recording), killed=killed)
+            result = _judge(run, recording, killed=killed)
             return replace(
                 result, system=name, version=state.version, server=state.server, settings=state.settings
             )
@@ -64,6 +64,7 @@ def unjudged(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult
         machines=scenario.machines,
         faults=soundness.tally(scenario.faults if state.skipped else (), ()),
         skipped=state.skipped,
+        applies=not scenario.does_not_apply,
         interrupted=state.interrupted,
         error=state.error,
         warnings=state.warnings,
@@ -136,14 +137,9 @@ def _judge_before_cut(run: RecordedRun, recording: Recording) -> Mapping[str, Ch
     }
 
 
-def _judge(
-    run: RecordedRun,
-    scenario: Scenario,
-    state: RunState | None,
-    early: Mapping[str, CheckResult],
-    *,
-    killed: bool,
-) -> RunResult:
+def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult:
+    scenario, state, early = recording.scenario, recording.state, _judge_before_cut(run, recording)
+    facts = tuple(dict.fromkeys(premises.of_run(run, recording)))
     measured = figures.measure(run.history, run.workload, run.episodes, state)
     sound = soundness.judge(
         state,
@@ -151,6 +147,7 @@ def _judge(
         acknowledged=measured.by_clients,
         planned=len(scenario.faults),
         optional={number for number, step in enumerate(scenario.faults) if step.optional},
+        premises=facts,
         drawn=scenario.drawn,
         recovery_expected=run.recovery_expected,
         killed=killed,
@@ -165,7 +162,11 @@ def _judge(
         answered = partial(expectations.check, scenario.expect, results=tuple(checks))
         checks.append(guarded("expectations", partial(undeclared.judged, answered, run)))
     result = _conclude(scenario, state or RunState(), measured, checks, run)
-    return replace(result, failovers=expectations.count_failovers(run))
+    if result.verdict is Verdict.HOLDS and (
+        why := next((each.text for each in facts if not each.applies), "")
+    ):
+        result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)
+    return replace(result, premises=facts, failovers=expectations.count_failovers(run))
 
 
 def _conclude(

@@ -1,7 +1,7 @@
 """Keeps a run in which nothing happened from passing.
 
-A run is vacuous if no client's write was acknowledged, or if an injection or a heal lacks evidence. A vacuous run
-can show a violation, but can't show that a promise holds.
+A run is vacuous if no client's write was acknowledged, if an injection or a heal lacks evidence, or if it missed
+a premise. A vacuous run can show a violation, but can't show that a promise holds.
 
 Every fault that the user asked for must have had an effect. An optional step, or one that a search drew, may be
 idle, provided that another fault had an effect.
@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator, Sequence
 from harness.api.checker import CheckResult, Finding, doubt
 from harness.api.episode import Episode, Proof
 from harness.api.machine import describe_deaths
-from harness.record.result import FaultTally
+from harness.record.result import Fact, FaultTally
 from harness.record.run_state import RunState
 from harness.scenario.scenario import FaultStep
 from harness.text import plural
@@ -29,6 +29,7 @@ def judge(
     acknowledged: int,
     planned: int,
     optional: Collection[int] = (),
+    premises: Sequence[Fact] = (),
     drawn: bool = False,
     recovery_expected: bool = True,
     killed: bool = False,
@@ -42,6 +43,7 @@ def judge(
     findings = (
         *_of_state(state, acknowledged, killed=killed),
         *_of_episodes(state, episodes, planned, optional, drawn=drawn),
+        *(doubt(f"a premise was missed: {each.text}") for each in premises if each.applies and not each.met),
         *_of_recovery(state, expected=recovery_expected),
     )
     faults = [episode for episode in episodes if not episode.compared]

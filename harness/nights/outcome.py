@@ -146,7 +146,8 @@ def _cell(cell: NightCell, runs: Sequence[JournalEntry], night: Batch, after: Ni
 
 def _with_waiting(cells: Sequence[CellOutcome], before: NightHistory) -> Iterator[CellOutcome]:
     """Excuse the cells whose turn has not come. If no cell of a rotation ran, none of them is excused."""
-    turning = {cell.rotation for cell in cells if cell.runs and cell.state is not CellState.SKIPPED} - {None}
+    unmade = (CellState.SKIPPED, CellState.INAPPLICABLE)
+    turning = {cell.rotation for cell in cells if cell.runs and cell.state not in unmade} - {None}
     for cell in cells:
         waits = not cell.runs and cell.rotation in turning and before.may_wait(cell.name)
         yield replace(cell, state=CellState.WAITING, headline=f"the cell {cell.last_ran}") if waits else cell

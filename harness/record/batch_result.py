@@ -28,6 +28,7 @@ class CellState(enum.StrEnum):
     FLAKY = "flaky"
     PASSING = "passing"
     WAITING = "waiting"
+    INAPPLICABLE = "does not apply"
 
     @classmethod
     def of(cls, verdict: Verdict) -> "CellState":
@@ -36,11 +37,16 @@ class CellState(enum.StrEnum):
 
     @property
     def verdict(self) -> Verdict:
-        """What the state contributes to the verdict of the batch. A batch leaves out its waiting cells."""
+        """What the state contributes to the verdict of the batch. It does so only if it `counts`."""
         if self in (CellState.KNOWN, CellState.FLAKY, CellState.PASSING):
             return Verdict.HOLDS
         gravest = {CellState.FAILING: Verdict.VIOLATED, CellState.ERROR: Verdict.ERROR}
         return gravest.get(self, Verdict.INCONCLUSIVE)
+
+    @property
+    def counts(self) -> bool:
+        """Whether a cell in this state bears on the verdict of the batch."""
+        return self not in (CellState.WAITING, CellState.INAPPLICABLE)
 
     @property
     def outcome(self) -> str:

@@ -85,6 +85,22 @@ class FaultTally(Struct, frozen=True, kw_only=True):
     unproved: tuple[str, ...] = ()
 
 
+class Fact(Struct, frozen=True, kw_only=True):
+    """What a run shows about a premise. Unless the premise `applies`, its failure has no question for the system.
+
+    If clients tried a primary under a fault, they did so for `waited_s`. The primary acknowledged the first of
+    their new writes `gave_up_s` after the fault struck, and left its role after `stepped_down_s`. None is never.
+    """
+
+    that: str
+    met: bool
+    text: str
+    applies: bool = True
+    waited_s: float | None = None
+    gave_up_s: float | None = None
+    stepped_down_s: float | None = None
+
+
 class RunResult(Struct, frozen=True, kw_only=True):
     """The verdict and the figures of a run.
 
@@ -135,7 +151,10 @@ class RunResult(Struct, frozen=True, kw_only=True):
     causes: tuple[RootCause, ...] = ()
     """The findings of all checks, folded by cause. The gravest comes first."""
     episodes: tuple[Episode, ...] = ()
+    premises: tuple[Fact, ...] = ()
     skipped: str | None = None
+    applies: bool = True
+    """False if the premises can't be met. `skipped` then says why."""
     interrupted: bool = False
     error: str | None = None
     warnings: tuple[str, ...] = ()
@@ -153,7 +172,9 @@ class RunResult(Struct, frozen=True, kw_only=True):
         if self.error:
             return self.error.strip().partition("\n")[0]
         if self.skipped:
-            return f"the run was skipped: {self.skipped}"
+            return (
+                f"{'the run was skipped' if self.applies else 'the failure does not apply'}: {self.skipped}"
+            )
         if self.verdict is Verdict.HOLDS:
             return _kept(self)
         if self.interrupted and self.verdict is Verdict.INCONCLUSIVE:

@@ -14,7 +14,7 @@ from harness.api.machine import Death
 from harness.api.runbook import struck
 from harness.api.system import ServerOrigin
 from harness.record.causes import RootCause
-from harness.record.result import FaultTally, Latency, Outage, Rpo, RunResult, Saturation
+from harness.record.result import Fact, FaultTally, Latency, Outage, Rpo, RunResult, Saturation
 from harness.verdict import NOT_JUDGED, Verdict
 
 
@@ -109,7 +109,9 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     latency: Latency
     saturation: Saturation | None = None
     checks: tuple[CheckLine, ...]
+    premises: tuple[Fact, ...] = ()
     skipped: str | None
+    applies: bool = True
     interrupted: bool
     error: str | None
     warnings: tuple[str, ...]
@@ -123,7 +125,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     def outcome(self) -> str:
         """The text for tables."""
         if self.skipped:
-            return "skipped"
+            return "skipped" if self.applies else "does not apply"
         return f"{self.verdict}, flaky" if self.flaky else self.verdict
 
 

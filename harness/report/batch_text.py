@@ -28,7 +28,12 @@ _MOST_NAMED = 3
 
 
 def answer(result: BatchResult, folder: Path) -> Iterator[Section]:
-    """Yield the sections that say what loses writes. No summary shortens them."""
+    """Yield the sections that say what loses writes, and what was not asked. No summary shortens them."""
+    yield from _losses(result, folder)
+    yield from (each for each in (overview.waits(result), overview.inapplicable(result)) if each.lines)
+
+
+def _losses(result: BatchResult, folder: Path) -> Iterator[Section]:
     if not (config := result.configuration):
         yield from [Section(ANSWER, result.answer.sentences)] if result.answer else ()
         return

@@ -4,7 +4,8 @@ holds         a passed test case, with the checks as its output
 flaky         a passed test case with a `flakyFailure` or `flakyError`, as Maven Surefire writes them
 violated      a failure of type `violated`
 inconclusive  a failure of type `inconclusive`, because it must not look like a pass
-skipped       a skipped test case, with the reason; so is a cell that waits, or shows only known findings
+skipped       a skipped test case, with the reason; so is a cell that waits, does not apply, or shows only
+              known findings
 error         an error: the harness or a node failed
 """
 
@@ -42,7 +43,9 @@ def of_batch(result: BatchResult) -> bytes:
 
 def _of_cell(cell: CellResult) -> ET.Element:
     run, message = cell.example, ". ".join(filter(None, (cell.headline, cell.why)))
-    skipped = cell.state in (CellState.SKIPPED, CellState.KNOWN, CellState.WAITING)
+    skipped = cell.state in (CellState.SKIPPED, CellState.KNOWN) or not cell.state.counts
+    if cell.state is CellState.INAPPLICABLE:
+        message = f"{cell.state}: {message}"
     details = _details(run, message) if run else [message]
     element = _case(
         cell.group, cell.name, None if skipped else cell.state.verdict, message, details, seconds=cell.seconds
@@ -103,6 +106,7 @@ def _details(result: RunSummary | HistorySummary, message: str) -> Iterator[str]
     yield ""
     yield from (f"{check.checker}: {check.outcome}: {check.reason}" for check in result.checks)
     if isinstance(result, RunSummary):
+        yield from summary_text.premises(result)
         yield from (f"warning: {warning}" for warning in result.warnings)
         yield from (result.error or "").splitlines()
         if result.folder:

@@ -74,7 +74,7 @@ def of_run(run: RunSummary) -> bytes:
     about = " · ".join(filter(None, (run.name, system, f"mode {run.mode}", run.machines, f"seed {run.seed}")))
     figures = table(summary_text.FIGURES, [summary_text.figures(run)]) if run.checks else ""
     sure = "### Certainty", *_certainty(certainty.of([run]))
-    outages = bullets(summary_text.outages(run.outages))
+    outages = bullets((*summary_text.outages(run.outages), *summary_text.premises(run)))
     remarks = bullets(filter(None, (*run.warnings, summary_text.saturation(run))))
     return document((*_causes(run, about), remarks, figures, outages, *sure, *_checks(run)))
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from harness.record.batch_result import BatchResult, CellResult, CellState
+from harness.record.batch_result import BatchResult, CellResult, CellState, Section
 from harness.record.causes import RootCause
 from harness.record.summary import Certainty, HistorySummary, RunSummary
 from harness.text import brief, first_few, plural
@@ -12,6 +12,9 @@ from harness.verdict import Verdict
 
 MOST_NAMED = 3
 """A count in the headline names at most this many of its cells."""
+
+LONG_WAIT_S = 8.0
+"""Only the page of its run mentions a shorter wait."""
 
 EXPECTATIONS = "expectations"
 """The name of the check of a scenario's `expect`."""
@@ -25,11 +28,13 @@ _WHAT_HAPPENED = {
     CellState.KNOWN: "showed only known findings",
     CellState.FLAKY: "held only at the second try (flaky)",
     CellState.WAITING: "must wait for {its} turn",
+    CellState.INAPPLICABLE: "did not apply",
 }
 
 
 def kept(cells: Sequence[CellResult], what: str = "") -> str:
     """Return "62 of 63 kept their promise". `what` names what is counted."""
+    cells = [cell for cell in cells if cell.state is not CellState.INAPPLICABLE]
     held = sum(cell.state in (CellState.PASSING, CellState.FLAKY) for cell in cells)
     total = plural(len(cells), what) if what else len(cells)
     return f"{held} of {total} kept {'its' if held == 1 else 'their'} promise"
@@ -67,11 +72,31 @@ def to_look_at(result: BatchResult) -> list[list[CellResult]]:
     explained = {name for finding in result.findings for name in finding.cells}
     groups: dict[tuple[CellState, str], list[CellResult]] = {}
     for cell in sorted(result.cells, key=lambda cell: cell.state.rank()):
-        quiet = cell.state in (CellState.PASSING, CellState.KNOWN, CellState.WAITING)
+        quiet = cell.state in (CellState.PASSING, CellState.KNOWN) or not cell.state.counts
         if not quiet and not (cell.state is CellState.FAILING and cell.name in explained):
             same = cell.name if cell.state is CellState.FLAKY else cell.headline
             groups.setdefault((cell.state, same), []).append(cell)
     return list(groups.values())
+
+
+def inapplicable(result: BatchResult) -> Section:
+    """Return the section that names every cell that does not apply, with its reason."""
+    names: dict[str, list[str]] = {}
+    for cell in result.cells:
+        if cell.state is CellState.INAPPLICABLE:
+            names.setdefault(cell.headline, []).append(cell.name)
+    return Section("Does not apply", tuple(f"{', '.join(each)}: {why}" for why, each in names.items()))
+
+
+def waits(result: BatchResult) -> Section:
+    """Return the section on primaries that blocked for long. A later time-out would have stayed hidden."""
+    lines = (
+        f"{run.name}: {fact.text}"
+        for run in examples(result.cells)
+        for fact in run.premises
+        if (fact.waited_s or 0) >= LONG_WAIT_S
+    )
+    return Section("How long Acked waited", tuple(lines))
 
 
 def shared_weaknesses(by_mode: Mapping[str, Certainty]) -> list[str]:

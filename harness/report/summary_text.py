@@ -46,6 +46,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         if result.saturation:
             yield f"  {saturation(result)}"
         yield from (f"  {line}" for line in outages(result.outages))
+        yield from (f"  {line}" for line in premises(result))
         yield from (_checks_by_outcome if short else check_lines)(result.checks)
         yield from certainty_lines([summarise(result, folder=None)])
     yield from (f"  warning: {warning}" for warning in result.warnings)
@@ -145,6 +146,11 @@ def stop(run: RunSummary) -> str:
         return "writes went on"
     longest = max(run.outages, key=lambda outage: (not outage.ended, outage.seconds))
     return f"writes stopped for {'' if longest.ended else 'over '}{longest.seconds:.1f} s"
+
+
+def premises(run: RunResult | RunSummary) -> Iterator[str]:
+    """Yield a line for each premise, with its facts."""
+    return (f"premise {'met' if each.met else 'not met'}: {each.text}" for each in run.premises)
 
 
 def left_out(run: RunSummary) -> str:

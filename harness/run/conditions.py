@@ -1,4 +1,4 @@
-"""Waits for the conditions that the steps of a fault plan name with `when` and `until`.
+"""Waits for the conditions that the steps of a fault plan name with `when` and `until`, and for their premises.
 
 Conditions rest on the nodes' statuses and the clients' replies, so they work for any system that states its roles.
 """
@@ -7,12 +7,14 @@ import asyncio
 import contextlib
 from collections.abc import Mapping
 
+from harness.api.episode import Episode
 from harness.api.system import MOST_ADVANCED, NodeStatus, Role, primary_of
 from harness.errors import NodeError
+from harness.judge import premises
 from harness.run.context import RunContext
 from harness.run.status import applied_offset
 from harness.run.targets import Targets
-from harness.scenario.scenario import Condition
+from harness.scenario.scenario import Condition, Premise
 
 ASK_EVERY_S = 0.03
 
@@ -29,6 +31,15 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
             await _catch_up(run, targets, whole=condition is Condition.CAUGHT_UP)
         case Condition.REPLICAS_RECOVERED:
             await _replicas_recovered(run, targets)
+
+
+def meets(run: RunContext, premise: Premise, episode: Episode) -> bool:
+    """Return whether the wait for a premise is over: the run has met it, or never will."""
+    observed = premises.Observed(run.episodes.episodes, run.writes.values(), run.samples)
+    fact = premises.establish(
+        premise, episode, observed, run.clock.now_ns(), during=episode.injected_ns is not None
+    )
+    return fact is None or fact.met
 
 
 async def _replicas_recovered(run: RunContext, targets: Targets) -> None:

@@ -18,10 +18,11 @@ from harness.api import (
     Death,
     Fault,
     Invocation,
+    Operation,
     OwnTime,
     System,
 )
-from harness.api.observer import Observer
+from harness.api.observer import Observer, StatusSample
 from harness.api.system import NodeStatus
 from harness.errors import AckedError
 from harness.history.clock import HOST_TIME, Clock, Origin
@@ -121,6 +122,10 @@ class RunContext:
         """The keys of the latest acknowledged writes, if the run is `observed`."""
         self.sampled: dict[str, NodeStatus | None] = {}
         """What each node answered when it was last sampled."""
+        self.has_premises = any(step.before or step.during for step in self.scenario.faults)
+        self.writes: dict[int, Operation] = {}
+        self.samples: list[StatusSample] = []
+        """The clients' writes by id, and all samples. Only a run that has premises keeps them."""
         self.readable: set[str] = set()
         """The nodes that have answered all final reads."""
         self.rejoined_late = False

@@ -25,7 +25,7 @@ from harness.record.episode_log import EpisodeLog
 from harness.run.interrupts import Interrupted, unless
 from harness.run.order import StepOrder
 from harness.run.targets import ResolvedTargets, Targets
-from harness.scenario.scenario import WAIT_S, Condition, FaultStep
+from harness.scenario.scenario import WAIT_S, Condition, FaultStep, Premise
 from harness.tasks import cancel_and_wait, refuse_stray_cancellation
 
 INJECT_S = 30.0
@@ -36,6 +36,7 @@ HEAL_S = 30.0
 
 HEAL_ATTEMPTS = 3
 HEAL_PAUSE_S = 0.5
+LOOK_EVERY_S = 0.05
 
 _MISSED = {
     Condition.ACKNOWLEDGED: "no write was acknowledged",
@@ -54,6 +55,7 @@ class FaultSchedule:
     """Runs step i of the plan as episode `first_id` + i. `patience_s` extends time-outs for slow machines.
 
     `wait_for` returns once a condition holds. `on_promoted` is awaited for each node that a step has promoted.
+    `meets` says whether an episode need not wait any longer for a premise.
     """
 
     plan: Sequence[tuple[FaultStep, Fault]]
@@ -66,6 +68,7 @@ class FaultSchedule:
     patience_s: float = 0.0
     first_id: int = 0
     on_promoted: OnNode | None = None
+    meets: Callable[[Premise, Episode], bool] | None = None
 
     def __post_init__(self) -> None:
         self._inject_s = INJECT_S + self.patience_s
@@ -142,6 +145,7 @@ class FaultSchedule:
             self.log.record(_never_struck(blank, "the run ended before it was due"))
             return
         try:
+            await self._await_premises(step.before, step, blank)
             if not await self._comes_true(step.when, step):
                 if step.optional:
                     raise NodeError(_describe_miss(step, step.when))
@@ -195,9 +199,18 @@ class FaultSchedule:
             return True
         return False
 
+    async def _await_premises(self, premises: tuple[Premise, ...], step: FaultStep, episode: Episode) -> None:
+        """Wait a bounded time. The step goes ahead in any case, because it may still show a violation."""
+        end_ns = self.clock.now_ns() + step.bound_s(premises) * 1e9
+        while self.meets and self.clock.now_ns() < end_ns:
+            if all(self.meets(each, episode) for each in premises if each.awaited):
+                return
+            await unless(self._ending.wait(), asyncio.sleep(LOOK_EVERY_S))
+
     async def _hold(self, episode: Episode, step: FaultStep) -> Episode:
         """Let a fault last until the step's condition holds."""
         try:
+            await self._await_premises(step.during, step, episode)
             met = await self._comes_true(step.until, step)
             return episode if met else _note_miss(episode, step, step.until)
         except Interrupted:

@@ -44,7 +44,9 @@ DOWN_S = 60.0
 def check_abilities(run: RunContext) -> bool:
     """Return whether the machines and the system support all faults. If not, mark the run as skipped."""
     run.plan = abilities.feasible(run.plan, cluster=run.cluster, system=run.system)
-    run.state.skipped = abilities.lacking(run.plan, cluster=run.cluster, system=run.system)
+    run.state.skipped = run.scenario.does_not_apply or abilities.lacking(
+        run.plan, cluster=run.cluster, system=run.system
+    )
     return run.state.skipped is None
 
 
@@ -169,6 +171,7 @@ def _schedule(run: RunContext) -> FaultSchedule:
         runs=run.world.runs,
         down=run.world.down,
         sampled=run.sampled.items,
+        pins=run.world.pins,
         ruined=lambda: runbook.struck(run.episodes.episodes, runbook.RUINS),
     )
     return FaultSchedule(
@@ -180,6 +183,7 @@ def _schedule(run: RunContext) -> FaultSchedule:
         run.scenario.seed,
         partial(conditions.wait_for, run, targets),
         run.patience_s,
+        meets=partial(conditions.meets, run),
         on_promoted=partial(final_reads.read_promoted, run) if run.observed else None,
     )
 

@@ -126,6 +126,7 @@ async def sample(run: RunContext, file: LineFile) -> None:
             run.sampled |= answers
             samples = tuple(meter.samples(began_ns, answers))
             run.observer.on_status(samples)
+            run.samples += samples if run.has_premises else ()
             with contextlib.suppress(FolderError):  # the history's recorder reports a full disk
                 for each in samples:
                     file.append(msgspec.json.encode(each))

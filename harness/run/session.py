@@ -66,6 +66,10 @@ class Session:
         run, reply, error, absent = self._run, None, None, False
         call_ns = run.clock.now_ns()
         id_ = run.recorder.call(invocation, process=self.process, call_ns=call_ns)
+        if run.has_premises and self.process >= 0 and run.workload.writes(invocation):
+            run.writes[id_] = Operation(
+                id=id_, process=self.process, f=invocation.f, node=invocation.node, call_ns=call_ns
+            )
         self._calling = invocation.f
         try:
             reply = await self.call(invocation)
@@ -114,6 +118,8 @@ class Session:
             error=error,
         )
         run.observer.on_return(operation)
+        if run.writes.pop(id_, None) and run.workload.writes(operation):
+            run.writes[id_] = operation
         if run.observed and outcome is Outcome.OK:
             for key, _ in run.workload.writes(operation):
                 run.written.append(key)

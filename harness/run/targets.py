@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.contract import Failover
+from harness.api.fault import Pin
 from harness.api.replica_group import ReplicaGroup
 from harness.api.system import (
     LEAST_ADVANCED,
@@ -65,7 +66,8 @@ class Targets:
 
     `primary` is the initial primary. `runs` and `down` are the methods of `RunWorld`. `sampled` returns the
     latest sample of each node. It shows a new primary that is too busy to answer within `silent_s`. `ruined`
-    returns the nodes whose disks a fault has struck.
+    returns the nodes whose disks a fault has struck. A node with one of the `pins` is the primary only while no
+    other node claims that role.
     """
 
     def __init__(
@@ -79,6 +81,7 @@ class Targets:
         down: Callable[[], Awaitable[Collection[str]]] = _nobody,
         sampled: Callable[[], Iterable[tuple[str, NodeStatus | None]]] = tuple,
         ruined: Callable[[], Collection[str]] = tuple,
+        pins: Collection[Pin] = (),
     ) -> None:
         self._system = system
         self._nodes = nodes
@@ -91,6 +94,7 @@ class Targets:
         self._down = down
         self._sampled = sampled
         self._ruined = ruined
+        self._pins = pins
         self._bound: dict[str, tuple[str, ...]] = {}
 
     def bind(self, name: str, targets: tuple[str, ...]) -> None:
@@ -101,10 +105,12 @@ class Targets:
         """Return the statuses of the nodes that answer soon, and remember the primary."""
         within_s = STATUS_S if self.primary is None else self._silent_s
         statuses = await ask(self._system, self._nodes, silent_s=self._silent_s, within_s=within_s)
-        if (primary := primary_of(statuses)) is not None:
-            self.primary, self.epoch = primary, statuses[primary].epoch
-            return statuses
         known = {node: status for node, status in self._sampled() if status} | statuses
+        if (primary := primary_of(statuses)) is not None:
+            if any(pin.node == primary for pin in self._pins):
+                primary = primary_of({node: known[node] for node in known if node != primary}) or primary
+            self.primary, self.epoch = primary, known[primary].epoch
+            return statuses
         if (primary := primary_of(known)) is not None and known[primary].epoch >= (self.epoch or 0):
             self.primary, self.epoch = primary, known[primary].epoch
         return statuses
@@ -186,7 +192,7 @@ class Targets:
     async def _candidates(self, role: str, statuses: Mapping[str, NodeStatus], primary: str) -> Sequence[str]:
         """Return the nodes that may have a role. If no node claims to be a replica, any other node may be one.
 
-        `replicas` includes the running nodes that have not answered yet, so that a slow node does not escape.
+        `replicas` includes the running nodes that are silent or have no role yet, so that none escapes.
         """
         if role in _PRIMARY:
             return (primary,)
@@ -199,10 +205,8 @@ class Targets:
         others = [node for node in self._nodes if node != primary and not _is_witness(statuses.get(node))]
         found = [node for node in others if node in statuses and statuses[node].role is Role.REPLICA]
         if role == "replicas" and found:
-            silent = [
-                node for node in self._system.contract().nodes if node in others and node not in statuses
-            ]
-            found += [node for node in silent if await self._runs(node)]
+            rest = [node for node in self._system.contract().nodes if node in others and node not in found]
+            found += [node for node in rest if await self._runs(node)]
         return found or others
 
     async def _election_pending(self, role: str, statuses: Mapping[str, NodeStatus]) -> bool:

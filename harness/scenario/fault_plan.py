@@ -5,7 +5,7 @@
 """
 
 import bisect
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -14,22 +14,32 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api import System
 from harness.scenario import assembly, fields
-from harness.scenario.fields import Reader, Validator
+from harness.scenario.fields import Readers, Validator
 from harness.scenario.problems import hint
-from harness.scenario.scenario import ROLES, Condition, FaultStep, Scenario
+from harness.scenario.scenario import ROLES, Claim, Condition, FaultStep, Premise, Scenario
 from harness.scenario.yaml_document import YamlNode
 
-_FIELDS: Mapping[str, Reader[Any]] = {
+_FIELDS: Readers = {
     "target": fields.text,
     "at_s": fields.number(least=0),
     "for_s": fields.number(above=0),
     "when": fields.choice(*Condition),
     "until": fields.choice(*Condition),
+    "before": None,
+    "during": None,
     "wait_s": fields.number(above=0, most=3600),
     "optional": fields.flag,
     "every_s": fields.number(above=0),
     "as": fields.name,
     "or": fields.text,
+}
+_PREMISE: Readers = {
+    "that": fields.choice(*Claim),
+    "of": fields.text,
+    "since": fields.text,
+    "after": fields.text,
+    "count": fields.integer(0, 10**9),
+    "seconds": fields.number(least=0),
 }
 _ATTRIBUTES = {"as": "bind", "or": "otherwise"}
 """The attributes of FaultStep for keys that are Python keywords."""
@@ -65,6 +75,7 @@ def entry(step: FaultStep) -> dict[str, Any]:
     """Return a step in the form that it has in a file."""
     values = msgspec.to_builtins(step)
     values["optional"] = step.optional or None
+    values |= {key: list(values[key]) or None for key in ("before", "during")}
     written = {key: value for key in _FIELDS if (value := values.get(_ATTRIBUTES.get(key, key))) is not None}
     return {step.fault: values["options"], **written}
 
@@ -75,6 +86,7 @@ def _read_step(node: YamlNode, validator: Validator, system: System | None) -> F
         return None
     before = len(validator.problems)
     values = {_ATTRIBUTES.get(key, key): value for key, value in validator.read_all(node, _FIELDS).items()}
+    values |= {key: tuple(_read_premises(node[key], validator)) for key in ("before", "during")}
     name = _fault_name(node, validator)
     validator.require(node, "at_s", "give the time in seconds after the clients start")
     options = validator.read(node[name], fields.mapping)
@@ -84,6 +96,18 @@ def _read_step(node: YamlNode, validator: Validator, system: System | None) -> F
     step = FaultStep(fault=validator.plugin_name(name, node[name]), options=options, **values)
     validator.plugin(lambda: assembly.fault(step, system), node, node[name])
     return step
+
+
+def _read_premises(premises: YamlNode, validator: Validator) -> Iterator[Premise]:
+    if not isinstance(premises.value, list | None):
+        validator.reject(premises, f"{premises} is not a list of premises")
+    for node in premises.elements:
+        values = validator.table(node, _PREMISE)
+        validator.require(node, "that", f"allowed: {', '.join(Claim)}")
+        if values.get("that") in (Claim.SUCCESSOR, Claim.RETURNED):
+            validator.require(node, "of", "name the step that struck the old primary")
+        if "that" in values:
+            yield Premise(**values)
 
 
 def _fault_name(node: YamlNode, validator: Validator) -> str:
@@ -111,7 +135,7 @@ def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario:
         validator.reject(node["at_s"], message)
     if step.until and step.for_s is None:
         validator.reject(node["until"], "needs for_s, the least time for which the fault lasts")
-    if step.wait_s and not (step.when or step.until):
+    if step.wait_s and not step.longest_wait_s:
         validator.reject(node["wait_s"], "needs a condition to wait for: when or until")
     if step.otherwise and step.otherwise not in (known := plugins.installed("acked.faults")):
         validator.reject(node["or"], f"unknown fault{hint(step.otherwise, known)}")
@@ -128,6 +152,9 @@ def _check_names(steps: Sequence[FaultStep], nodes: Sequence[YamlNode], validato
         if step.bind and bound.setdefault(f"${step.bind}", (step.at_s, index))[1] != index:
             validator.reject(nodes[index]["as"], f"'{step.bind}' is already the name of an earlier step")
     for index, step in enumerate(steps):
+        for name in (name for premise in (*step.before, *step.during) for name in premise.names):
+            if f"${name}" not in bound:
+                validator.reject(nodes[index], f"a premise refers to '{name}', but no step has that name")
         target = nodes[index]["target"]
         for token in _tokens(step.target):
             if token.startswith("$") and token not in bound:

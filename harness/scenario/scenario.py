@@ -46,6 +46,43 @@ class Condition(enum.StrEnum):
     REPLICAS_RECOVERED = "replicas-recovered"
 
 
+class Claim(enum.StrEnum):
+    """What a premise can claim. `docs/reference/scenarios.md` defines each claim."""
+
+    ACKNOWLEDGED = "acknowledged"
+    WRITING = "writing"
+    TRIED = "tried"
+    SUCCESSOR = "successor"
+    RETURNED = "returned"
+    STRUCK = "struck"
+    NEEDED_ROOM = "needed-room"
+
+
+class Premise(Struct, frozen=True, omit_defaults=True):
+    """What must have happened for a run to have asked its question.
+
+    `of`, `since` and `after` name steps. The claim is about the targets `of` one, and about the time `since` one
+    struck, or `after` one was healed. `count` and `seconds` say how much is enough.
+    """
+
+    that: Claim
+    of: str | None = None
+    since: str | None = None
+    after: str | None = None
+    count: int = 1
+    seconds: float = 0.0
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The steps to which it refers."""
+        return tuple(filter(None, (self.of, self.since, self.after)))
+
+    @property
+    def awaited(self) -> bool:
+        """Whether a step can wait for it. The evidence of a fault is complete only at its heal."""
+        return self.that not in (Claim.STRUCK, Claim.NEEDED_ROOM)
+
+
 WAIT_S = 5.0
 """How long a step waits for a condition, unless it has a `wait_s`."""
 
@@ -70,6 +107,10 @@ class FaultStep(Struct, frozen=True, kw_only=True):
     for_s: float | None = None
     when: Condition | None = None
     until: Condition | None = None
+    before: tuple[Premise, ...] = ()
+    """The premises of the injection. The step waits for them first, and a run that misses one is inconclusive."""
+    during: tuple[Premise, ...] = ()
+    """The same for the heal. Their time begins with the injection, unless they name another."""
     wait_s: float | None = None
     optional: bool = False
     bind: str | None = None
@@ -77,8 +118,13 @@ class FaultStep(Struct, frozen=True, kw_only=True):
 
     @property
     def longest_wait_s(self) -> float:
-        """The longest time for which the step's conditions can hold up the plan."""
-        return (bool(self.when) + bool(self.until)) * (self.wait_s or WAIT_S)
+        """The longest time for which the step's conditions and premises can hold up the plan."""
+        conditions_s = (bool(self.when) + bool(self.until)) * (self.wait_s or WAIT_S)
+        return conditions_s + self.bound_s(self.before) + self.bound_s(self.during)
+
+    def bound_s(self, premises: tuple[Premise, ...]) -> float:
+        """Return how long the step waits for these premises."""
+        return max((each.seconds + (self.wait_s or WAIT_S) for each in premises), default=0.0)
 
 
 class Asked(Struct, frozen=True, kw_only=True):
@@ -151,6 +197,8 @@ class Scenario(Struct, frozen=True, kw_only=True):
     """the seed of all random choices"""
     faults: tuple[FaultStep, ...] = ()
     """the fault plan: a list of steps"""
+    does_not_apply: str = ""
+    """why the contract rules out the premises of the faults; such a scenario does not run, and does not count"""
     drawn: bool = False
     """a search chose the faults, so an idle fault does not make the run inconclusive"""
     checkers: tuple[Asked, ...] = ()

@@ -16,7 +16,7 @@ FLAKY_NIGHTS = 10
 """A cell stays flaky until it has been steady in this many of its nights."""
 
 _GOOD = {CellState.PASSING, CellState.FLAKY}
-_UNTESTED = {CellState.NOT_REACHED, CellState.SKIPPED, CellState.WAITING}
+_UNTESTED = {CellState.NOT_REACHED, CellState.SKIPPED, CellState.WAITING, CellState.INAPPLICABLE}
 _UNJUDGED = {CellState.ERROR, CellState.INCONCLUSIVE}
 
 

@@ -29,15 +29,16 @@ def of(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> LossesByMo
 
 
 def counts(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterator[str]:
-    """Yield the parts of the headline. A failure counts once, and as passed only if it held in every mode.
+    """Yield the parts of the headline. A failure counts once, and as passed only if it held wherever it applies.
 
     The control and the cells that are not `planned` never count as passes, but their troubles are named.
     """
     by_name, tests = {cell.name: cell for cell in cells}, [run for run in planned if run.fault != NONE]
     runs = [run for run in tests if run.fault in of_system(run.scenario.system)]
-    if names := {run.fault for run in runs}:
-        passed = names - {run.fault for run in runs if by_name[run.cell].state.verdict is not Verdict.HOLDS}
-        mode, *more = {run.scenario.mode for run in runs}
+    asked = [run for run in runs if by_name[run.cell].state.counts]
+    if names := {run.fault for run in asked}:
+        passed = names - {run.fault for run in asked if by_name[run.cell].state.verdict is not Verdict.HOLDS}
+        mode, *more = {run.scenario.mode for run in asked}
         who = f"each of {len(more) + 1} modes" if more else mode
         share = f"{len(passed)} of {plural(len(names), 'failure')}"
         yield (
@@ -57,6 +58,13 @@ def counts(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterat
         yield f"{' and '.join(sorted(losing))} had permitted losses"
 
 
+def nothing_asked(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> list[str]:
+    """Return a gap if failures were planned, and none of them applies."""
+    names = {run.cell for run in planned if run.fault != NONE and run.fault in of_system(run.scenario.system)}
+    applies = any(cell.state.counts for cell in cells if cell.name in names)
+    return ["no failure applies"] if names and not applies else []
+
+
 def headline(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> str:
     """Return the answer for a configuration in one line. `planned` has its runs of failures."""
     files = next((each.scenario.config.files for each in planned if each.scenario.config), ())
@@ -73,6 +81,10 @@ def _describe(planned: Sequence[PlannedRun], cells: Sequence[CellResult], *, cou
     A failure is harmless only if all its cells held, and lost writes were looked for.
     """
     by_name = {cell.name: cell for cell in cells}
+    void = [
+        each for each in planned if (run := by_name[each.cell].example) and not run.applies and not run.lost
+    ]
+    planned = [each for each in planned if each not in void]
     losing, broken, unjudged = {}, [], []
     for name, cell in ((str(each.fault), by_name[each.cell]) for each in planned):
         run = cell.example
@@ -96,7 +108,7 @@ def _describe(planned: Sequence[PlannedRun], cells: Sequence[CellResult], *, cou
         if which := len(set(found) - told) if counted else ", ".join(found):
             text += f"; {words} {which}"
         told.update(found)
-    return text
+    return text + f"; {len(void)} did not apply" * bool(void)
 
 
 def _breaks_more(run: RunSummary) -> bool:

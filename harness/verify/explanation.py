@@ -213,6 +213,8 @@ def _caveat(before: RunSummary, after: RunSummary | None) -> str:
 
 def _trial(before: RunSummary, after: RunSummary) -> str:
     """Say what a remedy achieved, and what it cost. Only a run that held shows that it helps."""
+    if not after.applies and not after.lost:
+        return f"with the remedy, this failure does not apply: {after.skipped}"
     if after.lost is None or (not after.lost and after.verdict is not Verdict.HOLDS):
         return (
             f"no proof that it helps, because that run ended as {after.outcome}: {overview.headline(after)}"

@@ -49,6 +49,8 @@ class Pace(Struct, frozen=True, kw_only=True):
     calm_s: float
     timer_s: float
     start_s: float
+    real: bool
+    """The system is a real database, which may have timers that nobody has declared."""
     processes: tuple[str, ...] = ()
 
     @property
@@ -82,6 +84,8 @@ class Failure(Struct, frozen=True, kw_only=True):
     """Clients wait at least this long for an answer."""
     small_files: bool = False
     """The system runs with its `crash_settings`, if it has any, so that it soon needs more room."""
+    ruled_out: Callable[[Contract], str] = lambda contract: ""
+    """Returns why a contract rules out the premises of the steps, if it does. The failure then does not apply."""
 
 
 def of_system(system: str) -> Mapping[str, Failure]:
@@ -92,6 +96,16 @@ def of_system(system: str) -> Mapping[str, Failure]:
         if name not in FAILURES
     }
     return {**FAILURES, **own}
+
+
+def without_successor(contract: Contract) -> str:
+    """Return why no other node can acknowledge writes while the primary is away, or "" if one can."""
+    others = contract.nodes[1:]
+    if (contract.members or contract.copies > len(others)) and not contract.degrades:
+        return "a successor can't acknowledge without the old primary"
+    if contract.failover is Failover.AUTOMATIC and not contract.elects(others):
+        return "too few nodes remain to elect a successor"
+    return ""
 
 
 def _own(failure: OwnFailure, pace: Pace) -> Iterator[FaultStep]:

@@ -4,6 +4,7 @@ The same column always gives the same steps. Its seed is the same in every mode,
 """
 
 import hashlib
+import math
 import random
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -22,9 +23,12 @@ from harness.scenario import assembly, defaults
 from harness.scenario.overrides import Override
 from harness.scenario.planned_faults import in_matrix, ours
 from harness.scenario.problems import InvalidValue, hint
-from harness.scenario.scenario import Condition, FaultStep, Scenario
+from harness.scenario.scenario import Claim, Condition, FaultStep, Premise, Scenario
 from harness.verify import failures, timers
 from harness.verify.failures import FAILURES, Failure, Pace
+
+ENOUGH_WRITES = 50
+"""So many writes precede a failure, unless the user has asked for a low rate."""
 
 NO_FAILOVER = "the system needs an operator to fail over, but has no `promote` method"
 
@@ -211,15 +215,17 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         calm_s=cluster.time_limit_s / 4,
         timer_s=max(timers.longest_s(cluster), outlast_s),
         start_s=cluster.ready_s + assembly.patience_s(cluster),
+        real=not assembly.can_simulate(cluster.system),
         processes=system.database_processes,
     )
-    placed = tuple(_place(step, pace) for step in sorted(failure.steps(pace), key=lambda step: step.at_s))
+    placed = tuple(_place(sorted(failure.steps(pace), key=lambda step: step.at_s), pace, cluster))
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=pace.calm_s)
     return replace(
         cluster,
         description=f"Mode {cluster.mode}: {failure.what} ({failure.asks})",
         seed=seed,
         faults=placed,
+        does_not_apply=failure.ruled_out(pace.contract),
         time_limit_s=round(end_s + 1.5 * pace.calm_s, 3),
         settings={**cluster.settings, **_small_files(cluster, failure)},
         recovery_s=max(cluster.recovery_s, 1.5 * (pace.contract.reconnect_s or 0)),
@@ -233,16 +239,25 @@ def _small_files(cluster: Scenario, failure: Failure) -> Mapping[str, Any]:
     return {name: value for name, value in small.items() if name not in cluster.settings}
 
 
-def _place(step: FaultStep, pace: Pace) -> FaultStep:
-    """Move a step behind the calm start, and bound its waits. The first step waits for a client's write."""
-    when = step.when or (Condition.ACKNOWLEDGED if step.at_s == 0 else None)
-    return replace(
-        step,
-        at_s=round(pace.calm_s + step.at_s, 3),
-        for_s=step.for_s and round(step.for_s, 3),
-        when=when,
-        wait_s=step.wait_s or (round(pace.bound_s, 3) if when or step.until else None),
-    )
+def _place(steps: Sequence[FaultStep], pace: Pace, cluster: Scenario) -> Iterator[FaultStep]:
+    """Move the steps behind the calm start, bound their waits, and add the premises that all failures share."""
+    enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * pace.calm_s / 4) or ENOUGH_WRITES)
+    for step in steps:
+        before, when = step.before, step.when
+        if step.at_s == 0:
+            writing = Premise(Claim.WRITING, seconds=max(pace.calm_s, cluster.operation_timeout_s))
+            before, when = (writing, *before), when or Condition.ACKNOWLEDGED
+        if step.at_s == steps[0].at_s:
+            before = (Premise(Claim.ACKNOWLEDGED, count=enough), *before)
+        # A condition may never come true. A premise should, so it gets the time that a busy host needs.
+        wait_s = pace.bound_s + (pace.start_s / 4 if before or step.during else 0)
+        waiting = replace(step, before=before, when=when)
+        yield replace(
+            waiting,
+            at_s=round(max(0, pace.calm_s + step.at_s), 3),
+            for_s=step.for_s and round(step.for_s, 3),
+            wait_s=step.wait_s or (round(wait_s, 3) if waiting.longest_wait_s else None),
+        )
 
 
 def _single(fault: str, variant: Variant, time_limit_s: float, seed: int) -> FaultStep:

@@ -89,8 +89,8 @@ class Verification(ListedRuns):
         lines = tuple(f"{mode}: no failover counted; {why}" for mode, why in without.items())
         result = super().conclude(batch)
         is_gap = plan.expect_no_loss and plan.nodes > 1
-        if is_gap:
-            result = conclusion.conclude_batch(batch, result.cells, gaps=lines)
+        if gaps := (*answer.nothing_asked(self._tests, result.cells), *(lines if is_gap else ())):
+            result = conclusion.conclude_batch(batch, result.cells, gaps=gaps)
         result = replace(
             result,
             headline="; ".join((*answer.counts(self._tests, result.cells), *result.gaps[:1])),

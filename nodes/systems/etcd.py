@@ -108,6 +108,7 @@ class EtcdSystem(SystemWithBuild):
     name = "etcd"
     client_class = EtcdClient
     disk_mb = 512  # it keeps five log files of 64 MB, and allocates a sixth in advance
+    switchover_by = "etcd's move-leader"
     modes = (Mode.QUORUM,)
 
     def __init__(self, config: SystemConfig) -> None:
@@ -179,6 +180,8 @@ class EtcdSystem(SystemWithBuild):
         """Ask the leader to hand over to `node`. etcd can't be forced."""
         member = (await self._ask(node, "maintenance/status"))["header"]["member_id"]
         await self._ask(await self._leader(), "maintenance/transfer-leadership", targetID=member)
+
+    switch_over = promote
 
     @override
     def client(self, node: str) -> EtcdClient:

@@ -3,6 +3,7 @@
 import json
 import re
 import secrets
+import signal
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import Annotated, Any
@@ -72,6 +73,7 @@ class NatsSystem(SystemWithBuild):
         "lead_metadata": (),
         "restart": (),
     }
+    switchover_by = "the stream's leader step-down"
     modes = (Mode.ASYNC, Mode.QUORUM)
 
     def __init__(self, config: SystemConfig) -> None:
@@ -177,6 +179,12 @@ class NatsSystem(SystemWithBuild):
             return False
 
         await until(f"{node} to lead the stream", step_down)
+
+    switch_over = promote
+
+    async def stop(self, node: str) -> None:
+        """Send SIGINT, as Debian's service unit does."""
+        await self.machines[node].terminate(by=signal.SIGINT)
 
     async def restart(self, node: str) -> str:
         """Restart a server in good order, which makes it write snapshots and compact its Raft logs."""

@@ -24,9 +24,9 @@ from harness.api import (
     Failover,
     Machine,
     Mode,
-    NamedProcesses,
     NodeError,
     NodeStatus,
+    OperationFailed,
     Procedure,
     Remedy,
     Risk,
@@ -54,6 +54,8 @@ _GET_PATRONI_4 = (
     "and put /opt/patroni/bin first on the PATH"
 )
 _POLL_S = 0.25
+_ORDERS, _RECORD_S = 4, 3.0
+"""Patroni refuses a switchover until its next loop has recorded the standby in etcd, so Acked asks again."""
 _REPLAYED_TIMELINE = """
 SELECT greatest(timeline_id, min_recovery_end_timeline) FROM pg_control_checkpoint(), pg_control_recovery()
 """
@@ -86,7 +88,8 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
     read_config = staticmethod(patroni_configuration.read)
     refusal = REFUSAL
     failover_by = "Patroni"
-    database_processes = ("patroni", "bin/postgres")
+    switchover_by = "patronictl switchover"
+    database_processes = ("patroni", "bin/postgres", "postgres: ", "bin/pg_basebackup", "bin/pg_rewind")
     modes = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)
 
     def __init__(self, config: SystemConfig) -> None:
@@ -130,6 +133,7 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
 
         Patroni waits for fewer standbys once it has recorded that in etcd. Its strict mode insists only on one.
         Without a watchdog, only a working Patroni stops a former primary (its manual, "Watchdog support").
+        A switchover shuts the primary down, which first sends all its WAL to the connected standbys.
         """
         contract, least = self._settings.contract, 2 if self._dynamic["synchronous_mode_strict"] else 1
         witnessed = self._chooses and contract.copies > least
@@ -175,11 +179,12 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
     async def start(self, machine: Machine) -> None:
         """Start etcd and Patroni, which starts PostgreSQL."""
         node = self._nodes[machine.name]
+        etcd_runs = await machine.alive()
         await node.admin.close()
         await node.account.make_home()
         await node.account.write("patroni.yml", json.dumps(self._configuration(node)))
         # A member of etcd that has lost its votes must stay away. Patroni uses the other members.
-        if not self._watchers or (await node.account.has("etcd") and not await _runs_etcd(machine)):
+        if not self._watchers or (not etcd_runs and await node.account.has("etcd")):
             machines = (each.machine for each in self._nodes.values())
             await node.account.start("etcd", *_etcd_command(machine, machines, self.ports, v2=self._etcd_v2))
         await node.account.start("patroni", "patroni", "patroni.yml")
@@ -233,8 +238,17 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
 
     async def promote(self, node: str, *, force: bool = False) -> None:
         """Run `patronictl failover`, which also accepts a standby that is not synchronous."""
-        failover = ("failover", "--force", f"--candidate={node}")
-        await self._nodes[node].account.run("patronictl", "--config-file=patroni.yml", *failover)
+        await self._order("failover", node)
+
+    async def switch_over(self, node: str) -> None:
+        """Run `patronictl switchover`. In synchronous mode it accepts only a synchronous standby."""
+        for _ in range(_ORDERS):
+            awaited = (await self.status(self._primary)).awaited if self._chooses else ()
+            answer = await self._order("switchover", awaited[0] if awaited and node not in awaited else node)
+            if not (refusal := answer.partition("failed, details: 412, ")[2]):
+                return
+            await asyncio.sleep(_RECORD_S)
+        raise OperationFailed(refusal)
 
     async def compare(self, one: str, other: str) -> int | None:
         """Compare the WAL of two nodes; None if they are on different timelines."""
@@ -254,6 +268,11 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
         """Stop watching, and drop the operator's connections."""
         await together(cancel_and_wait(watcher) for watcher in self._watchers)
         await together(node.admin.close() for node in self._nodes.values())
+
+    async def _order(self, command: str, candidate: str) -> str:
+        """Return the output of `patronictl`, which also exits with 0 if Patroni refuses."""
+        arguments = ("--config-file=patroni.yml", command, "--force", f"--candidate={candidate}")
+        return await self._nodes[candidate].account.run("patronictl", *arguments)
 
     def _describe_cluster(self) -> Iterator[str]:
         """Yield the sentences on roles and names. Raises SettingError if only certain members may confirm."""
@@ -319,10 +338,6 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
                 "basebackup": [{"checkpoint": "fast"}],
             },
         }
-
-
-async def _runs_etcd(machine: Machine) -> bool:
-    return isinstance(machine, NamedProcesses) and bool(await machine.find_processes("etcd"))
 
 
 def _etcd_command(

@@ -215,6 +215,16 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
     """
     yield from configuration.commit_risks(values, _FAILOVERS)
     strict = {f"{_OWN}synchronous_mode_strict": True}
+    if not alone and not own["synchronous_mode"] and not own["check_timeline"]:
+        yield Risk(
+            setting=f"{_OWN}check_timeline",
+            effect="A former primary that returns first leads again, and erases what its successor has committed.",
+            failures=("stale-node-returns",),
+            log="running pg_rewind from",
+            routine=True,
+            remedy={f"{_OWN}check_timeline": True},
+            source=f"{_MANUAL}#asynchronous-mode-durability",
+        )
     if not alone and not own["synchronous_mode"]:
         yield Risk(
             setting=f"{_OWN}synchronous_mode",

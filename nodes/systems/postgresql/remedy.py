@@ -22,6 +22,7 @@ _AFTERWARDS = {
         ("zero_damaged_pages", "ignore_checksum_failure", "ignore_invalid_pages"),
         "A damaged page stops the query or the recovery that reads it.",
     ),
+    "check_timeline": "The cluster has no primary while only nodes of an older timeline are up.",
     "data_sync_retry": "A server stops when a flush fails.",
     "full_page_writes": "The primary writes more WAL.",
 }
@@ -52,7 +53,8 @@ def patroni_procedure(settings: PostgresSettings, remedy: Remedy, *, chooses: bo
     """Implement `procedure` with a change of the DCS. Patroni `chooses` standbys already, or not."""
     values = parameters_of(remedy)
     own = {path.partition(".")[2]: value for path, value in remedy.items() if path.startswith("patroni.")}
-    checks = list(_check_standbys(settings, values, any_standby=bool(own) or (chooses and LEVEL in values)))
+    strict = "synchronous_mode_strict" in own
+    checks = list(_check_standbys(settings, values, any_standby=strict or (chooses and LEVEL in values)))
     steps = [
         *checks,
         (
@@ -80,7 +82,7 @@ def patroni_procedure(settings: PostgresSettings, remedy: Remedy, *, chooses: bo
         )
     if values.keys() & _NEED_RESTART:
         steps.append(("On one node, run in a shell:", "patronictl -c patroni.yml restart --force CLUSTER"))
-    if own:
+    if strict:
         steps.append(
             (
                 "On the primary only, repeat this until it shows at least 1."
@@ -92,7 +94,7 @@ def patroni_procedure(settings: PostgresSettings, remedy: Remedy, *, chooses: bo
         suffix=".yml",
         text=yaml.safe_dump({**own, "postgresql": {"parameters": values}} if values else own),
         steps=steps + [FLUSH_STEP] * ("fsync" in values),
-        afterwards=_afterwards(values, blocks=bool(checks)),
+        afterwards=_afterwards({**own, **values}, blocks=bool(checks)),
     )
 
 

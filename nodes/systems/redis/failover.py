@@ -3,6 +3,7 @@
 import contextlib
 import ipaddress
 from collections.abc import Mapping
+from typing import Any
 
 from harness.api import NodeError, ReplicaGroup
 from harness.api.servers import until, write_file
@@ -33,6 +34,7 @@ class SentinelGroup:
         """Start both processes. A node with a blank disk is configured for the newest known primary."""
         server = self._servers[node]
         machine, file = server.machine, f"{server.folder}/sentinel.conf"
+        sentinel_runs = await machine.alive()
         if await machine.exists(file):
             await server.restart()
         else:
@@ -49,7 +51,8 @@ class SentinelGroup:
                 *([f"sentinel auth-pass {_SERVICE} {quoted(server.password)}"] if server.password else []),
             )
             await write_file(machine, file, "\n".join(lines) + "\n")
-        await machine.start("sentinel", [server.program, file, "--sentinel"])
+        if not sentinel_runs:
+            await machine.start("sentinel", [server.program, file, "--sentinel"])
 
     async def form(self) -> None:
         """Wait until each Sentinel knows all replicas and all other Sentinels."""
@@ -73,12 +76,15 @@ class SentinelGroup:
         return view
 
     async def promote(self, node: str) -> None:
-        """Give `node` the best priority, and order failovers until Sentinel has chosen it."""
+        """Give `node` the best priority, and order a failover. The old primary takes writes for some more seconds."""
 
         async def chosen() -> bool:
             if (await self.view(node))[0] == node:
                 return True
-            await self._ask(node, "FAILOVER")
+            # Sentinel reads the priorities only every ten seconds.
+            for replica in map(_fields, await self._ask(node, "REPLICAS")):
+                if node_at(self._servers, replica["ip"]) == node and replica["slave-priority"] == "1":
+                    await self._ask(node, "FAILOVER")
             return False
 
         server = self._servers[node]
@@ -91,6 +97,8 @@ class SentinelGroup:
                 await server.ask("CONFIG", "SET", "replica-priority", priority)
                 await server.ask("CONFIG", "REWRITE")
 
+    switch_over = promote
+
     async def compare(self, one: str, other: str) -> int | None:
         """Compare the offsets of two servers; None unless they belong to the same replication stream."""
         first, second = [await self._servers[node].info("replication") for node in (one, other)]
@@ -99,10 +107,9 @@ class SentinelGroup:
         return int(first["master_repl_offset"]) - int(second["master_repl_offset"])
 
     async def _state(self, node: str) -> dict[str, str]:
-        fields = await self._ask(node, "MASTER")
-        return dict(zip(fields[::2], fields[1::2], strict=True))
+        return _fields(await self._ask(node, "MASTER"))
 
-    async def _ask(self, node: str, command: str) -> list[str]:
+    async def _ask(self, node: str, command: str) -> list[Any]:
         return list(await ask(self._servers[node].machine, self._port, "SENTINEL", command, _SERVICE))
 
 
@@ -112,3 +119,7 @@ def node_at(servers: Mapping[str, RedisServer], address: str) -> str:
         if ipaddress.ip_address(server.machine.address) == ipaddress.ip_address(address):
             return node
     raise NodeError(f"no node has the address {address}")
+
+
+def _fields(answer: list[str]) -> dict[str, str]:
+    return dict(zip(answer[::2], answer[1::2], strict=True))

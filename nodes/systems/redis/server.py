@@ -1,16 +1,18 @@
 """The Redis server of one node, as a `ReplicatedServer`."""
 
+import contextlib
 import json
 from itertools import starmap
 from typing import Any
 
-from harness.api import Machine, MissingError, NamedProcesses, Process
-from harness.api.servers import output_of, write_file
+from harness.api import Machine, MissingError, NamedProcesses, NodeError, Process
+from harness.api.servers import output_of, until, write_file
 from nodes.systems.configuration import Parameters
 from nodes.systems.redis.client import ask
 from nodes.systems.redis.configuration import line
 
-_PROCESS = "server"
+PROCESS = "server"
+_HAND_OVER_MS = 5000
 _PASSWORDS = ("requirepass", "masterauth")
 """Every node can become a replica, so both are the password that the clients use."""
 _COUNT_ELEMENTS = """
@@ -43,13 +45,13 @@ class RedisServer:
 
     async def restart(self) -> Process:
         """Start the server in the role that its configuration file names."""
-        return await self.machine.start(_PROCESS, [self.program, self._file])
+        return await self.machine.start(PROCESS, [self.program, self._file])
 
     async def kill(self) -> None:
         """Send SIGKILL to the server."""
         if not isinstance(self.machine, NamedProcesses):
             raise MissingError(f"{self.machine.name} can't kill single processes")
-        await self.machine.find_processes(_PROCESS, kill=True)
+        await self.machine.find_processes(PROCESS, kill=True)
 
     async def clone(self, primary: Machine) -> None:
         """Delete the data. The server fetches a full copy when it starts."""
@@ -65,6 +67,22 @@ class RedisServer:
         await self.ask("REPLICAOF", "NO", "ONE")
 
     detach = promote
+
+    async def demote(self, successor: Machine) -> int:
+        """Run FAILOVER, which pauses writes until the successor has them all, and then swaps the roles."""
+
+        async def ended() -> bool:
+            return (await self.info("replication"))["master_failover_state"] == "no-failover"
+
+        await self.ask("FAILOVER", "TO", successor.address, self.port, "TIMEOUT", _HAND_OVER_MS)
+        try:
+            await until("the end of FAILOVER", ended, timeout_s=2 * _HAND_OVER_MS / 1000)
+        finally:  # the time-out of FAILOVER covers only its first step
+            with contextlib.suppress(NodeError):
+                await self.ask("FAILOVER", "ABORT")
+        if (await self.info("replication"))["role"] == "master":
+            raise NodeError(f"{self.machine.name}: FAILOVER gave up on {successor.name}")
+        return await self.position()
 
     async def follow(self, primary: Machine) -> None:
         """Replicate from `primary`."""

@@ -40,7 +40,7 @@ from nodes.systems.redis import configuration
 from nodes.systems.redis.client import RedisClient, ReplicaWait
 from nodes.systems.redis.failover import OperatedGroup, SentinelGroup, node_at
 from nodes.systems.redis.remedy import procedure
-from nodes.systems.redis.server import RedisServer
+from nodes.systems.redis.server import PROCESS, RedisServer
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
 _PRESETS = {"save": "", "appendonly": "yes", "appendfsync": "always"}
@@ -65,6 +65,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
     client_class = RedisClient
     read_config = configuration.DIALECT.read
     refusal = configuration.REFUSAL
+    switchover_by = "the server's FAILOVER"
     modes = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY)
 
     def __init__(self, config: SystemConfig) -> None:
@@ -74,7 +75,9 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         self._parameters = Parameters(configuration.DIALECT, config, options, _PRESETS)
         values = self._parameters.values
         self._failover = options.failover
-        self.failover_by = "Sentinel" if self._failover == "sentinel" else ""
+        if self._failover == "sentinel":
+            self.failover_by, self.switchover_by = "Sentinel", "SENTINEL FAILOVER"
+            self.database_processes = (PROCESS,)
         self.ports = options.chosen_ports(
             server=6379, **({"sentinel": 26379} if self._failover == "sentinel" else {})
         )
@@ -100,11 +103,16 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         self._servers: dict[str, RedisServer] = {}
 
     def contract(self) -> Contract:
-        """Return the contract of the mode. Sentinel does not fence a primary, which may then serve stale reads."""
+        """Return the contract of the mode.
+
+        Sentinel does not fence a primary, which may then serve stale reads. By its manual, SENTINEL FAILOVER acts
+        as if the primary were unreachable. The server's own FAILOVER pauses writes until the replica has them all.
+        """
         contract = contract_for(
             self._mode,
             self.config.nodes,
             k=self._wait.replicas,
+            lossy_switchover=self._failover == "sentinel",
             visibility=Visibility.ON_APPLY,
             failover=Failover.MANUAL if self._failover == "manual" else Failover.AUTOMATIC,
         )
@@ -199,6 +207,10 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
     async def promote(self, node: str, *, force: bool = False) -> None:
         """Make `node` the primary. The servers never object, so `force` changes nothing."""
         await self._group.promote(node)
+
+    async def switch_over(self, node: str) -> None:
+        """Hand over with SENTINEL FAILOVER, or without Sentinel with the server's FAILOVER."""
+        await self._group.switch_over(node)
 
     async def compare(self, one: str, other: str) -> int | None:
         """Compare how many writes two nodes have."""

@@ -199,6 +199,22 @@
   tries: 10
   checker: linearizable
 
+08i-postgresql-patroni-stale-primary:
+  setting: Patroni, asynchronous
+  fault: the primary stops; its successor and the standby die; the old primary returns first
+  documented: By default an election ignores timelines, so a node of an older timeline can become the leader.
+  source: https://patroni.readthedocs.io/en/latest/replication_modes.html#asynchronous-mode-durability
+  verdict: violated
+  loses: true
+
+08j-postgresql-patroni-check-timeline:
+  setting: Patroni, asynchronous, check_timeline
+  fault: the primary stops; its successor and the standby die; the old primary returns first
+  documented: With check_timeline, only a node with the timeline of the last primary can become the leader.
+  source: https://patroni.readthedocs.io/en/latest/replication_modes.html#asynchronous-mode-durability
+  verdict: holds
+  loses: false
+
 09-postgresql-hidden-commit:
   setting: synchronous_commit=remote_apply, both standbys
   fault: a standby is cloned while a commit waits

@@ -31,6 +31,22 @@
   verdict: holds
   soak: true
 
+14g-redis-sentinel-switchover:
+  setting: Sentinel, appendfsync always
+  fault: nothing fails; an operator orders SENTINEL FAILOVER
+  documented: Sentinel acts as if the primary were unreachable, so that primary goes on taking writes.
+  source: https://github.com/redis/redis/issues/13118
+  verdict: violated
+  loses: true
+
+14h-redis-switchover:
+  setting: appendfsync always
+  fault: nothing fails; an operator orders FAILOVER
+  documented: The primary pauses writes, and steps down once the replica has them all.
+  source: https://redis.io/docs/latest/commands/failover/
+  verdict: holds
+  loses: false
+
 15a-redis-wait-ignored:
   setting: WAIT 1; the client ignores the count
   fault: the primary is cut off and dies; an operator promotes the most advanced replica

@@ -76,7 +76,7 @@ class SentinelGroup:
         return view
 
     async def promote(self, node: str) -> None:
-        """Give `node` the best priority, and order a failover. The old primary takes writes for some more seconds."""
+        """Give `node` the best priority, and order a failover. The old primary takes writes for a while."""
 
         async def chosen() -> bool:
             if (await self.view(node))[0] == node:

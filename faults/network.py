@@ -29,6 +29,7 @@ from harness.api.planning import Column, Drawn, Strike, Variant
 from harness.text import plural
 
 _OPEN_S = 2.0
+_BRIEF_S = 0.1
 
 
 def _strike(draws: Draws, nodes: int) -> Strike:
@@ -62,6 +63,9 @@ class _Options(Options, frozen=True):
         Direction,
         Meta(description="with the shape one-way: nobody hears a mute target, and a deaf one hears nobody"),
     ] = Direction.MUTE
+    brief: Annotated[
+        bool, Meta(description="prove the cut while it lasts, so that it can end after 0.1 s")
+    ] = False
 
 
 class Partition(Fault):
@@ -93,6 +97,8 @@ class Partition(Fault):
         self._shape, self._direction, self._seed = read.shape, read.direction, read.seed
         if "direction" in options and self._shape is not Shape.ONE_WAY:
             raise SettingError("direction", f"direction is for the shape one-way, not for {self._shape}")
+        self._brief = read.brief
+        self._proving: asyncio.Task[tuple[Proof, ...]] | None = None
         self._links: frozenset[Link] = frozenset()
         self._before: Mapping[Link, int] = {}
 
@@ -108,6 +114,9 @@ class Partition(Fault):
             return (idle(f"{self._shape} of {', '.join(nodes)} cuts no link"),)
         switch = able(world.cluster, Switch)
         await switch.cut(self.key, self._links)
+        if self._brief:
+            self._proving = asyncio.create_task(self._prove_briefly(world))
+            return ()
         # Where another fault cuts the same link, its counter has been running.
         self._before = await switch.dropped()
         closed = probes.pairs(self._links)
@@ -124,6 +133,15 @@ class Partition(Fault):
         )
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        return (*(await self._proving if self._proving else ()), *await self._count_dropped(world))
+
+    async def _prove_briefly(self, world: World) -> tuple[Proof, ...]:
+        self._before = await able(world.cluster, Switch).dropped()
+        closed = probes.sample(probes.pairs(self._links), seed=self._seed)
+        answers = await probes.probe(world, closed, timeout_s=_BRIEF_S)
+        return (probes.proof("cut", {pair: not heard for pair, heard in answers.items()}, self._links),)
+
+    async def _count_dropped(self, world: World) -> tuple[Proof, ...]:
         now = await able(world.cluster, Switch).dropped()
         counts = {link: now.get(link, 0) - self._before.get(link, 0) for link in sorted(self._links)}
         if not counts:
@@ -136,5 +154,7 @@ class Partition(Fault):
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         if not self._links:
             return (Proof(what="no link had been cut", shown=True),)
+        if self._proving:
+            self._proving.cancel()
         await able(world.cluster, Switch).mend(self.key)
         return (await probes.reopened(world, self._links, seed=self._seed),)

@@ -5,10 +5,13 @@ The runner keeps no operations in memory. Each call and each return goes straigh
 
 import asyncio
 import itertools
+from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from harness.api.episode import Effect
 from harness.api.generator import Blocked, Context, Generator, Source, lift
+from harness.api.system import primary_of
 from harness.history.operation import Invocation, Outcome
 from harness.run.context import RunContext
 from harness.run.session import CallResult, Session
@@ -23,7 +26,7 @@ ASK_AGAIN_S = 0.001
 """Blocked workers wake this long after a change, so that many changes cause only one wake-up."""
 
 PINNED_EVERY = 4
-"""Of this many workers, one obeys the pins of faults."""
+"""Of this many workers, one obeys the pins of faults, and one turns to a successor at once."""
 
 GRACE_S = 1.0
 """The runner abandons a call that has not returned this long after its time-out, and records no result."""
@@ -123,11 +126,28 @@ class ClientRunner:
         """Send a write to a pinned node. Reads keep their route, because a named node may serve stale ones."""
         pins = self._run.world.pins
         turn = worker if self._workers > 1 else self.calls  # somebody must write to the successor
-        if not pins or turn % PINNED_EVERY or invocation.node or not self._run.workload.writes(invocation):
+        if (
+            not pins
+            or turn % PINNED_EVERY > 1
+            or invocation.node
+            or not self._run.workload.writes(invocation)
+        ):
             return invocation
+        if turn % PINNED_EVERY:  # all clients might stay with an old primary that still answers them
+            return replace(invocation, node=self._successor({pin.node for pin in pins}))
         pin = min(pins, key=lambda each: each.writes)
         pin.writes += 1
         return replace(invocation, node=pin.node)
+
+    def _successor(self, pinned: Collection[str]) -> str | None:
+        """Return the primary beside the pinned nodes, if one is known. A simulation has no samples."""
+        run = self._run
+        if run.observed:
+            return primary_of(
+                {node: said for node, said in run.sampled.items() if said and node not in pinned}
+            )
+        promotions = [each for each in run.episodes.episodes if each.has_effect(Effect.PROMOTED)]
+        return promotions[-1].targets[0] if promotions and promotions[-1].injection_proven else None
 
     async def _next(self, worker: int, process: int) -> Invocation | None:
         now_ns = self._run.clock.now_ns

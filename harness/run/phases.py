@@ -171,7 +171,6 @@ def _schedule(run: RunContext) -> FaultSchedule:
         runs=run.world.runs,
         down=run.world.down,
         sampled=run.sampled.items,
-        pins=run.world.pins,
         ruined=lambda: runbook.struck(run.episodes.episodes, runbook.RUINS),
     )
     return FaultSchedule(

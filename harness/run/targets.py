@@ -12,7 +12,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.contract import Failover
-from harness.api.fault import Pin
 from harness.api.replica_group import ReplicaGroup
 from harness.api.system import (
     LEAST_ADVANCED,
@@ -66,8 +65,7 @@ class Targets:
 
     `primary` is the initial primary. `runs` and `down` are the methods of `RunWorld`. `sampled` returns the
     latest sample of each node. It shows a new primary that is too busy to answer within `silent_s`. `ruined`
-    returns the nodes whose disks a fault has struck. A node with one of the `pins` is the primary only while no
-    other node claims that role.
+    returns the nodes whose disks a fault has struck.
     """
 
     def __init__(
@@ -81,7 +79,6 @@ class Targets:
         down: Callable[[], Awaitable[Collection[str]]] = _nobody,
         sampled: Callable[[], Iterable[tuple[str, NodeStatus | None]]] = tuple,
         ruined: Callable[[], Collection[str]] = tuple,
-        pins: Collection[Pin] = (),
     ) -> None:
         self._system = system
         self._nodes = nodes
@@ -94,7 +91,7 @@ class Targets:
         self._down = down
         self._sampled = sampled
         self._ruined = ruined
-        self._pins = pins
+        self._former = primary
         self._bound: dict[str, tuple[str, ...]] = {}
 
     def bind(self, name: str, targets: tuple[str, ...]) -> None:
@@ -105,12 +102,10 @@ class Targets:
         """Return the statuses of the nodes that answer soon, and remember the primary."""
         within_s = STATUS_S if self.primary is None else self._silent_s
         statuses = await ask(self._system, self._nodes, silent_s=self._silent_s, within_s=within_s)
-        known = {node: status for node, status in self._sampled() if status} | statuses
         if (primary := primary_of(statuses)) is not None:
-            if any(pin.node == primary for pin in self._pins):
-                primary = primary_of({node: known[node] for node in known if node != primary}) or primary
-            self.primary, self.epoch = primary, known[primary].epoch
+            self.primary, self.epoch = primary, statuses[primary].epoch
             return statuses
+        known = {node: status for node, status in self._sampled() if status} | statuses
         if (primary := primary_of(known)) is not None and known[primary].epoch >= (self.epoch or 0):
             self.primary, self.epoch = primary, known[primary].epoch
         return statuses
@@ -157,6 +152,8 @@ class Targets:
             return await self._successor(draws)
         elif part in ("next", "others"):
             nodes = (await self._unnamed())[: 1 if part == "next" else None]
+        elif part == "new-primary":
+            nodes = (await self._new_primary(),)
         elif part in ROLES:
             return await self._role(part, draws, suits)
         else:
@@ -181,6 +178,7 @@ class Targets:
             if self.primary is not None and (late or not await self._election_pending(role, statuses)):
                 able = await _suitable(await self._candidates(role, statuses, self.primary), suits)
                 if able:
+                    self._former = self.primary
                     nodes = _choice(role, able, statuses, self.primary, draws)
                     status = statuses.get(self.primary)
                     claims = None if status is None else status.role is Role.PRIMARY
@@ -239,6 +237,14 @@ class Targets:
                 if loop.time() >= end:
                     raise
             await asyncio.sleep(ASK_EVERY_S)
+
+    async def _new_primary(self) -> str:
+        """Ask all but the primary that the last step found. That one may still claim its role."""
+        others = tuple(node for node in self._nodes if node != self._former)
+        statuses = await ask(self._system, others, silent_s=self._silent_s)
+        if (primary := primary_of(statuses)) is None:
+            raise NodeError(f"no node has replaced {self._former}: {describe(statuses)}")
+        return primary
 
     async def _successor(self, draws: Draws) -> ResolvedTargets:
         """Return the replica with the longest whole log, once such logs include every acknowledged write."""

@@ -15,6 +15,7 @@ from harness.scenario import defaults
 ROLES = (
     "primary",
     "last-primary",
+    "new-primary",
     "replica",
     "replicas",
     "spare",

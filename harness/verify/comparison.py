@@ -25,7 +25,7 @@ MODES = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY, Mode.SEMI_SYNC, Mode.SYNC)
 FEWEST_WRITES = 5
 """A median needs this many acknowledged writes."""
 
-_PRIMARY_LOST, _POWER_TOO = "primary-cut-off", "flush-pending"
+_PRIMARY_LOST, _POWER_TOO = "primary-lost", "flush-pending"
 _CELL = "latency"
 # A plan with a condition keeps its order, so a slow injection can't make two measurements overlap.
 _NEAR = FaultStep(
@@ -189,7 +189,7 @@ def _best_for(runs: _ModeRuns) -> MeasuredValue:
 
 _ROWS: Mapping[str, Callable[[_ModeRuns], MeasuredValue]] = {
     "Copies at the acknowledgement": _copies,
-    "The primary is cut off, then lost": lambda runs: _loss(runs, _PRIMARY_LOST),
+    "The primary is lost": lambda runs: _loss(runs, _PRIMARY_LOST),
     "The primary is lost, and replicas lose power as well": lambda runs: _loss(runs, _POWER_TOO),
     "Latency at a round trip of 2 ms": lambda runs: _latency(runs, _NEAR),
     "Latency at a round trip of 20 ms": lambda runs: _latency(runs, _FAR),

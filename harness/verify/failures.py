@@ -1,10 +1,11 @@
 """The *failures*: sequences of faults that each attack one thing on which an acknowledgement rests.
 
 A failure has the same steps for every mode, system and kind of machines. Only its waits follow the system's
-timers, and Acked acts as the operator of a system that can't replace its own primary.
+timers, and Acked acts as the operator of a system that can't replace its own primary. The *premises* of the
+steps say what must have happened for the failure to have asked its question.
 
-*Cut off* means from the other nodes: the clients still write, and the operator waits. *Lost* means that the power
-and the disk are gone before any other fault heals.
+*Cut off* means from the other nodes: the clients still write. *Lost* means that the power and the disk
+are gone before any other fault heals.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -17,8 +18,8 @@ from harness import plugins
 from harness.api.contract import Contract, Failover
 from harness.api.planning import OwnFailure
 from harness.api.runbook import PROMOTE
-from harness.api.system import MOST_ADVANCED, System
-from harness.scenario.scenario import Condition, FaultStep
+from harness.api.system import MOST_ADVANCED, SUCCESSOR, System
+from harness.scenario.scenario import Claim, Condition, FaultStep, Premise
 
 NONE = "none"
 """The control, which has no fault."""
@@ -32,17 +33,27 @@ BRIEF_S = 0.3
 LAG_S = 0.5
 """How long a replica misses writes, or the primary goes on after a disk error."""
 
+UNSENT_S = 0.15
+"""How long the links of a machine fail before its power does."""
+
+BLOCKED_S = 40.0
+"""How long a real database that blocks is left alone at least. It may give up at a time that nobody declared."""
+
+SOME_WRITES = 5
+"""So many acknowledgements show that a server goes on under a fault."""
+
 PENDING_MS = 1000
 """How long a flush is held back, so that the power fails while it is pending."""
 
 _ISOLATED = {"shape": "isolated"}
+_STRUCK = (Premise(Claim.STRUCK),)
 
 
 class Pace(Struct, frozen=True, kw_only=True):
     """What the steps of a failure depend on.
 
     Clients work undisturbed for `calm_s` before the first fault. `timer_s` is the system's longest timer.
-    A node may need `start_s` to start. Its database is its `processes`, if that is not all that runs there.
+    A node may need `start_s` to start.
     """
 
     contract: Contract
@@ -51,7 +62,6 @@ class Pace(Struct, frozen=True, kw_only=True):
     start_s: float
     real: bool
     """The system is a real database, which may have timers that nobody has declared."""
-    processes: tuple[str, ...] = ()
 
     @property
     def beyond_s(self) -> float:
@@ -108,13 +118,63 @@ def without_successor(contract: Contract) -> str:
     return ""
 
 
+def _without_lag(contract: Contract) -> str:
+    return (
+        "" if contract.spare or contract.degrades else "no replica can lag, because each write waits for all"
+    )
+
+
 def _own(failure: OwnFailure, pace: Pace) -> Iterator[FaultStep]:
-    end_s = _after_loss_s(pace.calm_s)
+    end_s, last = _after_loss_s(pace.calm_s), None
     for faults, at_s, for_s in ((failure.before, 0.0, end_s), (failure.after, end_s, BEAT_S)):
-        for fault, strike in faults.items():
+        for number, (fault, strike) in enumerate(faults.items(), 1):
             step = FaultStep(fault=fault, target=strike.target, at_s=at_s, options=strike.options)
-            yield replace(step, for_s=strike.for_s or for_s)
-    yield from _primary_lost(pace, pace.calm_s)
+            if not at_s:
+                step = replace(step, bind=(last := f"before-{number}"))
+            yield replace(step, for_s=strike.for_s or for_s, during=_STRUCK if strike.target else ())
+    yield from _lose_primary(pace, pace.calm_s, _tried(last, pace.bound_s))
+
+
+def _tried(since: str | None, seconds: float, of: str | None = None) -> Premise:
+    return Premise(Claim.TRIED, of=of, since=since, count=SOME_WRITES, seconds=round(seconds, 3))
+
+
+def _alone(pace: Pace, seconds: float) -> Premise:
+    """Return the premise that clients wrote to the `old` primary since it is `alone`, for `seconds` if it blocks.
+
+    A primary that needs no replica is only slow if it is silent for a moment. And the store's surely goes on.
+    """
+    if pace.contract.copies > 1:
+        return _tried("alone", seconds, "old")
+    if pace.real:
+        return _tried("alone", max(seconds, 3 * pace.calm_s), "old")
+    return Premise(Claim.ACKNOWLEDGED, of="old", since="alone")
+
+
+def _pin(until_s: float, *premises: Premise) -> FaultStep:
+    """Return the step that keeps some clients with the primary, and names it `old`."""
+    return FaultStep(
+        fault="pin-clients",
+        target="primary",
+        at_s=-BEAT_S,
+        for_s=until_s + BEAT_S,
+        bind="old",
+        during=premises,
+    )
+
+
+def _cut_off(for_s: float, *premises: Premise) -> FaultStep:
+    options = {"shape": "primary-isolated", "brief": True}
+    return FaultStep(
+        fault="partition", target="$old", at_s=0, for_s=for_s, bind="alone", during=premises, options=options
+    )
+
+
+def _back(pace: Pace, after: str) -> Iterator[Premise]:
+    """Yield the premises of an old primary's return. One that still leads may give up waiting at a time-out."""
+    yield Premise(Claim.RETURNED, of="old", after=after, count=2)
+    if pace.real and pace.timer_s:
+        yield replace(_tried(None, pace.beyond_s, "old"), after=after)
 
 
 def _nothing(pace: Pace) -> Iterator[FaultStep]:
@@ -122,19 +182,29 @@ def _nothing(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _primary_restarts(pace: Pace) -> Iterator[FaultStep]:
-    yield FaultStep(fault="kill", target="primary", at_s=0, for_s=BRIEF_S)
+    yield FaultStep(fault="kill", target="primary", at_s=0, for_s=BRIEF_S, during=_STRUCK)
 
 
 def _all_lose_power(pace: Pace) -> Iterator[FaultStep]:
-    yield FaultStep(fault="power-cut", target="all", at_s=0, for_s=BRIEF_S)
+    yield FaultStep(fault="power-cut", target="all", at_s=0, for_s=BRIEF_S, during=_STRUCK)
 
 
-def _primary_lost(pace: Pace, at_s: float = 0, primary: str = "last-primary") -> Iterator[FaultStep]:
+def _lose_primary(
+    pace: Pace, at_s: float, *premises: Premise, primary: str = "last-primary"
+) -> Iterator[FaultStep]:
     """Yield the loss of the primary. Its machine returns blank, once a successor acknowledges writes.
 
     Other faults should heal at `_after_loss_s`. The operator comes after that.
     """
-    yield FaultStep(fault="power-cut", otherwise="kill", target=primary, at_s=at_s, for_s=LAG_S, bind="lost")
+    yield FaultStep(
+        fault="power-cut",
+        otherwise="kill",
+        target=primary,
+        at_s=at_s,
+        for_s=LAG_S,
+        before=premises,
+        bind="lost",
+    )
     yield FaultStep(
         fault="disk-loss",
         target="$lost",
@@ -157,76 +227,118 @@ def _after_loss_s(at_s: float) -> float:
     return at_s + 2 * BEAT_S
 
 
+def _primary_lost(pace: Pace) -> Iterator[FaultStep]:
+    yield replace(_cut_off(_after_loss_s(UNSENT_S)), target="primary")
+    yield from _lose_primary(pace, UNSENT_S, replace(_alone(pace, UNSENT_S), of="alone"), primary="$alone")
+
+
 def _primary_cut_off(pace: Pace) -> Iterator[FaultStep]:
-    end_s = _after_loss_s(pace.beyond_s)
-    options = {"shape": "primary-isolated"}
-    yield FaultStep(fault="partition", target="primary", at_s=0, for_s=end_s, bind="cut", options=options)
-    yield from _primary_lost(pace, pace.beyond_s, "$cut")
+    yield _cut_off(_after_loss_s(pace.beyond_s))
+    yield from _lose_lonely_primary(pace)
 
 
 def _replicas_down(pace: Pace) -> Iterator[FaultStep]:
-    end_s = _after_loss_s(pace.beyond_s)
-    for options in [{"process": name} for name in pace.processes] or [{}]:
-        yield FaultStep(fault="kill", target="replicas", at_s=0, for_s=end_s, options=options)
-    yield from _primary_lost(pace, pace.beyond_s)
+    yield FaultStep(
+        fault="kill",
+        target="replicas",
+        at_s=0,
+        for_s=_after_loss_s(pace.beyond_s),
+        bind="alone",
+        during=(Premise(Claim.STRUCK, count=len(pace.contract.nodes) - 1),),
+        options={"keep_coordinator": True},
+    )
+    yield from _lose_lonely_primary(pace)
+
+
+def _lose_lonely_primary(pace: Pace) -> Iterator[FaultStep]:
+    yield _pin(_after_loss_s(pace.beyond_s))
+    blocked_s = max(pace.beyond_s, BLOCKED_S if pace.real else 0)
+    yield from _lose_primary(pace, pace.beyond_s, _alone(pace, blocked_s), primary="$old")
 
 
 def _replica_lags(pace: Pace) -> Iterator[FaultStep]:
-    members = pace.contract.members  # without one of them the primary would block, and no replica would lag
-    target = next((node for node in pace.contract.nodes if members and node not in members), "replica")
-    yield FaultStep(fault="partition", target=target, at_s=0, for_s=_after_loss_s(LAG_S), options=_ISOLATED)
-    yield from _primary_lost(pace, LAG_S)
+    target = "spare" if pace.contract.spare and pace.contract.copies > 1 else "replica"
+    yield FaultStep(
+        fault="partition", target=target, at_s=0, for_s=_after_loss_s(LAG_S), bind="lag", options=_ISOLATED
+    )
+    yield from _lose_primary(pace, LAG_S, Premise(Claim.ACKNOWLEDGED, since="lag", count=SOME_WRITES))
 
 
 def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
     slow_s, cut_s = BRIEF_S, 2 * BRIEF_S
     end_s = _after_loss_s(cut_s + 2 * BEAT_S)
-    if pace.contract.spare:
-        yield FaultStep(fault="partition", target="spare", at_s=0, for_s=end_s, options=_ISOLATED)
-    if pace.contract.copies > 1:
-        yield FaultStep(
-            fault="slow-disk",
-            target="needed",
-            at_s=slow_s,
-            for_s=cut_s + BEAT_S - slow_s,
-            bind="slow",
-            options={"delay_ms": PENDING_MS},
-        )
-        # Only a write that was just acknowledged surely still waits for its flush.
-        yield FaultStep(
-            fault="power-cut",
-            target="$slow",
-            at_s=cut_s,
-            for_s=end_s - cut_s,
-            when=Condition.ACKNOWLEDGED,
-            wait_s=7 * PENDING_MS / 1000,  # on the mirror, SQLite acknowledges once in five flushes
-        )
-    yield from _primary_lost(pace, cut_s + 2 * BEAT_S)
+    waits = pace.contract.copies > 1
+    delay_s = PENDING_MS / 1000 if pace.real else BRIEF_S  # the store's own client gives up within a second
+    if spares := waits and pace.contract.spare:
+        yield FaultStep(fault="partition", target="spare", at_s=0, for_s=end_s, bind="lag", options=_ISOLATED)
+    yield FaultStep(
+        fault="slow-disk",
+        target="needed" if waits else "replicas",
+        at_s=slow_s,
+        for_s=cut_s + BEAT_S - slow_s,
+        before=(Premise(Claim.ACKNOWLEDGED, since="lag", count=SOME_WRITES),) if spares else (),
+        optional=True,  # a replica that never flushes has all its writes pending
+        bind="slow",
+        options={"delay_ms": round(delay_s * 1000)},
+    )
+    # Only a write that was just acknowledged surely still waits for its flush.
+    yield FaultStep(
+        fault="power-cut",
+        target="$slow",
+        at_s=cut_s,
+        for_s=end_s - cut_s,
+        before=(_tried("slow", 2 * delay_s),),
+        when=Condition.ACKNOWLEDGED,
+        during=_STRUCK,
+        wait_s=5 * PENDING_MS / 1000,  # on the mirror, SQLite acknowledges once in five flushes
+    )
+    yield from _lose_primary(pace, cut_s + 2 * BEAT_S)
 
 
 def _primary_paused(pace: Pace) -> Iterator[FaultStep]:
-    for_s, until = (pace.beyond_s, None) if pace.manual else (LAG_S, Condition.ACKNOWLEDGED)
-    yield FaultStep(fault="pause", target="primary", at_s=0, for_s=for_s, until=until)
+    replaced = Premise(Claim.SUCCESSOR, of="old", count=SOME_WRITES)
+    yield _pin(LAG_S + BRIEF_S, *_back(pace, "paused"))
+    yield FaultStep(fault="pause", target="$old", at_s=0, for_s=LAG_S, bind="paused", during=(replaced,))
+    if pace.manual:
+        yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S)
 
 
 def _logs_diverge(pace: Pace) -> Iterator[FaultStep]:
-    options = {"shape": "primary-isolated"}
-    leads = Condition.NEW_PRIMARY
-    until = None if pace.manual else leads
+    replaced, heal_s = Premise(Claim.SUCCESSOR, of="old", count=SOME_WRITES), LAG_S + BRIEF_S + BEAT_S
+    yield _pin(heal_s + BRIEF_S, *_back(pace, "alone"))
+    yield _cut_off(heal_s, replace(replaced, after="restart"))
+    if pace.manual:
+        yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S)
     yield FaultStep(
-        fault="partition", target="primary", at_s=0, for_s=2 * LAG_S, until=until, options=options
+        fault="kill",
+        target="new-primary",
+        at_s=LAG_S,
+        for_s=BRIEF_S,
+        before=(_alone(pace, BRIEF_S), replace(replaced, since="alone")),
+        bind="restart",
     )
-    yield FaultStep(fault="kill", target="primary", at_s=LAG_S, for_s=BRIEF_S, when=leads, optional=True)
 
 
 def _flush_fails(pace: Pace) -> Iterator[FaultStep]:
-    yield FaultStep(fault="flush-error", target="primary", at_s=0, for_s=LAG_S + BEAT_S, bind="failed")
-    yield FaultStep(fault="power-cut", target="$failed", at_s=LAG_S, for_s=BRIEF_S)
+    yield FaultStep(
+        fault="flush-error", target="primary", at_s=0, for_s=LAG_S + BEAT_S, during=_STRUCK, bind="failed"
+    )
+    yield FaultStep(
+        fault="power-cut", target="$failed", at_s=LAG_S, for_s=BRIEF_S, before=(_tried("failed", LAG_S),)
+    )
 
 
 def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
     full_s = 3 * pace.calm_s  # a slow system takes seconds to need a new page
-    yield FaultStep(fault="disk-full", target="primary", at_s=0, for_s=full_s + BEAT_S, bind="full")
+    yield FaultStep(
+        fault="disk-full",
+        target="primary",
+        at_s=0,
+        for_s=full_s + BEAT_S,
+        during=(Premise(Claim.NEEDED_ROOM),),
+        optional=True,
+        bind="full",
+    )
     yield FaultStep(fault="kill", target="$full", at_s=full_s, for_s=BRIEF_S, optional=True)
 
 
@@ -239,7 +351,7 @@ FAILURES: Mapping[str, Failure] = {
         what="all nodes lose power at once", asks="was anything flushed?", steps=_all_lose_power
     ),
     "primary-lost": Failure(
-        what="the primary is lost",
+        what="the primary is lost, with data that it has not sent",
         asks="was there another copy?",
         steps=_primary_lost,
         nodes=2,
@@ -260,9 +372,10 @@ FAILURES: Mapping[str, Failure] = {
         failover=True,
     ),
     "replica-lags": Failure(
-        what="one replica lags, and the primary is lost",
+        what="a replica lags, and the primary is lost",
         asks="is the right one promoted?",
         steps=_replica_lags,
+        ruled_out=_without_lag,
         nodes=3,
         failover=True,
     ),
@@ -276,13 +389,19 @@ FAILURES: Mapping[str, Failure] = {
         failover=True,
     ),
     "primary-paused": Failure(
-        what="the primary is paused beyond its lease, and wakes", asks="is it fenced?", steps=_primary_paused
+        what="the primary is paused until a successor takes writes, and wakes",
+        asks="is it fenced?",
+        steps=_primary_paused,
+        ruled_out=without_successor,
+        nodes=2,
+        failover=True,
     ),
     "logs-diverge": Failure(
-        what="the primary is cut off, its successor is killed and restarts, a node leads in a new epoch, "
-        "and the cut heals",
+        what="the primary is cut off, its successor takes writes and restarts, and the cut heals",
         asks="is a divergent log cut rightly?",
         steps=_logs_diverge,
+        ruled_out=without_successor,
+        failover=True,
         nodes=2,
     ),
     "flush-fails": Failure(

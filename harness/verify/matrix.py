@@ -195,8 +195,8 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
         yield f"{column.name} ran with {named}, so that the system soon needs more room."
     if assembly.contract(assembly.system(cluster)).failover is Failover.MANUAL:
         yield (
-            "This system does not replace its primary. Acked's operator does so only once the primary is lost, "
-            "so a primary that is paused or cut off gets no successor."
+            "This system does not replace its primary. Acked's operator promotes the most advanced replica. "
+            "It stops an old primary that is still alive only after clients have tried it again."
         )
 
 
@@ -211,12 +211,11 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         return replace(cluster, seed=seed, faults=steps, description=f"Mode {cluster.mode} under {what}.")
     failure, cluster = failures.of_system(cluster.system)[column.name], timers.shorten(cluster)
     pace = Pace(
-        contract=assembly.contract(system := assembly.system(cluster)),
+        contract=assembly.contract(assembly.system(cluster)),
         calm_s=cluster.time_limit_s / 4,
         timer_s=max(timers.longest_s(cluster), outlast_s),
         start_s=cluster.ready_s + assembly.patience_s(cluster),
         real=not assembly.can_simulate(cluster.system),
-        processes=system.database_processes,
     )
     placed = tuple(_place(sorted(failure.steps(pace), key=lambda step: step.at_s), pace, cluster))
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=pace.calm_s)

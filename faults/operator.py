@@ -33,9 +33,12 @@ _PROMOTED_S = 10.0
 _ASK_EVERY_S = 0.05
 
 
+def _draw_successor(draws: Draws, nodes: int) -> Strike:
+    return Strike(target=draws.choice(("replica", "holder", "slowest")))
+
+
 def _strike(draws: Draws, nodes: int) -> Strike:
-    target = draws.choice(("replica", "holder", "slowest"))
-    return Strike(target=target, options={"force": draws.chance(0.5)})
+    return Strike(target=_draw_successor(draws, nodes).target, options={"force": draws.chance(0.5)})
 
 
 class _PromoteOptions(Options, frozen=True):
@@ -46,7 +49,7 @@ class Promote(Fault):
     """Makes the target the primary, as an operator would. The episode ends at once, and undoes nothing."""
 
     needs: tuple[Ability, ...] = (System.promote,)
-    in_search = Drawn(strike=_strike, place=6, operated=True)
+    in_search = Drawn(strike=_strike, place=6, operated=True, own_target=True)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._force = _PromoteOptions.read(options).force
@@ -92,6 +95,7 @@ class Switchover(Fault):
 
     needs: tuple[Ability, ...] = (System.switch_over,)
     effects: tuple[Effect, ...] = (Effect.SWITCHED_OVER,)
+    in_search = Drawn(strike=_draw_successor, place=20, own_target=True)
 
     def target(self) -> str | None:
         return "replica"

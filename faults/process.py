@@ -127,6 +127,10 @@ class _StopOptions(Options, frozen=True):
     ] = 20.0
 
 
+def _strike_some(draws: Draws, nodes: int) -> Strike:
+    return Strike(target=draws.choice((*ONE, "replicas", "minority")))
+
+
 class Stop(_ProcessFault):
     """Shuts the targets' servers down as their service unit does, by default with SIGTERM. The heal starts them.
 
@@ -135,6 +139,7 @@ class Stop(_ProcessFault):
 
     needs: tuple[Ability, ...] = (Killable,)
     effects: tuple[Effect, ...] = (Effect.KILLED, Effect.SHUT_DOWN)
+    in_search = Drawn(strike=_strike_some, place=19)
     in_matrix = Column(variants=aimed_at("primary", "replica", "all"))
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -196,10 +201,6 @@ async def _gone(world: World, name: str, victims: Collection[int]) -> Proof:
     return Proof(what=f"{name}: {listing(sorted(victims))} gone", shown=True)
 
 
-def _strike_by_pause(draws: Draws, nodes: int) -> Strike:
-    return Strike(target=draws.choice((*ONE, "replicas", "minority")))
-
-
 class Pause(_ProcessFault):
     """Stops every process of the targets (SIGSTOP) until the heal.
 
@@ -209,7 +210,7 @@ class Pause(_ProcessFault):
 
     needs: tuple[Ability, ...] = (Pausable,)
     effects = (Effect.PAUSED,)
-    in_search = Drawn(strike=_strike_by_pause, place=1)
+    in_search = Drawn(strike=_strike_some, place=1)
     in_matrix = Column(usual=True, place=2)
 
     def __init__(self, options: Mapping[str, Any]) -> None:

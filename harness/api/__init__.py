@@ -122,6 +122,7 @@ from harness.api.observer import StatusSample
 from harness.api.options import Options, PortOptions
 from harness.api.planning import (
     Column,
+    Control,
     DefaultMatrix,
     Drawn,
     OwnFailure,

@@ -55,7 +55,9 @@ class Drawn(Struct, frozen=True, kw_only=True):
     crash: bool = False
     """The fault can strike at a crash point, and a plan may end with it."""
     operated: bool = False
-    """The fault is drawn only with manual failover, and chooses its own target."""
+    """The fault is drawn only with manual failover."""
+    own_target: bool = False
+    """A plan never aims the fault at the targets of another."""
     between: Callable[[Draws], Mapping[str, Any]] | None = None
     """Draws options with which only the target can reach all other nodes."""
     isolating: Mapping[str, Any] | None = None
@@ -127,6 +129,26 @@ class OwnFailure(Struct, frozen=True, kw_only=True):
     asks: str
     before: Mapping[str, Strike] = {}
     after: Mapping[str, Strike] = {}
+
+
+class Control(Struct, frozen=True):
+    """A mode and settings with which a system must fail a `failure`.
+
+    A control that `loses` must lose an acknowledged write, permitted or not. Any other must be violated.
+    """
+
+    failure: str
+    mode: Mode
+    settings: Mapping[str, Any] = {}
+    loses: bool = True
+    guards: bool = False
+    """The mode loses writes whatever its settings. A matrix in which it does not gives the failure no tick."""
+
+    def __str__(self) -> str:
+        groups = (each if isinstance(each, Mapping) else {name: each} for name, each in self.settings.items())
+        return ", ".join(
+            (self.mode, *(f"{name} = {value}" for each in groups for name, value in each.items()))
+        )
 
 
 class DefaultMatrix(Struct, frozen=True, kw_only=True):

@@ -21,7 +21,7 @@ from harness.api.episode import Effect
 from harness.api.events import NodeEvent
 from harness.api.machine import DISK_MB, Cluster, Machine
 from harness.api.options import Options
-from harness.api.planning import OwnFailure, Setup, Wanted
+from harness.api.planning import Control, OwnFailure, Setup, Wanted
 from harness.api.planted_bug import Bug
 from harness.api.routing import RoutedClient
 from harness.draws import Draws
@@ -354,6 +354,9 @@ class System(Plugin):
 
     failures: Mapping[str, OwnFailure] = {}
     """More failures for the matrix, by name. A built-in failure keeps its name."""
+
+    controls: Sequence[Control] = ()
+    """The weak modes and settings that `acked selftest --controls` must catch."""
 
     cases: Path | None = None
     """A folder of scenario files, which `acked verify --full` runs."""

@@ -11,6 +11,7 @@ from harness.record.batch_result import BatchResult
 from harness.record.summary import CommandFailure, HistorySummary, RunSummary
 from harness.search.fuzzing import FuzzResult
 from harness.search.selftest import SelfTest
+from harness.verify.controls import ControlsResult
 from harness.verify.track_record import TrackRecord
 from harness.verify.verification import VerifyResult
 
@@ -20,7 +21,7 @@ RECORDS: Mapping[str, tuple[str, tuple[type, ...]]] = {
     "check": ("The output of acked check --json", (HistorySummary, RunSummary)),
     "nightly": ("The output of acked nightly --json", (NightResult, CellList)),
     "fuzz": ("The output of acked fuzz --json", (FuzzResult,)),
-    "selftest": ("The output of acked selftest --json", (SelfTest,)),
+    "selftest": ("The output of acked selftest --json", (SelfTest, ControlsResult)),
     "calibrate": ("The output of acked calibrate --json", (TrackRecord,)),
 }
 """The title of each schema, and the records that its command may print."""

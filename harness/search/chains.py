@@ -69,7 +69,7 @@ class Chains:
         away_s = draws.choice((0.5, 1.5, 3.0))
         yield replace(self._removal(draws.choice(("replica", "replica", "primary")), at_s, away_s), bind=name)
         at_s += away_s + BRIEF_S[0]
-        kinds = [kind for kind in self._steps.kinds if not in_search()[kind].operated]
+        kinds = [kind for kind in self._steps.kinds if not in_search()[kind].own_target]
         for target in draws.shuffled((f"${name}", "primary"))[: 1 + draws.below(2)]:
             step = self._steps.step_of(draws.choice(kinds), at_s, self._steps.duration_s())
             yield self._link(step, target=target, when=draws.choice((None, Condition.CATCHING_UP)))

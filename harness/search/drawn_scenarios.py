@@ -17,7 +17,7 @@ from harness.scenario import assembly, defaults
 from harness.scenario.planned_faults import in_search
 from harness.scenario.scenario import Scenario
 from harness.search.fault_plans import Planner
-from harness.search.fault_steps import StepDraws, Timing, usual
+from harness.search.fault_steps import StepDraws, Timing, needs, possible, usual
 
 SPAN_S = 10.0
 """How long the clients of one seed work, in simulated seconds."""
@@ -131,9 +131,15 @@ def _timing(scenario: Scenario) -> Timing:
         return Timing(timers_s=TIMERS_S)
     timers_s = tuple(each.seconds for each in system.timers if each.seconds <= LONGEST_S) or TIMERS_S
     scale = 1.0 if plugins.implements(system, System.draw_setup) else max(1.0, max(timers_s) / PLANNED_S)
+    methods = (each for kind in in_search() for each in needs(kind).values() if not isinstance(each, type))
+    lacking = tuple(each.__name__ for each in methods if not plugins.implements(system, each))
     # A careless promotion excuses the loss of all that the node lacked. Without reports, that can hide a bug.
     return Timing(
-        timers_s=timers_s, scale=scale, manual=manual, careful=not plugins.implements(system, System.report)
+        timers_s=timers_s,
+        scale=scale,
+        manual=manual,
+        careful=not plugins.implements(system, System.report),
+        lacking=lacking,
     )
 
 
@@ -141,6 +147,7 @@ def _planner(draws: Draws, scenario: Scenario, timing: Timing, aim: Aim, *, few:
     """Return a planner for the aim's kinds of fault, or else for all usual kinds or a `few` of them."""
     operates = timing.manual and (aim.faults or not timing.careful)
     kinds = [kind for kind in aim.faults or usual(aim.lacking) if operates or not in_search()[kind].operated]
+    kinds = [kind for kind in kinds if kind in possible(timing.lacking)]
     if not kinds:
         raise UsageError(
             f"no fault can be drawn for {aim.system} on {aim.machines} machines with these options"

@@ -194,7 +194,7 @@ class Planner:
         """Sometimes aim a step at the targets of an earlier step. Otherwise bind a name to its targets."""
         named = [one.bind for one in steps if one.bind is not None and one.at_s <= step.at_s]
         draws = self._draws
-        if named and not in_search()[step.fault].operated and draws.chance(0.3):
+        if named and not in_search()[step.fault].own_target and draws.chance(0.3):
             return replace(step, target=f"${draws.choice(named)}")
         taken = {one.bind for one in steps}
         name = next(name for number in range(len(steps) + 1) if (name := f"f{number}") not in taken)

@@ -61,6 +61,8 @@ class Timing(Struct, frozen=True, kw_only=True):
     scale: float = 1.0
     manual: bool = False
     careful: bool = False
+    lacking: tuple[str, ...] = ()
+    """The methods that some fault needs, and that the system lacks."""
 
 
 class StepDraws:

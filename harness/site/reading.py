@@ -109,6 +109,7 @@ class BatchReader:
         info = self._record(self._folder / "run.json", RunInfo)
         started = datetime.fromisoformat(info.started).astimezone(UTC)
         kind = info.command[1] if info.command[1:] else "run"
+        hunts = kind == "selftest" and "--controls" not in info.command
         batch = RunBatch(
             id=batches.slug(self._folder.name),
             name=escape_invisible(self._folder.name),
@@ -121,7 +122,7 @@ class BatchReader:
             harness=info.acked + (f" at {info.commit}" if info.commit else ""),
             verdict=Verdict.INCONCLUSIVE,
             headline="",
-            selftest=self._optional(BATCH_FILE, SelfTest) if kind == "selftest" else None,
+            selftest=self._optional(BATCH_FILE, SelfTest) if hunts else None,
             track_record=self._optional(BATCH_FILE, TrackRecord) if kind == "calibrate" else None,
         )
         batch = self._of_suite(batch) if any(self._folder.glob(SHARDS)) else self._of_one_run(batch)

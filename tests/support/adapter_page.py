@@ -32,7 +32,7 @@ SPECIAL = {
     "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Remedy Procedure",
     "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",
     "`origin` and `inspect`": "ServerOrigin Inspection",
-    "`failures`": "OwnFailure Strike",
+    "`failures` and `controls`": "OwnFailure Strike Control",
     "`draw_setup` and `planted_bugs`": "Setup Wanted Draws derive Bug Edit Where",
     "tasks, and values that runs share": "cancel_and_wait sharing",
 }

@@ -2,11 +2,14 @@
 
 The test passes if Acked finds the planted bugs and reports no violation in the correct store. The correct store
 runs 200 seeds, unless you give --seeds or --silence.
+
+With --controls, Acked instead runs each failure of the matrix against a system that must fail it.
 """
 
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from harness import plugins
 from harness.cli import batch_options, batches, options
@@ -17,6 +20,8 @@ from harness.errors import UsageError
 from harness.scenario import assembly, defaults
 from harness.search import aims, machines
 from harness.search.selftest import SelfTesting, SelfTestPlan
+from harness.verify import matrix
+from harness.verify.controls import ControlRuns
 
 CORRECT_STORE_SEEDS = 200
 CANARY_SEEDS = 40
@@ -43,9 +48,34 @@ REAL_SHARE = 0.9
 @click.option(
     "--blind", multiple=True, metavar="CHECKER", help="Ignore this checker's findings (repeatable)."
 )
+@click.option("--controls", is_flag=True, help="Run the system's controls, instead of a search.")
+@click.option(
+    "--failure", "failures", multiple=True, metavar="NAME", help="Only this failure's controls (repeatable)."
+)
+@options.repeat
 @batch_options.add()
-def command(*, batch: BatchOptions, names: tuple[str, ...], **given: Any) -> int:
-    system = batch.system or defaults.SYSTEM
+def command(*, batch: BatchOptions, controls: bool, first: int, **given: Any) -> int:
+    context, system = click.get_current_context(), batch.system or defaults.SYSTEM
+    of_controls = {name: given.pop(name) for name in ("failures", "repeat")}
+    for option in context.command.params:
+        unused = option.name in (given if controls else of_controls)
+        if unused and context.get_parameter_source(str(option.name)) is not ParameterSource.DEFAULT:
+            raise UsageError(f"{option.opts[0]} {'does not go with' if controls else 'needs'} --controls")
+    if controls:
+        return _run_controls(batch, system, first, **of_controls)
+    return _hunt(batch, system, first=first, **given)
+
+
+def _run_controls(batch: BatchOptions, system: str, seed: int, failures: tuple[str, ...], repeat: int) -> int:
+    matrix.refuse_changes(batch.changes)
+    usual = defaults.SIMULATOR if assembly.can_simulate(system) else defaults.MACHINES
+    kind = batch.one_kind or (defaults.ON_HOSTS if batch.hosts else usual)
+    plan = matrix.Plan(system=system, machines=(kind,), failures=failures, seed=seed)
+    suite, jobs = ControlRuns(plan, batch.changes, repeat=repeat), matrix.usual_jobs(plan, options.cpus())
+    return batches.execute(suite, batch, SuiteDefaults("controls", seed, suite.runs, len(suite.runs), jobs))
+
+
+def _hunt(batch: BatchOptions, system: str, names: tuple[str, ...], **given: Any) -> int:
     bugs = tuple(aims.of(name, system).name for name in dict.fromkeys(names)) or tuple(aims.bugs(system))
     if not bugs:
         raise UsageError(f"--system {system}: it has no planted bugs")

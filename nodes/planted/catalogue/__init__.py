@@ -11,6 +11,7 @@ from nodes.planted.catalogue import (
     exposure,
     leases,
     outcomes,
+    planned_work,
     power,
     published,
     recovery,
@@ -31,6 +32,7 @@ _FILES = (
     power,
     damaged_disk,
     published,
+    planned_work,
 )
 
 BUGS: Mapping[str, Bug] = {bug.name: bug for file in _FILES for bug in file.BUGS}

@@ -80,4 +80,17 @@ BUGS = (
         where=Where(modes=(Mode.SEMI_SYNC_MEMORY,), settings={"flush_every_ms": 5000, "give_up_after_ms": 0}),
         needs=("power-cut", "partition"),
     ),
+    Bug(
+        name="log-never-flushed",
+        way=9,
+        summary="The node skips the flushes of its log, and reports them as done.",
+        edits=(
+            Edit(
+                "disk_effects.py",
+                "host.flush(storage.wal.descriptor, lambda error: self._dispatch(self._flushed, effect, error))",
+                "self._dispatch(node.flushed_to, effect.upto, effect.generation, host.now_ns())",
+            ),
+        ),
+        needs=("power-cut",),
+    ),
 )

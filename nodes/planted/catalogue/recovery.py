@@ -113,4 +113,11 @@ BUGS = (
         where=Where(settings={"retries": False}),
         needs=("partition", "kill"),
     ),
+    Bug(
+        name="log-not-replayed",
+        way=7,
+        summary="After a restart, the node takes its whole log as applied, but has only its snapshot's state.",
+        edits=(Edit("core.py", "self.commit = found.snapshot", "self.commit = found.log.last"),),
+        needs=("kill",),
+    ),
 )

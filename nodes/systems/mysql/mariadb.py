@@ -7,6 +7,7 @@ from typing import Any
 from typing_extensions import override
 
 from harness.api import Machine, NodeError, OperationFailed
+from nodes.systems import controls
 from nodes.systems.mysql.configuration import MARIADB
 from nodes.systems.mysql.server import BinlogServer
 from nodes.systems.mysql.system import BinlogSystem
@@ -98,6 +99,7 @@ class MariaDBSystem(BinlogSystem[MariaDBServer], BackedUpSystem[MariaDBServer]):
     """MariaDB 10.11. A primary, and replicas that follow it by GTID."""
 
     name = "mariadb"
+    controls = controls.MARIADB
     operations = _OPERATIONS
     read_config = MARIADB.dialect.read
     _flavor = MARIADB

@@ -32,6 +32,7 @@ SHOWN_WITHOUT_FAULTS = {
     "ack-before-replica-flush": TOO_EARLY,
     "memory-counts-as-disk": TOO_EARLY,
     "segment-without-directory-fsync": TOO_EARLY,
+    "log-never-flushed": TOO_EARLY,
     "flush-skipped-at-rotation": TOO_EARLY,
     "count-one-replica-twice": TOO_FEW,
     "one-confirmation-too-few": TOO_FEW,

@@ -33,7 +33,7 @@ from harness.record import run_folder
 from harness.record.batch_result import BATCH_FILE, BatchResult, CellState, Section
 from harness.report import batch_reports, batch_text, junit, markdown, sequence_text
 from harness.report.html import REPORT_FILE
-from harness.run import probe
+from harness.run import config_answers
 from harness.scenario import assembly, overrides, scenario_file
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
@@ -128,7 +128,7 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
     steps.provision([(scenario.machines, scenario.nodes)])
     click.get_current_context().with_resource(sharing.share())
     with trial_folder(chosen.results) as folder:
-        return (overrides.of_value("--config", "config", probe.ask(scenario, hosts, folder)),)
+        return (overrides.of_value("--config", "config", config_answers.ask(scenario, hosts, folder)),)
 
 
 def with_answers(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:

@@ -56,7 +56,7 @@ _FIRST_EPHEMERAL_PORT = 32768
 """From here on, the kernel chooses a free port for a server that asks for any."""
 
 
-class Probed(NamedTuple):
+class StepResult(NamedTuple):
     """The result of one step. `missing` is for an optional ability, `wrong` for what would spoil verdicts."""
 
     step: str
@@ -80,9 +80,9 @@ class _NotTried(Exception):
     """The machines can't do what the step needs."""
 
 
-async def probe(
+async def check_adapter(
     scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[api.Death | str]
-) -> AsyncIterator[Probed]:
+) -> AsyncIterator[StepResult]:
     """Yield the result of each step. The cluster must be up; the caller tears it down.
 
     `alarms` receives each death of a server, and the message about a stranger on its port. Both end the check.
@@ -95,30 +95,30 @@ async def probe(
     subject, blocked = _Subject(scenario, system, cluster), None
     for name, step, vital in _STEPS:
         if blocked:
-            yield Probed(name, "not tried", f"{blocked} must work first")
+            yield StepResult(name, "not tried", f"{blocked} must work first")
             continue
         try:
             async with asyncio.timeout(scenario.ready_s + 4 * subject.recovery_s + 3 * ANSWER_S):
                 try:
-                    result = Probed(name, "ok", await unless(alarm(), step(subject)))
+                    result = StepResult(name, "ok", await unless(alarm(), step(subject)))
                 finally:
                     await subject.watchdog.require_ended()
         except PluginError as error:
-            result, blocked = Probed(name, "wrong", str(error)), name
+            result, blocked = StepResult(name, "wrong", str(error)), name
         except _Alarm as error:
-            result, blocked = Probed(name, *error.args), name
+            result, blocked = StepResult(name, *error.args), name
         except _Missing as error:
-            result = Probed(name, "missing", str(error))
+            result = StepResult(name, "missing", str(error))
         except (_NotTried, api.MissingError) as error:
-            result, blocked = Probed(name, "not tried", str(error)), name if vital else None
+            result, blocked = StepResult(name, "not tried", str(error)), name if vital else None
         except Exception as error:
             detail = _describe(error) + _place(error, system)
-            result, blocked = Probed(name, "wrong", detail), name if vital else None
+            result, blocked = StepResult(name, "wrong", detail), name if vital else None
         yield result
     try:
         await phases.disconnect(system)
     except Exception as error:
-        yield Probed("end", "wrong", f"`disconnect` failed: {_describe(error)}")
+        yield StepResult("end", "wrong", f"`disconnect` failed: {_describe(error)}")
 
 
 def _describe(error: Exception) -> str:

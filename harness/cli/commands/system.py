@@ -120,13 +120,13 @@ def check(
         on_death=alarms.put_nowait,
     )
 
-    async def main() -> list[conformance.Probed]:
-        return await _probe(scenario, system, kind.cluster(config), alarms, display)
+    async def main() -> list[conformance.StepResult]:
+        return await _run_steps(scenario, system, kind.cluster(config), alarms, display)
 
-    probed = running.on_loop_of(kind, main())
+    checked = running.on_loop_of(kind, main())
     steps.record_end(folder)
-    verdict = merge(_VERDICTS.get(each.state, Verdict.HOLDS) for each in probed)
-    result = {"verdict": verdict, "steps": [each._asdict() for each in probed], "folder": str(folder)}
+    verdict = merge(_VERDICTS.get(each.state, Verdict.HOLDS) for each in checked)
+    result = {"verdict": verdict, "steps": [each._asdict() for each in checked], "folder": str(folder)}
     print_result(result, [f"The servers' logs are in {folder / 'logs'}"], as_json=as_json)
     return exit_code(verdict)
 
@@ -143,17 +143,17 @@ def _first_accepted(modes: Sequence[str], changes: Sequence[overrides.Override])
     raise min(refusals, key=lambda error: any(each.field in ("mode", "nodes") for each in error.problems))
 
 
-async def _probe(
+async def _run_steps(
     scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[Death | str], display: Display
-) -> list[conformance.Probed]:
-    probed = []
+) -> list[conformance.StepResult]:
+    checked = []
     async with contextlib.AsyncExitStack() as teardown:
         teardown.push_async_callback(cluster.down)
         await cluster.up()
         if not assembly.is_endpoints(scenario.machines):
             teardown.enter_context(environment.withhold())
-        async for each in conformance.probe(scenario, system, cluster, alarms):
-            probed.append(each)
+        async for each in conformance.check_adapter(scenario, system, cluster, alarms):
+            checked.append(each)
             state = Coloured(f"{each.state:<10}", _VERDICTS.get(each.state, Verdict.HOLDS))
             display.say(state, f"{each.step:<10} {each.detail}")
-    return probed
+    return checked

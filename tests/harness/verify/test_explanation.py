@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from harness.api import ConfigLine, Configuration, Mode, ServerSetting
 from harness.record.batch_result import Blame
 from harness.report import batch_reports, batch_text
-from harness.run.probe import describe_refusal
+from harness.run.config_answers import describe_refusal
 from harness.scenario import overrides
 from harness.verdict import Verdict
 from harness.verify.matrix import Plan

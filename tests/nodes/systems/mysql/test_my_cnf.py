@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import Mode, ServerSetting, SystemConfig, UsageError
-from harness.run.probe import describe_refusal
+from harness.run.config_answers import describe_refusal
 from nodes.systems.mysql.configuration import MYSQL, for_version, unlisted_options
 from nodes.systems.mysql.mariadb import MariaDBSystem
 from nodes.systems.mysql.mysql import MySQLSystem

@@ -54,7 +54,7 @@ def ask(scenario: Scenario, hosts: Hosts | None, folder: Path) -> Configuration:
 
     Raises UsageError if the server refuses the configuration, and another AckedError if it can't start.
     """
-    assert scenario.config is not None, "only a configuration is probed"
+    assert scenario.config is not None, "the question is about a configuration"
     request = msgspec.json.encode(_Request(scenario, hosts, str(folder)))
     done = subprocess.run(
         interpreter.command("-m", __name__), input=request, capture_output=True, check=False

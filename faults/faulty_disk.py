@@ -238,6 +238,11 @@ class SlowDisk(BrokenDisk):
         super().__init__({}, amount=delay_ns, shown_by=lambda probe: probe.took_ns >= delay_ns)
 
 
+def _draw_hold(draws: Draws, nodes: int) -> Strike:
+    """Draw mostly the disks without which no write should be acknowledged."""
+    return Strike(target=draws.choice((*ONE, "replicas", "replicas", "all") if nodes > 1 else ("primary",)))
+
+
 class FlushHold(Fault):
     """Lets no flush finish until the heal. A write called and acknowledged meanwhile was not flushed there.
 
@@ -246,7 +251,8 @@ class FlushHold(Fault):
     """
 
     needs = (HoldsFlushes,)
-    effects = (Effect.SLOWED,)
+    effects = (Effect.SLOWED, Effect.FLUSHES_HELD)
+    in_search = Drawn(strike=_draw_hold, place=21)
     in_matrix = Column()
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:

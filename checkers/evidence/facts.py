@@ -3,6 +3,7 @@
 from bisect import bisect_right
 from collections.abc import Iterable
 from functools import cached_property
+from itertools import zip_longest
 
 import numpy as np
 from msgspec.structs import replace
@@ -30,7 +31,6 @@ class RunFacts:
         self.tolerance_ns = run.clock_error_ns
         self.destructions = destructions(run.episodes)
         self.lying_disks = lying_disks(run.episodes)
-        self.first_fault_ns = min((each.from_ns for each in run.episodes if not each.idle), default=FOREVER)
         forced = (each.from_ns for each in run.episodes if each.has_effect(Effect.FORCED))
         self.forced_ns = min(forced, default=FOREVER)
         self.switchovers = [episode for episode in run.episodes if episode.has_effect(Effect.SWITCHED_OVER)]
@@ -43,6 +43,33 @@ class RunFacts:
         That epoch may differ from the reply's, because a new primary may answer the retry of an inherited write.
         """
         return self.run.derived(_ledger)
+
+    @cached_property
+    def changed(self) -> Mask:
+        """The rows whose element no other row writes. A server need not flush a write that changes nothing."""
+        ledger = self.ledger
+        order = np.lexsort((ledger.value, ledger.key))
+        twice = (np.diff(ledger.key[order]) == 0) & (np.diff(ledger.value[order]) == 0)
+        changed = np.ones(len(order), np.bool_)
+        changed[order[1:][twice]] = changed[order[:-1][twice]] = False
+        return changed
+
+    @cached_property
+    def disturbed_ns(self) -> int:
+        """When the first fault began after which the system may have changed its primary or its sync set.
+
+        A hold of flushes or a cut is no such fault, if it is alone and ends well within the system's timers.
+        """
+        episodes = sorted(
+            (each for each in self.run.episodes if not each.idle), key=lambda each: each.from_ns
+        )
+        for episode, following in zip_longest(episodes, episodes[1:]):
+            end_ns = episode.until_ns or FOREVER
+            holds = episode.flushes_held or any(proof.cut for proof in episode.injected)
+            brief = 2 * (end_ns - episode.from_ns) < self.run.shortest_timer_s * 1e9
+            if not holds or not brief or (following and following.from_ns <= end_ns):
+                return episode.from_ns
+        return FOREVER
 
     @cached_property
     def lineage(self) -> Lineage:

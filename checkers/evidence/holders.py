@@ -1,9 +1,9 @@
 """Finds the nodes that held each write at its acknowledgement, and decides whether they were enough.
 
 At that moment a node's copy is on disk, in memory, absent or unknown. Reports show the copies that certainly
-existed. Reports, cut links and dead nodes show those that did not. `checkers.runs.copies` gives the rules. Rows
-with the same states on all nodes share a pattern, and the contract is consulted once per pattern. So a million
-rows cost a few array operations per node.
+existed. Reports, cut links, dead nodes and held flushes show those that did not. `checkers.runs.copies` gives the
+rules. Rows with the same states on all nodes share a pattern, and the contract is consulted once per pattern. So a
+million rows cost a few array operations per node.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,22 +18,31 @@ from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.reach import Nodes, Reach
 from checkers.evidence.reports import NEVER
 from checkers.evidence.terms import Terms
-from harness.api import Contract, Medium, RecordedRun
+from harness.api import Contract, Medium, Mode, RecordedRun, Role
 
 Demand = tuple[frozenset[str], ...]
 """For a degraded acknowledgement: sets of nodes, of which one set must hold the write besides the primary."""
 
-_DISK, _MEMORY, _UNKNOWN = 1, 2, 4
+_DISK, _MEMORY, _UNKNOWN, _UNFLUSHED = 1, 2, 4, 8
 
 
 class Holders(Struct, frozen=True, kw_only=True):
-    """The nodes that held a write at its acknowledgement. `demand` is empty unless the write was degraded."""
+    """The nodes that held a write at its acknowledgement. `demand` is empty unless the write was degraded.
+
+    No flush of the `unflushed` nodes could finish in time, so they had the write at most in memory.
+    """
 
     primary: str | None
     disk: frozenset[str]
     memory: frozenset[str]
     unknown: frozenset[str]
+    unflushed: frozenset[str] = frozenset()
     demand: Demand = ()
+
+    @property
+    def perhaps_disk(self) -> frozenset[str]:
+        """The nodes that may have had the write on disk."""
+        return self.disk | (self.unknown - self.unflushed)
 
     def enough(self, contract: Contract) -> bool:
         """Return whether the known copies keep the promise."""
@@ -45,7 +54,7 @@ class Holders(Struct, frozen=True, kw_only=True):
         return any(self._satisfies(contract, primary, self.unknown) for primary in primaries)
 
     def _satisfies(self, contract: Contract, primary: str, assumed: frozenset[str]) -> bool:
-        disk, memory = self.disk | assumed, self.memory | assumed
+        disk, memory = self.disk | (assumed - self.unflushed), self.memory | assumed
         if not self.demand:
             return contract.enough(primary=primary, on_disk=disk, in_memory=memory)
         held = disk | memory if contract.medium is Medium.MEMORY else disk
@@ -129,7 +138,8 @@ def holder_sets(
     copies, members = (1, ()) if degraded else (contract.copies, contract.members)
     found = []
     for primary in _origins(facts, node, call_ns, until_ns):
-        certain, possible = frozenset((primary, *members)), reach.reached(primary, call_ns, until_ns)
+        certain = frozenset(() if contract.any_majority and not degraded else (primary, *members))
+        possible = reach.reached(primary, call_ns, until_ns)
         if certain <= possible:
             more = combinations(sorted(possible - certain), max(0, copies - len(certain)))
             found += [(primary, certain.union(others)) for others in more]
@@ -169,12 +179,27 @@ def _state(facts: RunFacts, rows: Ints, node: str, judged: Mask, reached: Mask) 
     call, returned = facts.ledger.call_ns[rows], facts.ledger.return_ns[rows] + facts.tolerance_ns
     on_disk = _first_report(facts, rows, node, Medium.DISK) <= returned
     in_memory = _first_report(facts, rows, node, Medium.MEMORY) <= returned
+    unflushed = _unflushed(facts, rows, node)
+    in_memory |= on_disk
+    on_disk &= ~unflushed
     for lie in facts.lying_disks:
         if lie.node == node:
             on_disk |= (call <= lie.until_ns) & (returned >= lie.from_ns)
     unknown = (facts.reports.silent_since(node, returned) | ~judged) & ~on_disk & reached
     state: Ints = _DISK * on_disk + _MEMORY * (in_memory | on_disk) + _UNKNOWN * unknown
+    state += _UNFLUSHED * (unflushed & ~on_disk)
     return state
+
+
+def _unflushed(facts: RunFacts, rows: Ints, node: str) -> Mask:
+    """Return the rows whose call and reply lie within one hold of a node's flushes."""
+    spans = sorted(span for each in facts.run.episodes if (span := each.flushes_held.get(node)))
+    if not spans:
+        return np.zeros(len(rows), np.bool_)
+    from_ns, until_ns = np.array([(-1, -1), *spans]).T
+    last = np.searchsorted(from_ns, facts.ledger.call_ns[rows], "right") - 1
+    within: Mask = facts.ledger.return_ns[rows] < np.maximum.accumulate(until_ns)[last]
+    return within & facts.changed[rows]
 
 
 def _first_report(facts: RunFacts, rows: Ints, node: str, medium: Medium) -> Ints:
@@ -190,12 +215,24 @@ def _first_report(facts: RunFacts, rows: Ints, node: str, medium: Medium) -> Int
 def _primaries(facts: RunFacts, rows: Ints) -> tuple[Ints, tuple[str | None, ...]]:
     """Return the node that acknowledged each row, as codes and a table of names."""
     ledger, elections = facts.ledger, facts.lineage.elections
-    primaries = (*ledger.nodes, *(election.node for election in elections.values()), None)
+    primaries = (
+        *ledger.nodes,
+        *(election.node for election in elections.values()),
+        _only_primary(facts),
+        None,
+    )
     unnamed = ledger.node[rows] < 0
     codes = np.where(unnamed, len(primaries) - 1, ledger.node[rows])
+    codes[unnamed & (ledger.return_ns[rows] < facts.disturbed_ns)] = len(primaries) - 2
     for index, epoch in enumerate(elections):
         codes[unnamed & (ledger.epoch[rows] == epoch)] = len(ledger.nodes) + index
     return codes, primaries
+
+
+def _only_primary(facts: RunFacts) -> str | None:
+    """Return the node that led throughout a run, by all samples. In a quorum, any node may answer a client."""
+    leaders = {each.node for each in facts.run.statuses if each.role is Role.PRIMARY}
+    return leaders.pop() if len(leaders) == 1 and facts.contract.mode is not Mode.QUORUM else None
 
 
 def _demands(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Demand]]:
@@ -203,7 +240,7 @@ def _demands(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Demand]]:
     codes = np.zeros(len(rows), dtype=np.int64)
     found: dict[Demand, int] = {(): 0}
     if facts.contract.witnessed:
-        codes[facts.ledger.return_ns[rows] >= facts.first_fault_ns] = found.setdefault((frozenset(),), 1)
+        codes[facts.ledger.return_ns[rows] >= facts.disturbed_ns] = found.setdefault((frozenset(),), 1)
     if facts.contract.degrades:
         for index in np.flatnonzero(facts.ledger.degraded[rows]).tolist():
             demand = _demand(facts, facts.ledger.write(int(rows[index])))
@@ -220,10 +257,13 @@ def _demand(facts: RunFacts, write: LedgerRow) -> Demand:
 
 
 def _holders(states: Mapping[str, int], *, primary: str | None, demand: Demand) -> Holders:
-    disk, memory, unknown = (
-        frozenset(node for node, state in states.items() if state & bit) for bit in (_DISK, _MEMORY, _UNKNOWN)
+    disk, memory, unknown, unflushed = (
+        frozenset(node for node, state in states.items() if state & bit)
+        for bit in (_DISK, _MEMORY, _UNKNOWN, _UNFLUSHED)
     )
-    return Holders(primary=primary, disk=disk, memory=memory, unknown=unknown, demand=demand)
+    return Holders(
+        primary=primary, disk=disk, memory=memory, unknown=unknown, unflushed=unflushed, demand=demand
+    )
 
 
 def _distinct(columns: Sequence[Ints], length: int) -> tuple[list[int], Ints]:

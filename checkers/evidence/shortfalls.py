@@ -46,7 +46,9 @@ def shortfalls(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask, Diagnosi
             yield copies.short, _diagnosis(facts, copies, copies.short, step)
             return
     own = _where(copies, [_lacks(each, each.primary) for each in copies.patterns])
-    for mask in (own, copies.short & ~own):
+    held = _where(copies, [_is_shown_by_hold(facts, each) for each in copies.patterns])
+    rest = copies.short & ~held
+    for mask in (held & own, held & ~own, rest & own, rest & ~own):
         if mask.any():
             yield mask, _diagnosis(facts, copies, mask, None)
 
@@ -88,8 +90,13 @@ def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[StoryStep, Ma
                 )
 
 
+def _is_shown_by_hold(facts: RunFacts, holders: Holders) -> bool:
+    """Return whether only held flushes show that a write had too few copies."""
+    return not facts.run.reports and replace(holders, unflushed=frozenset()).perhaps_enough(facts.contract)
+
+
 def _lacks(holders: Holders, node: str | None) -> bool:
-    return node not in holders.disk | holders.unknown
+    return node not in holders.perhaps_disk
 
 
 def _where(copies: Copies, patterns: Sequence[bool]) -> Mask:
@@ -109,15 +116,18 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
     write = ledger.write(_example(facts, mask))
     holders = copies.holders(write.row)
     promise = "on the primary and on every node in sync" if holders.demand else contract.promise
-    if not facts.run.reports:
+    if held := _is_shown_by_hold(facts, holders):
+        kind = "primary-not-flushed" if holders.primary in holders.unflushed else "replica-copy-missing"
+        state = f"while no flush could finish on {listed(holders.unflushed)}"
+    elif not facts.run.reports:
         away = set(contract.nodes) - holders.unknown
         kind, state = "acknowledged-while-cut-off", f"although {listed(away)} could not have confirmed a copy"
     elif _lacks(holders, holders.primary):
         kind, state = "primary-not-flushed", "before the write was on its own disk"
     elif holders.unknown:  # these nodes may have had a copy, so "only" would claim too much
         on_disk = contract.medium is Medium.DISK
-        lacking = (
-            set(contract.nodes) - holders.unknown - holders.disk - (set() if on_disk else holders.memory)
+        lacking = set(contract.nodes) - (
+            holders.perhaps_disk if on_disk else holders.memory | holders.unknown
         )
         kind, state = "replica-copy-missing", f"before {listed(lacking)} had it{' on disk' * on_disk}"
     elif contract.medium is Medium.DISK:
@@ -153,7 +163,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
         episodes=tuple(each.id for each in faults),
         operations=[write.id, *ledger.id[mask].tolist()],
     )
-    if facts.run.reports:
+    if facts.run.reports or held:
         return diagnosis
     # The story of a loss is more complete: it also has the writes from before the cut was proved.
     had = "acknowledged while too few nodes could be reached"

@@ -63,7 +63,7 @@ class UnreportedLoss:
     @cached_property
     def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
         """The smallest sets of holders that would have kept the promise, each with its primary."""
-        witnessed = self.contract.witnessed and self.existed_ns >= self.facts.first_fault_ns
+        witnessed = self.contract.witnessed and self.existed_ns >= self.facts.disturbed_ns
         alone = self.degraded or witnessed
         return holder_sets(self.facts, self.node, self.call_ns, self.existed_ns, degraded=alone)
 

@@ -21,7 +21,18 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.holders import count_copies
 from checkers.evidence.incidents import FOREVER, proved_during
 from checkers.evidence.text import listed
-from harness.api import Checker, CheckResult, Contract, Effect, Episode, Medium, Mode, RecordedRun, doubt, result_of
+from harness.api import (
+    Checker,
+    CheckResult,
+    Contract,
+    Effect,
+    Episode,
+    Medium,
+    Mode,
+    RecordedRun,
+    doubt,
+    result_of,
+)
 from harness.api.measurement import Copy, MeasuredCopy, Measurement
 
 SLOWER = 3
@@ -44,7 +55,9 @@ class Waits(Checker[RecordedRun]):
         """Return the measurement as a figure. It is inconclusive if it has missed a copy."""
         found = measure(run)
         missed = (each for each in found.copies if each.state == "missed")
-        findings = [doubt(f"the probe missed its premise for {each.copy}: {each.evidence}") for each in missed]
+        findings = [
+            doubt(f"the probe missed its premise for {each.copy}: {each.evidence}") for each in missed
+        ]
         figures = {"measurement": msgspec.json.decode(msgspec.json.encode(found))}
         return result_of(self.name, f"the system {found.conclusion}", findings, figures=figures)
 
@@ -71,7 +84,7 @@ def measure(run: RecordedRun) -> Measurement:
             copies.append(replace(blank, state="impossible", evidence=why))
         else:
             found = (_of_primary if blank.copy is Copy.PRIMARY_DISK else _of_replicas)(blank, own)
-            copies.append(_judged(found, blank, own))
+            copies.append(_judged(found, blank, own, run.contract.members))
     caveats = {proof.hold.caveat for each in run.episodes for proof in each.injected if proof.hold}
     return Measurement(
         copies=tuple(copies), behaves_as=_mode(run.contract, copies), caveats=tuple(sorted(caveats - {""}))
@@ -175,14 +188,17 @@ def _measured(blank: MeasuredCopy, count: int, behaviour: str, shown_by: _HeldSe
     return replace(blank, state="kept", measured=count, behaviour=behaviour, evidence=evidence)
 
 
-def _judged(found: MeasuredCopy, blank: MeasuredCopy, sets: Sequence[_HeldSet]) -> MeasuredCopy:
+def _judged(
+    found: MeasuredCopy, blank: MeasuredCopy, sets: Sequence[_HeldSet], members: Sequence[str]
+) -> MeasuredCopy:
     """Call a promise broken only if `copies` proves it. A write may also be short of another copy than this."""
     fewer = found.measured is not None and found.measured < found.promised
     spare = 0 if found.copy is Copy.PRIMARY_DISK else found.nodes - found.promised
-    if refuting := [each for each in sets if each.short and (fewer or len(each.nodes) > spare)]:
-        most, held = max(0, found.nodes - len(refuting[-1].nodes)), refuting[-1]
-        found = _measured(blank, most, f"waits for at most {most}", held) if most or not fewer else found
-        return replace(found, state="broken")
+    for held in reversed(sets):
+        if held.short and found.promised and (len(held.nodes) > spare or held.nodes.intersection(members)):
+            if not fewer:
+                found = _measured(blank, found.promised - 1, f"does NOT wait for {listed(held.nodes)}", held)
+            return replace(found, state="broken")
     if fewer:
         return replace(blank, evidence="writes passed, but perhaps after a time-out or a failover")
     if found.measured is None:

@@ -110,6 +110,7 @@ from harness.api.machine import (
     Watched,
 )
 from harness.api.machine_kind import MachineKind
+from harness.api.measurement import Copy
 from harness.api.network import (
     Cloggable,
     PacketCounts,

@@ -14,7 +14,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from harness.api.contract import Contract, Promise
 from harness.api.diagnosis import Diagnosis
-from harness.api.episode import Episode
+from harness.api.episode import Effect, Episode
 from harness.api.events import NodeEvent
 from harness.api.machine import Death
 from harness.api.observer import StatusSample
@@ -117,6 +117,10 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """Something outside the run may have killed a process. False in a simulation."""
     sealed: bool = False
     """Only the nodes and the faults can have written to the disks."""
+    shortest_timer_s: float = 0.0
+    """The shortest of the system's timers."""
+    impossible: Mapping[Effect, str] = {}
+    """The effects of the steps that were left out, each with the reason why these machines can't cause it."""
     promise: Promise | None = None
     """With a promise, the contract excuses no loss."""
     limits: Limits = Limits()

@@ -12,6 +12,8 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
+from harness.api.measurement import Copy
+
 Remedy = Mapping[str, str | int | bool]
 """New values for a scenario's settings, by paths such as `parameters.fsync`."""
 
@@ -79,6 +81,7 @@ class Risk(Struct, frozen=True, kw_only=True):
     line of a server's log that matches the pattern `log`. That line also blames the setting for any other
     violation, unless it is `routine`. A risk that no run has shown is listed under "Not tested", with the `case`
     of `acked run` that shows it. A risk with a `log` and no `failures` is named only where its line appears.
+    Acked also blames the setting if the probe finds that a promised copy is missing which the setting `skips`.
 
     `remedy` is empty if no setting helps. Acked adds the remedies of the risks that appear once it is in place.
     """
@@ -86,6 +89,7 @@ class Risk(Struct, frozen=True, kw_only=True):
     effect: str
     setting: str = ""
     failures: tuple[str, ...] = ()
+    skips: tuple[Copy, ...] = ()
     log: str = ""
     routine: bool = False
     remedy: Remedy = {}

@@ -107,6 +107,7 @@ class Contract(Struct, frozen=True, kw_only=True):
     At least `copies` nodes, including the primary and all `members`, hold a write when it is acknowledged.
     Replicas hold their copies on `medium`, and the primary always holds its copy on disk. If the system
     `degrades`, it may acknowledge a write with fewer copies, but must mark that write as degraded.
+    With `any_majority`, the copy of one more replica can replace the primary's, as Raft and Zab allow.
     If it is `witnessed`, it tells no client, and a witness records the degraded state beforehand.
     With `stale_reads` the system never promises that a read is up to date. With `eager_replicas` a replica may
     show a write that still waits for its copies, whatever the `visibility` on the primary. With `eager_peek`,
@@ -126,6 +127,7 @@ class Contract(Struct, frozen=True, kw_only=True):
     copies: int
     members: tuple[str, ...] = ()
     medium: Medium = Medium.DISK
+    any_majority: bool = False
     degrades: bool = False
     witnessed: bool = False
     visibility: Visibility = Visibility.ON_ACK
@@ -238,7 +240,8 @@ class Contract(Struct, frozen=True, kw_only=True):
         held = set(on_disk)
         if self.medium is Medium.MEMORY:
             held |= set(in_memory)
-        return primary in set(on_disk) and len(held) >= self.copies and held.issuperset(self.members)
+        own = self.any_majority or primary in on_disk
+        return own and len(held) >= self.copies and held.issuperset(self.members)
 
 
 def contract_for(
@@ -249,6 +252,7 @@ def contract_for(
     members: tuple[str, ...] = (),
     degrades: bool = False,
     gives_up: bool = False,
+    any_majority: bool = False,
     lossy_switchover: bool = False,
     visibility: Visibility = Visibility.ON_ACK,
     failover: Failover = Failover.AUTOMATIC,
@@ -259,7 +263,9 @@ def contract_for(
     nodes) or the pair of `hybrid` (default: the first two). `gives_up` applies to `semi_sync_memory`: after a
     time-out, an election proceeds without the old primary, even if no other node is certain to hold every write.
     A switchover may lose no write, even in `async`. Set `lossy_switchover` if the system's manual says otherwise.
+    `any_majority` applies to `quorum`: the leader may acknowledge a write before its own flush.
     """
+    any_majority = any_majority and mode is Mode.QUORUM and len(nodes) > 2
     permits: tuple[Permit, ...]
     match mode:
         case Mode.ASYNC:
@@ -280,9 +286,8 @@ def contract_for(
             promise = f"on the disks of the primary and of the whole sync set ({', '.join(members)})"
         case Mode.QUORUM:
             copies, members, permits = len(nodes) // 2 + 1, (), (Permit.HOLDERS_DISKS_LOST,)
-            promise = (
-                f"on the disks of a majority ({len(nodes) // 2 + 1} of {len(nodes)}), the primary's included"
-            )
+            promise = f"on the disks of a majority ({copies} of {len(nodes)})"
+            promise += "" if any_majority else ", the primary's included"
         case Mode.HYBRID:
             members = members or nodes[:2]
             copies, permits = 2, (Permit.HOLDERS_DISKS_LOST,)
@@ -295,6 +300,7 @@ def contract_for(
         copies=copies,
         members=members,
         medium=Medium.MEMORY if mode is Mode.SEMI_SYNC_MEMORY else Medium.DISK,
+        any_majority=any_majority,
         degrades=degrades,
         visibility=visibility,
         failover=failover,

@@ -37,6 +37,8 @@ class Effect(enum.StrEnum):
     """The processes are stopped until the heal."""
     SLOWED = "slowed"
     """The processes, the disk or the network are slow."""
+    FLUSHES_HELD = "flushes-held"
+    """No flush finishes until the heal."""
     NETWORK_CUT = "network-cut"
     """Packets or connections are dropped. This can also affect nodes that are not targets."""
     CLOCK_CHANGED = "clock-changed"

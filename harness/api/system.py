@@ -367,6 +367,9 @@ class System(Plugin):
     crash_settings: Mapping[str, Any] = {}
     """The settings with which a short run takes every kind of step, for `--every-crash` and a full disk."""
 
+    probe_settings: Mapping[str, Any] = {}
+    """The settings with which the client waits ten seconds for an answer, if it has a time-out of its own."""
+
     simulated_program: str = ""
     """The module that `start` runs, if an entry point of that name in the group `acked.programs` simulates it.
 
@@ -466,6 +469,11 @@ async def find_unready(system: System) -> list[str]:
         return f"{status.joining[0]} is still joining" if status.joining else ""
 
     return list(dict.fromkeys(filter(None, await together(map(ask, system.machines)))))
+
+
+def shortest_timer_s(system: System) -> float:
+    """Return the time within which none of a system's timers fires. An unlisted one may fire after ten seconds."""
+    return min([10.0, *(timer.seconds for timer in system.timers if timer.seconds)])
 
 
 def primary_of(statuses: Mapping[str, NodeStatus]) -> str | None:

@@ -268,8 +268,9 @@ def _show_section(section: Section, display: Display) -> None:
     if section.rows:
         display.table(section.title, section.columns, section.rows, fold=section.columns, spare=_SPARE)
     else:
-        for line in (section.title, *(f"  {each}" for each in section.lines)):
-            display.say(line)
+        display.say(section.title)
+    for line in section.lines:
+        display.say(f"  {line}")
 
 
 def _show_charts(result: BatchResult, display: Display) -> None:

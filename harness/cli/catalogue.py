@@ -42,9 +42,12 @@ OF_EVERY_STEP = (
     OptionField(
         "optional", False, meaning="leave the step out if it waits in vain, or has nothing to act on"
     ),
+    OptionField(
+        "quiet", False, meaning="the clients finish their calls, and rest until the fault has struck"
+    ),
     OptionField("every_s", meaning="repeat the fault with this period"),
     OptionField("as", meaning="a name by which later steps aim at the same nodes: $name"),
-    OptionField("or", meaning="another fault, for machines that can't do this one"),
+    OptionField("or", meaning="another fault or `nothing`, for machines that can't do this one"),
 )
 """The fields of a step of a fault plan, apart from the fault and its target."""
 

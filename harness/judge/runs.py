@@ -7,11 +7,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from harness import installation, memory, plugins
 from harness.api import System, undeclared
 from harness.api.checker import CheckResult, Limits, RecordedRun, not_judged
+from harness.api.measurement import Measurement
+from harness.api.system import shortest_timer_s
 from harness.history.history import without_positions
 from harness.judge import checking, expectations, figures, folding, premises, soundness
 from harness.judge.guard import blaming_damage, guarded, out_of_memory
@@ -113,6 +116,13 @@ def for_checkers(recording: Recording, state: RunState, limits: Limits) -> Recor
         deaths=state.deaths,
         strangers=not assembly.is_simulator(scenario.machines),
         sealed=state.sealed,
+        shortest_timer_s=shortest_timer_s(recording.system),
+        impossible={
+            effect: state.left_out[number]
+            for number, step in enumerate(scenario.faults)
+            if number in state.left_out
+            for effect in assembly.fault(step, recording.system).effects or ()
+        },
         promise=scenario.promise,
         limits=limits,
         stopped_ns=stopped_ns,
@@ -141,13 +151,14 @@ def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult
     scenario, state, early = recording.scenario, recording.state, _judge_before_cut(run, recording)
     facts = tuple(dict.fromkeys(premises.of_run(run, recording)))
     measured = figures.measure(run.history, run.workload, run.episodes, state)
+    steps = [step for number, step in enumerate(scenario.faults) if not state or number not in state.left_out]
     sound = soundness.judge(
         state,
         run.episodes,
         acknowledged=measured.by_clients,
-        planned=len(scenario.faults),
-        optional={number for number, step in enumerate(scenario.faults) if step.optional},
         premises=facts,
+        planned=len(steps),
+        optional={number for number, step in enumerate(steps) if step.optional},
         drawn=scenario.drawn,
         recovery_expected=run.recovery_expected,
         killed=killed,
@@ -178,6 +189,7 @@ def _conclude(
 ) -> RunResult:
     verdict = Verdict.HOLDS if state.error is None else Verdict.ERROR
     cut = ("the last line of the history was cut off and is left out",) if run.history.truncated else ()
+    probed = next((each.figures.get("measurement") for each in checks if each.checker == "waits"), None)
     result = replace(
         with_checks(unjudged(scenario, state, verdict), checks),
         acknowledged=measured.acknowledged,
@@ -188,6 +200,7 @@ def _conclude(
         rto=measured.rto,
         outages=measured.outages,
         latency=measured.latency,
+        measurement=msgspec.convert(probed, Measurement | None),
         stretches=measured.stretches,
         episodes=tuple(run.episodes),
         warnings=(*state.warnings, *cut, *installation.warnings()),

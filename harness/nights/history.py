@@ -57,6 +57,8 @@ class NightHistory(Struct, frozen=True, kw_only=True):
     builds: dict[str, str] = {}
     lost: dict[str, bool] = {}
     """The cells that have ever lost writes, each with whether the contract permitted all of these losses."""
+    measured: dict[tuple[str, str], int] = {}
+    """By cell and kind of copy: the fewest copies that an acknowledgement waited for, when last measured."""
     open: dict[tuple[str, str], OpenFinding] = {}
     """By cell and key."""
     shortest: tuple[tuple[str, Shortest], ...] = ()
@@ -82,6 +84,7 @@ class NightHistory(Struct, frozen=True, kw_only=True):
             states=self.states | night.states,
             builds=self.builds | night.builds,
             lost=self.lost | {cell: each and self.lost.get(cell, True) for cell, each in night.lost.items()},
+            measured=self.measured | night.measured,
             open=found,
             shortest=tuple(shortest.values()),
         )
@@ -128,6 +131,11 @@ def history_of(night: Batch) -> NightHistory:
         new = set(itertools.islice(new_seeds(night.name, cell), len(runs)))
         facts.repeated[cell] = {run.summary.seed for run in runs if judged(run)} - new
     for run in night.runs:
+        for each in run.summary.measurement.copies if run.summary.measurement else ():
+            if (count := each.measured) is not None:
+                facts.measured[run.cell, each.copy] = min(
+                    count, facts.measured.get((run.cell, each.copy), count)
+                )
         for at in ((run.cell, cause.key) for cause in violations(run)):
             found = OpenFinding(seed=run.summary.seed, loses=loses(run, at[1]), since=night.name)
             if at not in facts.open or found.loses > facts.open[at].loses:

@@ -55,6 +55,7 @@ class NightChange(Struct, frozen=True):
         "new finding",
         "first loss",
         "finding gone",
+        "measurement",
         "worse",
         "better",
         "version",
@@ -215,6 +216,12 @@ def _changes(
     still_open = {key for cell, key in after.open if cell in after.planned}
     for key in sorted({key for _, key in before.open.keys() - after.open.keys()} - still_open):
         yield NightChange("finding gone", key, f"{key} did not occur again with the seeds that had shown it.")
+    for (name, copy), count in after.measured.items():
+        if (earlier := before.measured.get((name, copy), count)) != count:
+            sentence = (
+                f"In {name}, acknowledgements now wait for {copy} on {plural(count, 'node')}, not {earlier}."
+            )
+            yield NightChange("measurement", name, sentence)
     builds = {(cell.group, before.builds.get(cell.name), cell.build): None for cell in cells}
     for subject, old, build in (*builds, ("acked", f"Acked {before.harness}", f"Acked {after.harness}")):
         if old and build and old != build:

@@ -310,7 +310,8 @@ def _sources(entry: YamlNode, offered: Collection[str], validator: Validator) ->
     for node in entry["failures"].elements:
         chosen = validator.read(node, fields.choice("all", *offered))
         yield from (
-            _MatrixCell(MatrixColumn(name), validator.base) for name in offered if chosen in (name, "all")
+            _MatrixCell(MatrixColumn(name), validator.base)
+            for name in (failures.usual(offered) if chosen == "all" else filter(None, [chosen]))
         )
 
 

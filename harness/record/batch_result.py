@@ -10,6 +10,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from harness.api.configuration import ServerSetting
+from harness.api.measurement import Measurement
 from harness.record.summary import Certainty, Comparison, RunSummary
 from harness.verdict import Verdict
 
@@ -138,6 +139,19 @@ class LossesByMode(Struct, frozen=True, kw_only=True):
         return tuple(f"{mode} {does}." for mode, does in self.modes.items())
 
 
+class ProbeAnswer(Struct, frozen=True, kw_only=True):
+    """What the probe in `folder` has measured. `title` names its mode.
+
+    If `replicas-down` ran, `without_replicas` says whether the primary gave up waiting, and `gave_up_s` when.
+    """
+
+    title: str
+    folder: str | None
+    measurement: Measurement
+    without_replicas: str = ""
+    gave_up_s: float | None = None
+
+
 class Blame(Struct, frozen=True, kw_only=True):
     """A reason for a loss. `setting` has name, value and origin, and `log` is a server's line after its node.
 
@@ -216,6 +230,7 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     damaged: bool
     warnings: tuple[str, ...]
     certainty: Mapping[str, Certainty] = {}
+    probes: tuple[ProbeAnswer, ...] = ()
     answer: LossesByMode | None = None
     configuration: ConfigAnswer | None = None
     comparison: Comparison | None = None

@@ -9,6 +9,7 @@ from harness.api.configuration import ServerSetting
 from harness.api.contract import Promise
 from harness.api.episode import Episode
 from harness.api.machine import Death
+from harness.api.measurement import Measurement
 from harness.api.system import ServerOrigin
 from harness.record.causes import RootCause, gravest_title
 from harness.text import lost_of
@@ -147,6 +148,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """None if the harness kept up, and in a simulation."""
     stretches: tuple[Stretch, ...] = ()
     """Empty unless the scenario names an episode."""
+    measurement: Measurement | None = None
+    """What an acknowledgement waits for, if the run is a probe."""
     checks: tuple[CheckResult, ...] = ()
     causes: tuple[RootCause, ...] = ()
     """The findings of all checks, folded by cause. The gravest comes first."""

@@ -36,6 +36,8 @@ class RunState(Struct, kw_only=True):
     inspections: Mapping[str, Inspection] = {}
     unsettled: str | None = None
     skipped: str | None = None
+    left_out: Mapping[int, str] = {}
+    """The numbers of the steps that these machines did without, each with the reason."""
     interrupted: bool = False
     cut_short: bool = False
     error: str | None = None

@@ -11,6 +11,7 @@ from harness.api.checker import CheckResult
 from harness.api.configuration import ServerSetting
 from harness.api.episode import Effect
 from harness.api.machine import Death
+from harness.api.measurement import Measurement
 from harness.api.runbook import struck
 from harness.api.system import ServerOrigin
 from harness.record.causes import RootCause
@@ -108,6 +109,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     failovers: int = 0
     latency: Latency
     saturation: Saturation | None = None
+    measurement: Measurement | None = None
     checks: tuple[CheckLine, ...]
     premises: tuple[Fact, ...] = ()
     skipped: str | None

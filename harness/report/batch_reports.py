@@ -11,7 +11,7 @@ from harness.history import json_lines
 from harness.record import run_folder, summary
 from harness.record.batch_result import BATCH_FILE, BatchResult
 from harness.record.run_folder import RunInfo
-from harness.report import batch_text, junit, markdown, overview, pages
+from harness.report import batch_text, junit, markdown, measurements, overview, pages
 from harness.report.html import REPORT_FILE
 
 
@@ -40,6 +40,7 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
         result=result,
         examples=examples,
         overview=overview,
+        measurements=measurements,
         words=batch_text,
         headline=[re.split(r"([\w.-]+)", part) for part in result.headline.split("; ")],
         kinds=summary.compared_kinds(examples),

@@ -15,7 +15,7 @@ from harness.record.batch_result import (
     Section,
 )
 from harness.record.summary import RunSummary, compared_kinds, side_by_side
-from harness.report import overview, summary_text
+from harness.report import measurements, overview, summary_text
 from harness.text import plural
 
 SCREEN_LINES = 20
@@ -29,13 +29,14 @@ _MOST_NAMED = 3
 
 def answer(result: BatchResult, folder: Path) -> Iterator[Section]:
     """Yield the sections that say what loses writes, and what was not asked. No summary shortens them."""
+    yield from [measurements.section(result.probes)] if result.probes else ()
     yield from _losses(result, folder)
     yield from (each for each in (overview.waits(result), overview.inapplicable(result)) if each.lines)
 
 
 def _losses(result: BatchResult, folder: Path) -> Iterator[Section]:
     if not (config := result.configuration):
-        yield from [Section(ANSWER, result.answer.sentences)] if result.answer else ()
+        yield from [Section(ANSWER, result.answer.sentences)] if result.answer and result.answer.modes else ()
         return
     left_out = [f"Left out: {', '.join(config.left_out)}."] if config.left_out else []
     yield Section("The configuration", (setup(config), *config.cluster, *left_out))

@@ -107,7 +107,8 @@ def of_batch(result: BatchResult) -> bytes:
 
 def _section(section: Section) -> Iterator[str]:
     yield f"### {text(section.title)}"
-    yield table(section.columns, section.rows) if section.rows else bullets(section.lines)
+    yield from [table(section.columns, section.rows)] if section.rows else ()
+    yield bullets(section.lines)
 
 
 def _causes(result: RunSummary | HistorySummary, about: str) -> Iterator[str]:

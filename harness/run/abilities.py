@@ -11,7 +11,7 @@ from harness.api.fault import Fault
 from harness.api.machine import Cluster, Elsewhere
 from harness.api.system import System
 from harness.scenario import assembly
-from harness.scenario.scenario import FaultStep
+from harness.scenario.scenario import NOTHING, FaultStep
 
 BUILT_IN: Mapping[Ability, str] = {
     controls.Killable: "machines whose processes can be killed",
@@ -44,7 +44,7 @@ def needed(plan: Iterable[tuple[FaultStep, Fault]], system: System) -> frozenset
     abilities: set[Ability] = set()
     for step, fault in plan:
         abilities.update(fault.needs)
-        if step.otherwise is not None:
+        if step.otherwise not in (None, NOTHING):
             abilities.update(_fallback(step, system)[1].needs)
     return frozenset(abilities)
 
@@ -53,11 +53,22 @@ def feasible(
     plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System
 ) -> tuple[tuple[FaultStep, Fault], ...]:
     """Return the plan with each unsupported fault replaced by the fallback of its step, if there is one."""
-    steps = list(plan)
-    for index, (step, fault) in enumerate(steps):
-        if step.otherwise is not None and lacking([(step, fault)], cluster=cluster, system=system):
-            steps[index] = _fallback(step, system)
+    steps = []
+    for step, fault in plan:
+        if step.otherwise is None or not lacking([(step, fault)], cluster=cluster, system=system):
+            steps.append((step, fault))
+        elif step.otherwise != NOTHING:
+            steps.append(_fallback(step, system))
     return tuple(steps)
+
+
+def left_out(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System) -> dict[int, str]:
+    """Return the numbers of the steps that `feasible` leaves out, each with the reason."""
+    return {
+        number: why
+        for number, (step, fault) in enumerate(plan)
+        if step.otherwise == NOTHING and (why := lacking([(step, fault)], cluster=cluster, system=system))
+    }
 
 
 def lacking(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System) -> str | None:

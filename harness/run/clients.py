@@ -6,6 +6,7 @@ The runner keeps no operations in memory. Each call and each return goes straigh
 import asyncio
 import itertools
 from collections.abc import Collection
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -15,6 +16,7 @@ from harness.api.system import primary_of
 from harness.history.operation import Invocation, Outcome
 from harness.run.context import RunContext
 from harness.run.session import CallResult, Session
+from harness.scenario.scenario import Condition
 
 QUICK_NS = 1_000_000
 """A call that fails faster than this did not reach a working node."""
@@ -109,9 +111,13 @@ class ClientRunner:
 
     async def _work(self, worker: int, session: Session) -> None:
         backoff_s = 0.0
+        watched = any(
+            step.quiet or Condition.OVERDUE in (step.when, step.until) for step, _ in self._run.plan
+        )
+        perform = partial(self._perform_watched, session) if watched else session.perform
         while (invocation := await self._next(worker, session.process)) is not None:
             try:
-                answer = await session.perform(self._pin(worker, invocation))
+                answer = await perform(self._pin(worker, invocation))
             finally:
                 self._busy &= ~(1 << worker)
                 self._changed()
@@ -121,6 +127,21 @@ class ClientRunner:
             else:
                 # A client that answers without waiting would otherwise starve the event loop.
                 await asyncio.sleep(0)
+
+    async def _perform_watched(self, session: Session, invocation: Invocation) -> CallResult:
+        """Perform a call as a part of the run's `Traffic`. Most runs save that work."""
+        run, traffic = self._run, self._run.traffic
+        await traffic.allowed.wait()
+        write = bool(run.workload.writes(invocation))
+        calm = all(each.healing_ns or each.error for each in run.episodes.episodes)
+        traffic.begin(write=write)
+        try:
+            answer = await session.perform(invocation)
+        finally:
+            traffic.end()
+        if write and calm and answer.outcome is Outcome.OK:
+            traffic.note_latency(answer.return_ns - answer.call_ns)
+        return answer
 
     def _pin(self, worker: int, invocation: Invocation) -> Invocation:
         """Send a write to a pinned node. Reads keep their route, because a named node may serve stale ones."""

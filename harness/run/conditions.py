@@ -8,7 +8,7 @@ import contextlib
 from collections.abc import Mapping
 
 from harness.api.episode import Episode
-from harness.api.system import MOST_ADVANCED, NodeStatus, Role, primary_of
+from harness.api.system import MOST_ADVANCED, NodeStatus, Role, primary_of, shortest_timer_s
 from harness.errors import NodeError
 from harness.judge import premises
 from harness.run.context import RunContext
@@ -29,6 +29,8 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
             await _new_primary(targets)
         case Condition.CATCHING_UP | Condition.CAUGHT_UP:
             await _catch_up(run, targets, whole=condition is Condition.CAUGHT_UP)
+        case Condition.OVERDUE:
+            await run.traffic.wait_until_overdue(shortest_timer_s(run.system) / 3)
         case Condition.REPLICAS_RECOVERED:
             await _replicas_recovered(run, targets)
 

@@ -37,6 +37,7 @@ from harness.run import abilities
 from harness.run.faults import FaultSchedule
 from harness.run.hangs import Watchdog
 from harness.run.interrupts import Interrupts, unless
+from harness.run.traffic import Traffic
 from harness.run.world import RunWorld
 from harness.scenario import assembly
 
@@ -80,6 +81,7 @@ class RunContext:
         """Set when the clients start."""
         self.writing = asyncio.Event()
         """Set when the system has acknowledged a client's write."""
+        self.traffic = Traffic()
         self.died = asyncio.Event()
         """Set when the first process dies that no fault has killed."""
         self.stranger = asyncio.Event()

@@ -42,6 +42,7 @@ _MISSED = {
     Condition.ACKNOWLEDGED: "no write was acknowledged",
     Condition.NEW_PRIMARY: "no new primary took over",
     Condition.CATCHING_UP: "the slowest replica did not start to catch up",
+    Condition.OVERDUE: "no write became overdue",
     Condition.CAUGHT_UP: "not all replicas caught up",
     Condition.REPLICAS_RECOVERED: "not all replicas came back",
 }
@@ -69,6 +70,8 @@ class FaultSchedule:
     first_id: int = 0
     on_promoted: OnNode | None = None
     meets: Callable[[Premise, Episode], bool] | None = None
+    rest: Callable[[], contextlib.AbstractAsyncContextManager[None]] = contextlib.nullcontext
+    """Keeps the clients from calling, while a quiet step strikes."""
 
     def __post_init__(self) -> None:
         self._inject_s = INJECT_S + self.patience_s
@@ -176,7 +179,9 @@ class FaultSchedule:
         )
         self.log.record(episode)
         try:
-            episode = await self._inject(episode, fault)
+            async with self.rest() if step.quiet else contextlib.nullcontext():
+                episode = replace(episode, from_ns=self.clock.now_ns()) if step.quiet else episode
+                episode = await self._inject(episode, fault)
             if episode.injected_ns is not None:
                 self._struck[id_].set()
                 self._order.end((id_, "inject"))

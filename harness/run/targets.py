@@ -26,7 +26,7 @@ from harness.api.system import (
 from harness.draws import Draws
 from harness.errors import NodeError
 from harness.run.status import ask, describe, extremes
-from harness.scenario.scenario import ROLES
+from harness.scenario.scenario import ROLES, numbered_replicas
 from harness.tasks import together
 
 PRIMARY_WAIT_S = 5.0
@@ -154,7 +154,7 @@ class Targets:
             nodes = (await self._unnamed())[: 1 if part == "next" else None]
         elif part == "new-primary":
             nodes = (await self._new_primary(),)
-        elif part in ROLES:
+        elif part in ROLES or part in numbered_replicas(len(self._nodes)):
             return await self._role(part, draws, suits)
         else:
             raise NodeError(f"{part!r} is neither a node ({', '.join(self._nodes)}) nor a role")
@@ -194,6 +194,13 @@ class Targets:
         """
         if role in _PRIMARY:
             return (primary,)
+        if role not in ROLES:
+            contract = self._system.contract()
+            replicas = sorted(
+                contract.nodes, key=lambda node: (node == primary, node not in contract.members)
+            )
+            roles = numbered_replicas(len(replicas))
+            return [node for node, own in zip(replicas, roles, strict=False) if own == role]
         if role in ("spare", "needed"):
             contract = self._system.contract()
             replicas = [node for node in contract.nodes if node != primary]
@@ -301,7 +308,7 @@ async def _suitable(nodes: Sequence[str], suits: Suits) -> tuple[str, ...]:
 def _choice(
     role: str, able: tuple[str, ...], statuses: Mapping[str, NodeStatus], primary: str, draws: Draws
 ) -> tuple[str, ...]:
-    if role in (*_PRIMARY, "replicas", "spare", "needed"):
+    if role in (*_PRIMARY, "replicas", "spare", "needed") or role not in ROLES:
         return able
     if role == "replica":
         return (draws.choice(able),)

@@ -16,7 +16,16 @@ from harness.api import System
 from harness.scenario import assembly, fields
 from harness.scenario.fields import Readers, Validator
 from harness.scenario.problems import hint
-from harness.scenario.scenario import ROLES, Claim, Condition, FaultStep, Premise, Scenario
+from harness.scenario.scenario import (
+    NOTHING,
+    ROLES,
+    Claim,
+    Condition,
+    FaultStep,
+    Premise,
+    Scenario,
+    numbered_replicas,
+)
 from harness.scenario.yaml_document import YamlNode
 
 _FIELDS: Readers = {
@@ -29,6 +38,7 @@ _FIELDS: Readers = {
     "during": None,
     "wait_s": fields.number(above=0, most=3600),
     "optional": fields.flag,
+    "quiet": fields.flag,
     "every_s": fields.number(above=0),
     "as": fields.name,
     "or": fields.text,
@@ -74,8 +84,8 @@ def read(
 def entry(step: FaultStep) -> dict[str, Any]:
     """Return a step in the form that it has in a file."""
     values = msgspec.to_builtins(step)
-    values["optional"] = step.optional or None
     values |= {key: list(values[key]) or None for key in ("before", "during")}
+    values |= {flag: values[flag] or None for flag in ("optional", "quiet")}
     written = {key: value for key in _FIELDS if (value := values.get(_ATTRIBUTES.get(key, key))) is not None}
     return {step.fault: values["options"], **written}
 
@@ -137,11 +147,12 @@ def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario:
         validator.reject(node["until"], "needs for_s, the least time for which the fault lasts")
     if step.wait_s and not step.longest_wait_s:
         validator.reject(node["wait_s"], "needs a condition to wait for: when or until")
-    if step.otherwise and step.otherwise not in (known := plugins.installed("acked.faults")):
+    if step.otherwise and step.otherwise not in (NOTHING, *(known := plugins.installed("acked.faults"))):
         validator.reject(node["or"], f"unknown fault{hint(step.otherwise, known)}")
     allowed = (*ROLES, *assembly.node_names(scenario.nodes), "$name of an earlier step")
     for token in _tokens(step.target):
-        if token not in allowed and not token.startswith("$") and validator.valid("nodes"):
+        known_role = token in allowed or token in numbered_replicas(scenario.nodes)
+        if not known_role and not token.startswith("$") and validator.valid("nodes"):
             validator.reject(node["target"], f"'{token}' is neither a role nor a node{hint(token, allowed)}")
 
 

@@ -36,6 +36,14 @@ ROLES = (
 
 MOST_NODES = 99
 
+NOTHING = "nothing"
+"""As the fallback of a step: machines that can't do the fault leave the step out."""
+
+
+def numbered_replicas(nodes: int) -> tuple[str, ...]:
+    """Return a role for each replica among so many nodes. The members of a sync set get the lowest numbers."""
+    return tuple(f"replica-{number}" for number in range(1, nodes))
+
 
 class Condition(enum.StrEnum):
     """What a step can wait for. `docs/reference/scenarios.md` defines each condition."""
@@ -45,6 +53,7 @@ class Condition(enum.StrEnum):
     CATCHING_UP = "catching-up"
     CAUGHT_UP = "caught-up"
     REPLICAS_RECOVERED = "replicas-recovered"
+    OVERDUE = "overdue"
 
 
 class Claim(enum.StrEnum):
@@ -98,7 +107,7 @@ class FaultStep(Struct, frozen=True, kw_only=True):
 
     The injection also waits for the condition `when`, and the heal for `until`, each for at most `wait_s`. The
     scenario's time stands still meanwhile. An `optional` step is left out if it waits in vain for `when`, or has
-    nothing to act on.
+    nothing to act on. Before a `quiet` step the clients finish their calls, and rest until it has struck.
     """
 
     fault: str
@@ -114,6 +123,7 @@ class FaultStep(Struct, frozen=True, kw_only=True):
     """The same for the heal. Their time begins with the injection, unless they name another."""
     wait_s: float | None = None
     optional: bool = False
+    quiet: bool = False
     bind: str | None = None
     options: Mapping[str, Any] = {}
 

@@ -3,12 +3,13 @@
 from collections.abc import Iterator, Sequence
 
 from harness.batch.suite import PlannedRun
-from harness.record.batch_result import CellResult, CellState, LossesByMode
+from harness.record.batch_result import CellResult, CellState, LossesByMode, ProbeAnswer
 from harness.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.text import plural
 from harness.verdict import Verdict
-from harness.verify.failures import NONE, of_system
+from harness.verify.failures import NO_FAILURES, of_system
+from harness.verify.probe import PROBE
 
 
 def of(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> LossesByMode | None:
@@ -23,7 +24,7 @@ def of(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> LossesByMo
         return None
     named = {run.fault for run in runs}
     return LossesByMode(
-        modes={mode: _describe(row, cells, counted=False) for mode, row in rows.items()},
+        modes={mode: _describe(row, cells, counted=False) for mode, row in rows.items() if named != {PROBE}},
         failures={name: (each.what, each.asks) for name, each in failures.items() if name in named},
     )
 
@@ -33,7 +34,10 @@ def counts(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterat
 
     The control and the cells that are not `planned` never count as passes, but their troubles are named.
     """
-    by_name, tests = {cell.name: cell for cell in cells}, [run for run in planned if run.fault != NONE]
+    by_name, tests = (
+        {cell.name: cell for cell in cells},
+        [run for run in planned if run.fault not in NO_FAILURES],
+    )
     runs = [run for run in tests if run.fault in of_system(run.scenario.system)]
     asked = [run for run in runs if by_name[run.cell].state.counts]
     if names := {run.fault for run in asked}:
@@ -48,7 +52,7 @@ def counts(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterat
         )
     if others := [by_name[run.cell] for run in tests if run not in runs]:
         yield overview.kept(others, "other run" if names else "run")
-    yield from () if tests else ["no failure was tested"]
+    yield from () if tests else [*_probed(cells), "no failure was tried"]
     yield from overview.troubles(cells, "run")
     if losing := {
         run.scenario.mode
@@ -72,7 +76,29 @@ def headline(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> str:
         f"{run.system} {run.version}" for cell in cells if (run := cell.example) and run.fault and run.version
     )
     system = next(tested, planned[0].scenario.system)
+    if all(each.fault == PROBE for each in planned):
+        return f"{system} with {', '.join(files)}: {'; '.join(counts(planned, cells))}"
     return f"{system} with {', '.join(files)} {_describe(planned, cells, counted=True)}"
+
+
+def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer]:
+    """Yield what the probes among these runs have measured. Each title ends with the `suffix`."""
+    several = len({run.machines for run in runs}) > 1
+    for run in runs:
+        if run.measurement:
+            title = run.mode + f" on {run.machines} machines" * several + suffix
+            yield ProbeAnswer(title=title, folder=run.folder, measurement=run.measurement)
+
+
+def _probed(cells: Sequence[CellResult]) -> Iterator[str]:
+    found = [cell.example.measurement for cell in cells if cell.example and cell.example.measurement]
+    measured = [copy.measured is not None for each in found for copy in each.copies]
+    if any(each.broken for each in found):
+        yield "an acknowledgement waits for less than is promised"
+    elif any(measured):
+        yield "the probe refuted no promise" + ("" if all(measured) else ", but did not measure every copy")
+    elif found:
+        yield "the probe measured nothing"
 
 
 def _describe(planned: Sequence[PlannedRun], cells: Sequence[CellResult], *, counted: bool) -> str:
@@ -98,9 +124,9 @@ def _describe(planned: Sequence[PlannedRun], cells: Sequence[CellResult], *, cou
     names, told = {each.fault for each in planned}, set(losing)
     harmless = names - {*losing, *broken, *unjudged}
     if losing:
-        share = f"{len(losing)} of {plural(len(names - {NONE} | told), 'failure')}"
+        share = f"{len(losing)} of {plural(len(names - NO_FAILURES | told), 'failure')}"
         text = f"loses acknowledged writes in {share if counted else ', '.join(losing.values())}"
-    elif count := len(harmless - {NONE}):
+    elif count := len(harmless - NO_FAILURES):
         text = f"loses no acknowledged write in {plural(count, 'failure')}"
     else:
         text = "loses no acknowledged write without a failure" if harmless else "passed no failure"

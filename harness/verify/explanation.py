@@ -87,6 +87,8 @@ class Explainer:
 
     def _behind(self, run: RunSummary) -> list[Risk]:
         """Return the risks that explain the lost writes of a run, or its missing copies."""
+        if run.measurement:
+            return [risk for risk in self._risks if run.measurement.broken.intersection(risk.skips)]
         return [
             risk for risk in self._risks if run.fault in risk.failures and (run.lost or _lacks_copies(run))
         ]
@@ -220,6 +222,8 @@ def _trial(before: RunSummary, after: RunSummary) -> str:
             f"no proof that it helps, because that run ended as {after.outcome}: {overview.headline(after)}"
         )
     p50, was = (summary_text.milliseconds(run.latency.p50) for run in (after, before))
+    if after.measurement and not after.lost:
+        return f"the server {after.measurement.conclusion}; median latency {p50} (before: {was})"
     stop, stopped = summary_text.stop(after), summary_text.stop(before).removeprefix("writes stopped for ")
     cost = f"median latency {p50} (before: {was}); {stop} (before: {stopped})"
     return f"{'still ' * bool(after.lost)}{_lost(after)}; {cost}"

@@ -8,7 +8,7 @@ steps say what must have happened for the failure to have asked its question.
 are gone before any other fault heals.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 
 from msgspec import Struct
@@ -20,9 +20,14 @@ from harness.api.planning import OwnFailure
 from harness.api.runbook import PROMOTE
 from harness.api.system import MOST_ADVANCED, SUCCESSOR, System
 from harness.scenario.scenario import Claim, Condition, FaultStep, Premise
+from harness.verify import probe
+from harness.verify.probe import PROBE
 
 NONE = "none"
 """The control, which has no fault."""
+
+NO_FAILURES = frozenset((PROBE, NONE))
+"""The cells in which nothing fails. They never count as failures that a system has passed."""
 
 BEAT_S = 0.05
 """The time between steps that only need an order."""
@@ -62,6 +67,7 @@ class Pace(Struct, frozen=True, kw_only=True):
     start_s: float
     real: bool
     """The system is a real database, which may have timers that nobody has declared."""
+    shortest_timer_s: float = 0.0
 
     @property
     def beyond_s(self) -> float:
@@ -122,6 +128,11 @@ def _without_lag(contract: Contract) -> str:
     return (
         "" if contract.spare or contract.degrades else "no replica can lag, because each write waits for all"
     )
+
+
+def usual(offered: Iterable[str]) -> tuple[str, ...]:
+    """Return the failures that run unless the user names some. The probe begins as the control does."""
+    return tuple(name for name in offered if name != NONE)
 
 
 def _own(failure: OwnFailure, pace: Pace) -> Iterator[FaultStep]:
@@ -343,6 +354,12 @@ def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
 
 
 FAILURES: Mapping[str, Failure] = {
+    PROBE: Failure(
+        what="flushes are held and links are cut, each for a moment",
+        asks="what does an acknowledgement wait for?",
+        steps=lambda pace: probe.steps(pace.contract, pace.shortest_timer_s),
+        operation_timeout_s=probe.TIMEOUT_S,
+    ),
     NONE: Failure(what="nothing fails", asks="the control", steps=_nothing),
     "primary-restarts": Failure(
         what="the primary is killed, and restarts", asks="is its log replayed?", steps=_primary_restarts

@@ -17,14 +17,14 @@ from harness import plugins
 from harness.api.contract import Failover, Mode
 from harness.api.machine_kind import MachineKind
 from harness.api.planning import Variant
-from harness.api.system import System
+from harness.api.system import System, shortest_timer_s
 from harness.errors import UsageError
 from harness.scenario import assembly, defaults
 from harness.scenario.overrides import Override
 from harness.scenario.planned_faults import in_matrix, ours
 from harness.scenario.problems import InvalidValue, hint
 from harness.scenario.scenario import Claim, Condition, FaultStep, Premise, Scenario
-from harness.verify import failures, timers
+from harness.verify import failures, probe, timers
 from harness.verify.failures import FAILURES, Failure, Pace
 
 ENOUGH_WRITES = 50
@@ -92,7 +92,7 @@ def fit_to_machines(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
     """
     try:
         kinds = [plugins.make(MachineKind, name) for name in plan.machines]
-        offered = tuple(failures.of_system(plan.system))
+        offered = failures.usual(failures.of_system(plan.system))
     except UsageError:  # `Verification` reports it, with the option's name
         return plan, ()
     choices = list(filter(None, (each.default_matrix() for each in kinds)))
@@ -145,7 +145,7 @@ def columns(plan: Plan) -> list[MatrixColumn]:
     """Return the columns of a plan; raises UsageError for unknown names."""
     offered = tuple(failures.of_system(plan.system))
     refuse_unknown("failure", plan.failures, offered)
-    found = [MatrixColumn(name) for name in (offered if plan.by_default else plan.failures)]
+    found = [MatrixColumn(name) for name in (failures.usual(offered) if plan.by_default else plan.failures)]
     usual = (name for name, column in in_matrix().items() if column.usual and ours(name))
     for fault in usual if plan.by_default and plan.full else plan.faults:
         try:
@@ -189,6 +189,9 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     """Yield what a reader of a cell must know: which settings Acked has changed, and who replaces the primary."""
     if column.variant:
         return
+    if column.name == probe.PROBE:
+        yield from probe.notes(cluster)
+        return
     yield from timers.describe(cluster)
     if small := _small_files(cluster, failures.of_system(cluster.system)[column.name]):
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
@@ -210,10 +213,13 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         steps, what = (_single(column.name, column.variant, cluster.time_limit_s, seed),), column.title
         return replace(cluster, seed=seed, faults=steps, description=f"Mode {cluster.mode} under {what}.")
     failure, cluster = failures.of_system(cluster.system)[column.name], timers.shorten(cluster)
+    if column.name == probe.PROBE:
+        cluster = probe.prepare(cluster)
     pace = Pace(
         contract=assembly.contract(assembly.system(cluster)),
         calm_s=cluster.time_limit_s / 4,
         timer_s=max(timers.longest_s(cluster), outlast_s),
+        shortest_timer_s=shortest_timer_s(system),
         start_s=cluster.ready_s + assembly.patience_s(cluster),
         real=not assembly.can_simulate(cluster.system),
     )

@@ -10,8 +10,10 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from harness.api.contract import Contract
-from harness.scenario.scenario import NOTHING, Condition, FaultStep, numbered_replicas
+from harness.api.contract import Contract, Mode
+from harness.scenario import assembly
+from harness.scenario.scenario import NOTHING, Asked, Condition, FaultStep, Scenario, numbered_replicas
+from harness.verify import timers
 
 PROBE = "probe"
 
@@ -25,6 +27,20 @@ _ROUNDS = 3
 _SHORTEST_S, _LONGEST_S = 0.05, 0.3
 _FLOW_S = 0.15
 _RESEND_S = 0.2
+
+
+def prepare(cluster: Scenario) -> Scenario:
+    """Return the cluster with the checker that measures, and with time-outs that outlast a hold."""
+    cluster = timers.change(cluster, timers.to_lengthen(cluster, TIMER_S))
+    settings = {**assembly.system(cluster).probe_settings, **cluster.settings}
+    return replace(cluster, settings=settings, checkers=(*cluster.checkers, Asked(name="waits")))
+
+
+def notes(cluster: Scenario) -> Iterator[str]:
+    """Say which settings `prepare` changes."""
+    settings = prepare(cluster).settings.items()
+    if changed := [f"{name} = {value}" for name, value in settings if cluster.settings.get(name) != value]:
+        yield f"The probe ran with {', '.join(changed)}, so that no time-out ends during a hold."
 
 
 def steps(contract: Contract, shortest_timer_s: float) -> Iterator[FaultStep]:
@@ -45,7 +61,7 @@ def steps(contract: Contract, shortest_timer_s: float) -> Iterator[FaultStep]:
     # The sets grow from the end, because a system that prefers some replicas usually takes the first.
     sets = [*replicas, *("+".join(replicas[-size:]) for size in range(2, len(replicas) + 1))]
     own = ["primary"]
-    if contract.any_majority:
+    if contract.mode is Mode.QUORUM and len(replicas) > 1:  # another replica may stand in for the leader
         own.append("+".join(("primary", *replicas[contract.copies - 1 :])))
     at_s = 0.0
     for step, targets, pause_s in ((hold, own + sets, _FLOW_S), (cut, sets, for_s + _RESEND_S)):

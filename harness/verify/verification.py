@@ -26,6 +26,7 @@ from harness.verdict import Verdict
 from harness.verify import answer, comparison, explanation, failures, matrix, timers
 from harness.verify.explanation import Explainer
 from harness.verify.matrix import MatrixColumn, Plan
+from harness.verify.probe import PROBE
 
 _SIMULATED = "only simulated machines ran (`acked doctor` says what real processes need)"
 
@@ -85,7 +86,11 @@ class Verification(ListedRuns):
         """Return the result, with the comparison of modes."""
         plan, made = self._plan, {run.summary.name: run.summary for run in batch.runs}
         done = [(each, made[each.name]) for each in self.runs if each.name in made]
-        without = _without_failover(done, self.runs)
+        only_probes = all(each.fault == PROBE for each in self.runs)
+        without = {} if only_probes else _without_failover(done, self.runs)
+        trials = [
+            run for name, run in self._ended.items() if name.startswith(explanation.REMEDY) and self._trials
+        ]
         lines = tuple(f"{mode}: no failover counted; {why}" for mode, why in without.items())
         result = super().conclude(batch)
         is_gap = plan.expect_no_loss and plan.nodes > 1
@@ -96,7 +101,10 @@ class Verification(ListedRuns):
             headline="; ".join((*answer.counts(self._tests, result.cells), *result.gaps[:1])),
             about=f"{result.about}, seed {plan.seed}"
             + ", every loss counts as a violation" * plan.expect_no_loss,
-            comparison=comparison.of(list(_recorded(done, batch.folder)), plan.machines[0]),
+            probes=(*answer.probes([run for _, run in done]), *answer.probes(trials, " with the remedy")),
+            comparison=None
+            if only_probes
+            else comparison.of(list(_recorded(done, batch.folder)), plan.machines[0]),
             answer=answer.of(self.runs, result.cells),
             sections=(
                 Section("Modes without a failover", () if is_gap else lines),
@@ -127,7 +135,7 @@ class Verification(ListedRuns):
     def _plan_trials(self, explainer: Explainer) -> Iterator[PlannedRun]:
         cells = [each for each in self.runs if explainer.remedy([self._ended[each.name]])]
         if cells and (mended := explainer.mend(explainer.remedy([self._ended[each.name] for each in cells]))):
-            for cell in cells:
+            for cell in (each for each in self.runs if each in cells or each.fault == PROBE):
                 # A remedy may remove a timer. A shorter failure would then pass even without the remedy.
                 column, before_s = MatrixColumn(str(cell.fault)), timers.longest_s(cell.scenario)
                 scenario = matrix.scenario(mended, column, self._plan.seed, outlast_s=before_s)

@@ -9,7 +9,7 @@ from harness.api.planning import DefaultMatrix
 from harness.errors import UsageError
 
 _FAILURES = (
-    *("none", "primary-restarts", "all-lose-power", "primary-lost", "primary-cut-off"),
+    *("probe", "primary-restarts", "all-lose-power", "primary-lost", "primary-cut-off"),
     *("replicas-down", "replica-lags", "primary-paused", "logs-diverge"),
 )
 

@@ -125,7 +125,7 @@ class EtcdSystem(SystemWithBuild):
 
     def contract(self) -> Contract:
         """Promise the disks of a majority, and linearizable reads."""
-        return contract_for(Mode.QUORUM, self.config.nodes)
+        return contract_for(Mode.QUORUM, self.config.nodes, any_majority=True)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
         """Return the flags of the servers."""

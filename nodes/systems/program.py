@@ -69,6 +69,7 @@ class _Promises(Options, frozen=True):
     failover: Literal["automatic", "manual"]
     k: Annotated[int, Meta(ge=1)] = 1
     lossy_switchover: bool = False
+    any_majority: bool = False
     degrades: bool = False
     visibility: Visibility = Visibility.ON_ACK
     stale_reads: bool = False
@@ -117,6 +118,7 @@ class ProgramSystem(System):
             self.config.nodes,
             k=promises.pop("k"),
             lossy_switchover=promises.pop("lossy_switchover"),
+            any_majority=promises.pop("any_majority"),
         )
         if contract.copies > len(contract.nodes):
             raise SettingError(

@@ -118,6 +118,7 @@ class ReferenceSystem(System):
     controls = controls.STORE
     unsafe_settings = ("code",)
     crash_settings: Mapping[str, Any] = {"segment_kb": 16}
+    probe_settings: Mapping[str, Any] = {"timeout_ms": 10_000}
     draw_setup = staticmethod(reference_search.draw_setup)
     modes = tuple(Mode)
     reusable_clients = True

@@ -146,7 +146,7 @@ class ZooKeeperSystem(SystemWithBuild):
 
     def contract(self) -> Contract:
         """Promise the disks of a majority. Reads may be stale, even after `sync`."""
-        return replace(contract_for(Mode.QUORUM, self.config.nodes), stale_reads=True)
+        return replace(contract_for(Mode.QUORUM, self.config.nodes, any_majority=True), stale_reads=True)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
         """Return the settings of `zoo.cfg`."""

@@ -16,7 +16,14 @@ from nodes.vagrant import kvm, lifecycle, preparation, settings
 from nodes.vagrant.lifecycle import VirtualMachines
 from nodes.vagrant.vagrant import OnProgress
 
-_EMULATED_FAILURES = ("primary-restarts", "all-lose-power", "primary-lost", "primary-cut-off", "flush-fails")
+_EMULATED_FAILURES = (
+    "probe",
+    "primary-restarts",
+    "all-lose-power",
+    "primary-lost",
+    "primary-cut-off",
+    "flush-fails",
+)
 _EMULATED_MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
 _TIME_LIMIT_S = 12.0
 _EMULATED_SERVER_TIMEOUT_S = 5.0

@@ -11,6 +11,7 @@ ROOT = Path(__file__).parents[2]
 NAMED = {
     "harness/api/runbook.py": "the last step of an operator's work is this fault, asked for by the run itself",
     "harness/verify/failures.py": "a failure is a story of several faults, as a textbook case is",
+    "harness/verify/probe.py": "the probe is a plan of two faults",
     "harness/verify/comparison.py": "the cells of the comparison are scenarios, as the textbook cases are",
     "nodes/systems/mysql/system.py": "a system's own failures are stories of several faults, too",
     "nodes/planted/": "a planted bug says which faults bring it to light",

@@ -19,6 +19,7 @@ from harness.errors import PluginError
 from harness.scenario import defaults, scenario_file
 from harness.verify import matrix
 from harness.verify.matrix import Plan
+from harness.verify.probe import PROBE
 from harness.verify.verification import Verification
 
 _DURATION = options.Finite(min=1)
@@ -27,6 +28,9 @@ _DURATION = options.Finite(min=1)
 @click.command(help=__doc__)
 @click.argument("scenarios", nargs=-1, metavar="[SCENARIO]...", type=options.FILE)
 @options.modes
+@click.option(
+    "--probe", is_flag=True, help="Only measure what an acknowledgement waits for. No node crashes."
+)
 @click.option("--failure", "failures", multiple=True, metavar="NAME", help="Only this failure (repeatable).")
 @click.option(
     "--fault",
@@ -55,10 +59,12 @@ def command(
     scenarios: Sequence[Path],
     modes: Sequence[str],
     time_limit_s: float | None,
+    probe: bool,
     **what: Any,
 ) -> int:
     matrix.refuse_changes(batch.changes)
     matrix.refuse_unknown("mode", modes, tuple(Mode))
+    what["failures"] = (PROBE,) * probe + what["failures"]
     what |= {name: tuple(dict.fromkeys(what[name])) for name in ("failures", "faults", "cases")}
     asked = Plan(
         system=batch.system or defaults.SYSTEM,

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from harness.api import Risk
+from harness.api import Copy, Risk
 from harness.api.servers import timer_s
 from nodes.systems.configuration import FAILOVERS, LEFT_ALONE, POWER_CUTS, RESTARTS, is_on
 from nodes.systems.mysql.configuration import MYSQL
@@ -42,7 +42,10 @@ def _risk(
 ) -> Risk:
     source = settings.flavor.manual + _PAGES[page][settings.flavor is not MYSQL]
     remedy = {} if mend == "" else {f"parameters.{name}": mend}
-    return Risk(setting=name, effect=effect, failures=failures, log=log, remedy=remedy, source=source)
+    skips = (Copy.PRIMARY_DISK,) if set(POWER_CUTS) <= set(failures) else ()
+    return Risk(
+        setting=name, effect=effect, failures=failures, skips=skips, log=log, remedy=remedy, source=source
+    )
 
 
 def _flushing(settings: BinlogSettings) -> Iterator[Risk]:

@@ -98,7 +98,7 @@ class NatsSystem(SystemWithBuild):
     def contract(self) -> Contract:
         """Promise the disks of a majority. Direct gets may be stale."""
         mode = Mode.QUORUM if len(self.config.nodes) > 1 else Mode.ASYNC
-        return replace(contract_for(mode, self.config.nodes), stale_reads=True)
+        return replace(contract_for(mode, self.config.nodes, any_majority=True), stale_reads=True)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
         """Return the settings of `nats.conf`, and of the stream."""

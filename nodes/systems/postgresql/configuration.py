@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from harness.api import ConfigLine, Risk, UsageError
+from harness.api import ConfigLine, Copy, Risk, UsageError
 from nodes.systems.configuration import (
     ALONE,
     FAILOVERS,
@@ -146,13 +146,21 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
             setting="fsync",
             effect="No server flushes anything, so a power cut loses commits and can ruin the database.",
             failures=(*POWER_CUTS, "flush-pending"),
+            skips=(Copy.PRIMARY_DISK, Copy.REPLICA_DISK),
             log="PANIC: (?!.*(No space|Input/output))|invalid (primary )?checkpoint|invalid page|not read block",
             remedy={"parameters.fsync": "on"},
             source=f"{_MANUAL}runtime-config-wal.html#GUC-FSYNC",
         )
     if level == "off":
         effect = "A commit returns before any server has written it."
-        yield Risk(setting=LEVEL, effect=effect, failures=RESTARTS + failovers, remedy=flushed, source=source)
+        yield Risk(
+            setting=LEVEL,
+            effect=effect,
+            failures=RESTARTS + failovers,
+            skips=tuple(Copy),
+            remedy=flushed,
+            source=source,
+        )
     if level == "local":
         effect = "A commit waits for no standby, even if standbys are named."
         yield Risk(setting=LEVEL, effect=effect, failures=failovers, remedy=flushed, source=source)

@@ -5,7 +5,7 @@ import shlex
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from harness.api import ConfigLine, Risk, UsageError
+from harness.api import ConfigLine, Copy, Risk, UsageError
 from nodes.systems.configuration import (
     ALONE,
     FAILOVERS,
@@ -150,6 +150,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             setting="appendonly",
             effect="A server restarts from its last snapshot, or empty, and its replicas copy that.",
             failures=RESTARTS,
+            skips=(Copy.PRIMARY_DISK,),
             log="DB loaded from disk",
             routine=True,
             remedy=flushed,
@@ -160,6 +161,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             setting="appendfsync",
             effect="The server answers before it has flushed a write.",
             failures=RESTARTS,
+            skips=(Copy.PRIMARY_DISK,),
             log="(short read while loading|Fail to fsync|writing to) the AOF",
             routine=True,
             remedy={"parameters.appendfsync": "always"},

@@ -1,6 +1,6 @@
 """Redis and Valkey: the settings, the contract that follows from them, and the roles of the nodes."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Literal
 
 from msgspec import Meta
@@ -68,6 +68,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
     read_config = configuration.DIALECT.read
     refusal = configuration.REFUSAL
     switchover_by = "the server's FAILOVER"
+    probe_settings: Mapping[str, int] = {"wait_ms": 10_000}
     modes = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY)
 
     def __init__(self, config: SystemConfig) -> None:

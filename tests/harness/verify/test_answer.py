@@ -101,7 +101,7 @@ def test_the_control_cell_does_not_count_as_a_passed_failure() -> None:
             {},
             "in 2 of 2 failures, async kept its promise; 1 of 1 other run kept its promise",
         ),
-        (replace(PLAN, failures=("none",)), {}, "no failure was tested"),
+        (replace(PLAN, failures=("none",)), {}, "no failure was tried"),
     ],
 )
 def test_the_headline_counts_failures_but_neither_controls_nor_measurements(

@@ -6,7 +6,9 @@ from harness.record.batch_result import ProbeAnswer, Section
 
 TITLE = "What an acknowledgement waits for"
 
-_LIMIT = "The probe can refute a promise, not prove it: a server may wait for the wrong flush. Only crashes show that."
+_LIMIT = (
+    "The probe can refute a promise, not prove it: a server may wait for the wrong flush. Crashes test that."
+)
 _MORE = (
     "More than the promise is no finding: a node that is stuck in one flush may confirm nothing meanwhile."
 )

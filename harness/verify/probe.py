@@ -23,6 +23,7 @@ TIMEOUT_S = 10.0
 TIMER_S = 2.0
 """If all timers are shorter than this, they are lengthened. TCP can take 0.6 s to get over even a short cut."""
 
+_RATE = 60.0
 _ROUNDS = 3
 _SHORTEST_S, _LONGEST_S = 0.05, 0.3
 _FLOW_S = 0.15
@@ -30,10 +31,15 @@ _RESEND_S = 0.2
 
 
 def prepare(cluster: Scenario) -> Scenario:
-    """Return the cluster with the checker that measures, and with time-outs that outlast a hold."""
+    """Return the cluster with the checker that measures, a light load, and time-outs that outlast a hold."""
     cluster = timers.change(cluster, timers.to_lengthen(cluster, TIMER_S))
     settings = {**assembly.system(cluster).probe_settings, **cluster.settings}
-    return replace(cluster, settings=settings, checkers=(*cluster.checkers, Asked(name="waits")))
+    return replace(
+        cluster,
+        rate=min(cluster.rate or _RATE, _RATE),
+        settings=settings,
+        checkers=(*cluster.checkers, Asked(name="waits")),
+    )
 
 
 def notes(cluster: Scenario) -> Iterator[str]:

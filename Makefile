@@ -26,7 +26,7 @@ PYTEST := pytest --numprocesses $(WORKERS)
 # Tests start thousands of interpreters. Without bytecode, each would compile Acked again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install verify test test-system test-long test-newest test-sanitized test-vm docs databases grouping blind \
+.PHONY: install verify test test-system test-long test-newest test-sanitized test-vm docs databases grouping blind measured \
 	planted-bugs track-record reference schemas constraints vm clean
 
 install:
@@ -99,6 +99,10 @@ planted-bugs: install
 # Judges simulated runs with and without the nodes' reports, and prints the tables of docs/explanation/verdicts.md: ARGS="RUNS FIRST".
 blind: install-test
 	@$(RUN) tests.detection.blind $(or $(ARGS),5000)
+
+# Probes every shipped system as root, and writes the table of docs/explanation/probe.md. It resumes: ARGS="FOLDER NAME...".
+measured: install-databases
+	@$(RUN) tests.detection.measured_table $(or $(ARGS),results/measured)
 
 # Writes the generated parts of docs/reference again, after a change of commands, faults, workloads or settings.
 reference: install-databases

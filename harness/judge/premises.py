@@ -39,7 +39,7 @@ class Observed(Struct, frozen=True):
 
 def of_run(run: RecordedRun, recording: Recording) -> Iterator[Fact]:
     """Yield the facts about all premises of a recorded run, in the order of time."""
-    steps, episodes = recording.scenario.faults, {each.id: each for each in run.episodes if not each.compared}
+    steps, episodes = recording.steps, {each.id: each for each in run.episodes if not each.compared}
     due = [
         (premise, episode, during, (episode.healing_ns or run.stopped_ns) if during else episode.from_ns)
         for id_, step in enumerate(steps)

@@ -151,14 +151,13 @@ def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult
     scenario, state, early = recording.scenario, recording.state, _judge_before_cut(run, recording)
     facts = tuple(dict.fromkeys(premises.of_run(run, recording)))
     measured = figures.measure(run.history, run.workload, run.episodes, state)
-    steps = [step for number, step in enumerate(scenario.faults) if not state or number not in state.left_out]
     sound = soundness.judge(
         state,
         run.episodes,
         acknowledged=measured.by_clients,
         premises=facts,
-        planned=len(steps),
-        optional={number for number, step in enumerate(steps) if step.optional},
+        planned=len(recording.steps),
+        optional={number for number, step in enumerate(recording.steps) if step.optional},
         drawn=scenario.drawn,
         recovery_expected=run.recovery_expected,
         killed=killed,

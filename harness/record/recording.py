@@ -19,7 +19,7 @@ from harness.record import episode_log, node_reports, run_state, status_samples
 from harness.record.run_folder import EPISODES_FILE, HISTORY_FILE, SCENARIO_FILE
 from harness.record.run_state import RunState
 from harness.scenario import assembly
-from harness.scenario.scenario import Scenario, files_named
+from harness.scenario.scenario import FaultStep, Scenario, files_named
 
 
 class Recording:
@@ -86,6 +86,12 @@ class Recording:
     def history(self) -> History:
         """The operations of all clients."""
         return read_recorded(self.folder / HISTORY_FILE)
+
+    @property
+    def steps(self) -> list[FaultStep]:
+        """The steps that the machines did not leave out, by the id of their episodes."""
+        left_out = self.state.left_out if self.state else {}
+        return [step for number, step in enumerate(self.scenario.faults) if number not in left_out]
 
     @cached_property
     def episodes(self) -> tuple[Episode, ...]:

@@ -7,6 +7,7 @@ import socket
 import traceback
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator, Sequence
+from functools import cached_property
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
@@ -81,7 +82,6 @@ class RunContext:
         """Set when the clients start."""
         self.writing = asyncio.Event()
         """Set when the system has acknowledged a client's write."""
-        self.traffic = Traffic()
         self.died = asyncio.Event()
         """Set when the first process dies that no fault has killed."""
         self.stranger = asyncio.Event()
@@ -132,6 +132,11 @@ class RunContext:
         """The nodes that have answered all final reads."""
         self.rejoined_late = False
         """Whether a node was still down when the clients stopped."""
+
+    @cached_property
+    def traffic(self) -> Traffic:
+        """The calls of the clients, if a step watches them."""
+        return Traffic()
 
     @property
     def observed(self) -> bool:

@@ -2,10 +2,14 @@
 
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from harness.batch.suite import PlannedRun
 from harness.record.batch_result import CellResult, CellState, LossesByMode, ProbeAnswer
+from harness.record.result import Fact
 from harness.record.summary import RunSummary
 from harness.report import overview, summary_text
+from harness.scenario.scenario import Claim
 from harness.text import plural
 from harness.verdict import Verdict
 from harness.verify.failures import NO_FAILURES, of_system
@@ -64,7 +68,11 @@ def counts(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterat
 
 def nothing_asked(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> list[str]:
     """Return a gap if failures were planned, and none of them applies."""
-    names = {run.cell for run in planned if run.fault != NONE and run.fault in of_system(run.scenario.system)}
+    names = {
+        run.cell
+        for run in planned
+        if run.fault not in NO_FAILURES and run.fault in of_system(run.scenario.system)
+    }
     applies = any(cell.state.counts for cell in cells if cell.name in names)
     return ["no failure applies"] if names and not applies else []
 
@@ -87,7 +95,22 @@ def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer
     for run in runs:
         if run.measurement:
             title = run.mode + f" on {run.machines} machines" * several + suffix
-            yield ProbeAnswer(title=title, folder=run.folder, measurement=run.measurement)
+            found = ProbeAnswer(title=title, folder=run.folder, measurement=run.measurement)
+            alike = (each for each in runs if (each.mode, each.machines) == (run.mode, run.machines))
+            facts = (fact for each in alike if each.fault == "replicas-down" for fact in each.premises)
+            tried = next((fact for fact in facts if fact.that == Claim.TRIED and fact.met), None)
+            if tried and any(each.promised for each in run.measurement.copies[1:]):
+                text = f"With all replicas down, the primary {_alone(tried)}."
+                found = replace(found, without_replicas=text, gave_up_s=tried.gave_up_s)
+            yield found
+
+
+def _alone(tried: Fact) -> str:
+    if tried.gave_up_s is not None:
+        return f"gave up waiting after {tried.gave_up_s:.1f} s"
+    if tried.stepped_down_s is not None:
+        return f"stepped down after {tried.stepped_down_s:.1f} s"
+    return f"had not given up waiting after {tried.waited_s:.1f} s"
 
 
 def _probed(cells: Sequence[CellResult]) -> Iterator[str]:

@@ -219,7 +219,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         contract=assembly.contract(assembly.system(cluster)),
         calm_s=cluster.time_limit_s / 4,
         timer_s=max(timers.longest_s(cluster), outlast_s),
-        shortest_timer_s=shortest_timer_s(system),
+        shortest_timer_s=shortest_timer_s(assembly.system(cluster)),
         start_s=cluster.ready_s + assembly.patience_s(cluster),
         real=not assembly.can_simulate(cluster.system),
     )

@@ -170,7 +170,7 @@ class Stop(_ProcessFault):
         elif (why := await self._shut_down(world, name)) is None:
             proof = Proof(what=f"{name} has shut down: {listing(sorted(pids))} gone", shown=True)
         else:
-            self.effects = (Effect.KILLED,)
+            self.effects = (Effect.KILLED, Effect.STOP_TIMED_OUT)
             left = await database_pids(world.system, world.machine(name), kill=True)
             gone = await _gone(world, name, left or pids)
             proof = Proof(what=f"{why}, so Acked killed it. {gone.what}", shown=gone.shown, remark=why)

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from checkers.arrays import Ints, Mask
 from checkers.evidence.facts import RunFacts
+from checkers.evidence.incidents import perhaps_alone
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.reach import Nodes, Reach
 from checkers.evidence.reports import NEVER
@@ -241,6 +242,9 @@ def _demands(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Demand]]:
     found: dict[Demand, int] = {(): 0}
     if facts.contract.witnessed:
         codes[facts.ledger.return_ns[rows] >= facts.disturbed_ns] = found.setdefault((frozenset(),), 1)
+    for from_ns, until_ns in facts.run.derived(perhaps_alone):
+        within = (facts.ledger.return_ns[rows] >= from_ns) & (facts.ledger.call_ns[rows] <= until_ns)
+        codes[within] = found.setdefault((frozenset(),), 1)
     if facts.contract.degrades:
         for index in np.flatnonzero(facts.ledger.degraded[rows]).tolist():
             demand = _demand(facts, facts.ledger.write(int(rows[index])))

@@ -9,10 +9,13 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
-from harness.api import Effect, Episode, RecordedRun
+from harness.api import Effect, Episode, RecordedRun, Role
 from harness.api.episode import DAMAGE, POWER_LOST, UNSOUND_DISK
 
 FOREVER = (1 << 62) - 1
+
+_NOTICED_NS = 1_000_000_000
+"""After this time, the status of a primary shows that a member has left."""
 
 
 class Destruction(Struct, frozen=True, kw_only=True):
@@ -31,8 +34,8 @@ class Destruction(Struct, frozen=True, kw_only=True):
     power: bool
 
 
-def destructions(episodes: Sequence[Episode]) -> tuple[Destruction, ...]:
-    """Return the disk losses, disk damages and power cuts, by time.
+def destructions(episodes: Sequence[Episode], *, kills: bool = False) -> tuple[Destruction, ...]:
+    """Return the disk losses, disk damages and power cuts, by time. With `kills`, a kill destroys memory, too.
 
     An injection that failed half-way counts as having destroyed its target at any time until its heal. Such a run
     is inconclusive anyway. Damage lasts until the heal, when a node that refuses to start gets a blank disk. A
@@ -42,17 +45,21 @@ def destructions(episodes: Sequence[Episode]) -> tuple[Destruction, ...]:
         destruction
         for episode in episodes
         for node in episode.targets
-        if (destruction := _destruction(episode, node, episodes)) is not None
+        if (destruction := _destruction(episode, node, episodes, kills=kills)) is not None
     ]
     return tuple(sorted(found, key=lambda destruction: (destruction.until_ns, destruction.node)))
 
 
-def _destruction(episode: Episode, node: str, episodes: Sequence[Episode]) -> Destruction | None:
+def _destruction(
+    episode: Episode, node: str, episodes: Sequence[Episode], *, kills: bool
+) -> Destruction | None:
     """Return what an episode destroyed on a node. A lie does no harm unless the power was cut meanwhile."""
     damage = episode.has_effect(*DAMAGE) or (
         episode.has_effect(Effect.FLUSHES_LIED) and _cut_during(episode, node, episodes)
     )
-    if not damage and not episode.has_effect(Effect.DISK_LOST, *POWER_LOST):
+    killed = kills and episode.has_effect(Effect.KILLED, Effect.PARTLY_KILLED)
+    killed = killed and not episode.has_effect(Effect.SHUT_DOWN)
+    if not (damage or killed or episode.has_effect(Effect.DISK_LOST, *POWER_LOST)):
         return None
     at_the_heal = damage or episode.has_effect(Effect.RESTARTED)
     ends_ns = () if at_the_heal else (episode.injected_ns, episode.healing_ns)
@@ -97,6 +104,25 @@ def lying_disks(episodes: Iterable[Episode]) -> tuple[LyingDisk, ...]:
         if episode.has_effect(Effect.FLUSHES_LIED)
         for node in episode.targets
     )
+
+
+def perhaps_alone(run: RecordedRun) -> list[tuple[int, int]]:
+    """Return the intervals in which the primary of a system that `shrinks` may rightly be the only member.
+
+    An interval begins when a member may leave, or when an operator starts the cluster anew.
+    It ends once a primary says that it is not alone. A crash or a cut begins none.
+    """
+    if not run.contract.shrinks:
+        return []
+    joined_ns = [each.at_ns for each in run.statuses if each.role is Role.PRIMARY and not each.degraded]
+    found = []
+    for each in run.episodes:
+        if each.has_effect(Effect.SHUT_DOWN, Effect.STOP_TIMED_OUT, Effect.FORCED, Effect.DISK_FAILED):
+            left_ns = _first(each.until_ns if each.has_effect(Effect.DISK_FAILED) else each.injected_ns)
+            found.append(
+                (each.from_ns, next((at for at in joined_ns if at > left_ns + _NOTICED_NS), FOREVER))
+            )
+    return found
 
 
 def proved_during(episode: Episode) -> tuple[int, int] | None:

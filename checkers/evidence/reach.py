@@ -38,7 +38,7 @@ class Reach:
     def __init__(self, run: RecordedRun) -> None:
         self._contract = run.contract
         proved = [(each, *during) for each in run.episodes if (during := proved_during(each))]
-        destroyed = destructions(run.episodes)
+        destroyed = destructions(run.episodes, kills=run.contract.volatile_replicas)
         cuts = {each.id: {link for proof in each.injected for link in proof.cut} for each, _, _ in proved}
         self._machines = frozenset((*run.contract.nodes, *{sample.node for sample in run.statuses}))
         self._machines |= {end for links in cuts.values() for link in links for end in link} - {CLIENTS}

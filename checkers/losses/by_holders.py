@@ -71,6 +71,8 @@ def _destroyed(loss: UnreportedLoss) -> Classification:
     gone = loss.destroyed(loss.node)
     if loss.degraded and loss.node in gone:
         return permitted(Permit.HOLDERS_DISKS_LOST, f"the write was degraded, and {_destruction(gone)}")
+    if loss.shrunk and loss.node in gone:
+        return permitted(Permit.HOLDERS_DISKS_LOST, f"members had left the quorum, and {_destruction(gone)}")
     if left := _left(loss):
         return unproved(f"{_destruction(gone)}, but {names(left - gone or left)} may have kept a copy")
     disks = {each.node for each in loss.facts.destructions if each.disk and each.until_ns >= loss.call_ns}

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.holders import holder_sets
-from checkers.evidence.incidents import FOREVER, crashed
+from checkers.evidence.incidents import FOREVER, crashed, perhaps_alone
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.reach import Nodes, Reach
 from checkers.evidence.sightings import Sightings
@@ -61,10 +61,16 @@ class UnreportedLoss:
             self.successor, self.successor_ns, self.horizon_ns = self.node, horizon_ns, horizon_ns
 
     @cached_property
+    def shrunk(self) -> bool:
+        """Whether all other members may have left the cluster before the acknowledgement."""
+        alone = self.run.derived(perhaps_alone)
+        return any(from_ns <= self.existed_ns and self.call_ns <= until_ns for from_ns, until_ns in alone)
+
+    @cached_property
     def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
         """The smallest sets of holders that would have kept the promise, each with its primary."""
         witnessed = self.contract.witnessed and self.existed_ns >= self.facts.disturbed_ns
-        alone = self.degraded or witnessed
+        alone = self.degraded or witnessed or self.shrunk
         return holder_sets(self.facts, self.node, self.call_ns, self.existed_ns, degraded=alone)
 
     def destroyed(self, primary: str | None, until_ns: int | None = None) -> Nodes:

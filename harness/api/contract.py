@@ -109,6 +109,9 @@ class Contract(Struct, frozen=True, kw_only=True):
     `degrades`, it may acknowledge a write with fewer copies, but must mark that write as degraded.
     With `any_majority`, the copy of one more replica can replace the primary's, as Raft and Zab allow.
     If it is `witnessed`, it tells no client, and a witness records the degraded state beforehand.
+    If it `shrinks`, only its current members count. A node that shuts down leaves the quorum, so the last member
+    acknowledges alone, and its status is then `degraded`. A cluster that has lost its quorum needs an operator.
+    With `volatile_replicas`, a replica's copy is in its process and not in the page cache, so a kill destroys it.
     With `stale_reads` the system never promises that a read is up to date. With `eager_replicas` a replica may
     show a write that still waits for its copies, whatever the `visibility` on the primary. With `eager_peek`,
     `peek` may show such a write on any node, even one that then fails. The other reads keep their promise.
@@ -130,6 +133,8 @@ class Contract(Struct, frozen=True, kw_only=True):
     any_majority: bool = False
     degrades: bool = False
     witnessed: bool = False
+    shrinks: bool = False
+    volatile_replicas: bool = False
     visibility: Visibility = Visibility.ON_ACK
     failover: Failover = Failover.AUTOMATIC
     stale_reads: bool = False

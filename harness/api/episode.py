@@ -31,6 +31,8 @@ class Effect(enum.StrEnum):
     """The processes end at the injection, and do not restart before the heal."""
     SHUT_DOWN = "shut-down"
     """With `KILLED`: the processes were asked to end, and have ended by themselves."""
+    STOP_TIMED_OUT = "stop-timed-out"
+    """With `KILLED`: the processes were asked to end, and were killed during their shutdown."""
     PARTLY_KILLED = "partly-killed"
     """Some processes end at the injection. The node may be silent until the heal, or may work on."""
     PAUSED = "paused"

@@ -40,6 +40,12 @@ def reason(
     if contract.failover is Failover.MANUAL:
         return "only an operator makes a primary"
     failed = struck(episodes, (*RUINS, Effect.DISK_FAILED))
+    if contract.shrinks and any(episode.compared for episode in episodes):
+        return "no member had a quorum"
+    if contract.shrinks and (unable := struck(episodes, (Effect.DISK_FAILED,))):
+        return (
+            f"the disk of {_names(unable)} failed, and a member that can't apply a write leaves the cluster"
+        )
     if contract.repairs_in_place and failed and set(counted).isdisjoint(contract.nodes):
         return f"faults struck the disk of {_names(failed)}, and no node is sure to have a whole copy"
     gone = tuple(node for node in struck(episodes, RUINS) if node not in counted)

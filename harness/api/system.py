@@ -75,6 +75,8 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
     false after a wipe, for example. `note` says what the node is waiting for. `applied` counts only what reads
     can show. `joining` names the nodes, this one or others, that have no offset because they still fetch or load
     their data. A primary that waits for certain replicas, and not for just any, names them as `awaited`.
+    A node `needs_operator` while it has no quorum and may never find one. Once all nodes have said so for ten
+    seconds, Acked forces the promotion of the most advanced.
     """
 
     role: Role
@@ -86,6 +88,7 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
     counts: bool | None = None
     joining: tuple[str, ...] = ()
     awaited: tuple[str, ...] = ()
+    needs_operator: bool = False
     note: str = ""
 
 

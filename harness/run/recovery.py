@@ -6,12 +6,13 @@ compared nodes held must survive it.
 """
 
 import asyncio
+import contextlib
 from collections.abc import Mapping
 
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import Episode, NodeError, NodeStatus, System, runbook
+from harness.api import Effect, Episode, NodeError, NodeStatus, System, runbook
 from harness.api.fault import effects_of
 from harness.api.system import MOST_ADVANCED, primary_of
 from harness.errors import PluginError
@@ -30,6 +31,8 @@ REACH_S = 10.0
 """The operator waits this long for a silent node, and then compares the others without it."""
 
 _PAUSE_S = 0.2
+_STEERED_IDS = 10_000
+"""A steered run numbers its faults as they come, so the operator's episodes begin here."""
 
 
 async def recover(run: RunContext) -> None:
@@ -37,6 +40,30 @@ async def recover(run: RunContext) -> None:
     run.history_file.check()
     with run.phase("recover"):
         await run.with_grace(_recover(run))
+
+
+async def stand_by(run: RunContext) -> None:
+    """Until the recovery ends, promote the most advanced node whenever all nodes keep asking for an operator.
+
+    The operator does without a node whose disk is being replaced. Any other silent node may have the newest data,
+    and a cluster may find its quorum again when a cut or a pause ends. So the operator waits for those.
+    """
+    await run.started.wait()
+    loop = asyncio.get_running_loop()
+    since_s = loop.time()
+    while run.state.recovered is None:
+        active = [each for each in run.episodes.episodes if each.until_ns is None]
+        nodes = tuple(node for node in run.nodes if node not in runbook.struck(active, [Effect.DISK_LOST]))
+        asking = nodes and all(status and status.needs_operator for status in map(run.sampled.get, nodes))
+        if not asking or any(each.has_effect(Effect.NETWORK_CUT, Effect.PAUSED) for each in active):
+            since_s = loop.time()
+        elif loop.time() - since_s >= REACH_S + run.patience_s / 4:
+            with contextlib.suppress(NodeError):
+                await _promote_most_advanced(
+                    run, nodes, "it starts the cluster anew, because the quorum is gone"
+                )
+            since_s = loop.time()
+        await asyncio.sleep(_PAUSE_S)
 
 
 async def rule_out_adapter(run: RunContext) -> None:
@@ -134,7 +161,7 @@ async def _rescue(run: RunContext) -> bool:
     if runbook.reason(system.contract(), run.episodes.episodes, events, counted=counted) is None:
         return False
     try:
-        await _promote_most_advanced(run)
+        await _promote_most_advanced(run, run.nodes, "by the runbook")
     except Exception as error:  # the system's code may raise anything
         if not isinstance(error, NodeError):
             run.save_traceback(error)
@@ -143,13 +170,13 @@ async def _rescue(run: RunContext) -> bool:
     return True
 
 
-async def _promote_most_advanced(run: RunContext) -> None:
+async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail: str) -> None:
     """Promote the reachable node with the longest log. A failed promotion is recorded in its episode.
 
     Raises NodeError if the nodes can't be compared, or if there is a primary by now.
     """
     from_ns, members = run.clock.now_ns(), run.system.contract().members
-    reached = await _reach(run)
+    reached = await _reach(run, nodes)
     if (primary := primary_of(reached)) is not None:
         raise NodeError(f"{primary} became the primary in the meantime")
     best = await extremes(MOST_ADVANCED, run.system, reached)
@@ -157,11 +184,12 @@ async def _promote_most_advanced(run: RunContext) -> None:
     chosen = min(best, key=lambda node: (not reached[node].counts, node not in members))
     fault = assembly.fault(FaultStep(fault=runbook.PROMOTE, at_s=0, options={"force": True}))
     episode = Episode(
-        id=len(run.plan),
+        id=(_STEERED_IDS if run.steering else len(run.plan))
+        + sum(bool(each.compared) for each in run.episodes.episodes),
         fault=runbook.PROMOTE,
         targets=(chosen,),
         aim=MOST_ADVANCED,
-        detail="by the runbook",
+        detail=detail,
         effects=effects_of(fault),
         from_ns=from_ns,
         compared=tuple(reached),
@@ -179,13 +207,13 @@ async def _promote_most_advanced(run: RunContext) -> None:
     run.episodes.record(episode)
 
 
-async def _reach(run: RunContext) -> Mapping[str, NodeStatus]:
+async def _reach(run: RunContext, nodes: tuple[str, ...]) -> Mapping[str, NodeStatus]:
     loop = asyncio.get_running_loop()
     end = loop.time() + REACH_S
-    statuses = await ask(run.system, run.nodes)
-    while len(statuses) < len(run.nodes) and loop.time() < end:
+    statuses = await ask(run.system, nodes)
+    while len(statuses) < len(nodes) and loop.time() < end:
         await asyncio.sleep(_PAUSE_S)
-        statuses = await ask(run.system, run.nodes)
+        statuses = await ask(run.system, nodes)
     if not statuses:
         raise NodeError("no node answers")
     return statuses

@@ -182,6 +182,7 @@ async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
     if not run.simulated:
         starved = starvation.watch(run.clock, spool.open(run.folder / starvation.FILE))
         tasks["the watch for starvation"] = asyncio.create_task(starved)
+        tasks["the operator"] = asyncio.create_task(recovery.stand_by(run))
     try:
         yield
     finally:

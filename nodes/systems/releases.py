@@ -21,7 +21,7 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct
 
 from harness import host
-from harness.api import System
+from harness.api import System, sharing
 from harness.api.machine import Check, Machine, OwnFiles
 from harness.api.servers import ServerOptions, output_of
 from harness.api.system import ServerOrigin
@@ -171,7 +171,12 @@ class Build:
     async def origin(self, node: str) -> ServerOrigin:
         """Implement `System.origin` for the first program that was found on a node."""
         machine, path = self._servers[node]
-        sha256 = (await output_of(machine, "sha256sum", "--zero", path))[:64].decode(errors="replace")
+        file = await output_of(machine, "stat", "--dereference", "--format=%d %i %s %z", path)
+        key = repr(("sha256", type(machine), machine.address, path, file))  # MySQL's takes half a second
+        listed = sharing.recall(key) or sharing.keep(
+            key, await output_of(machine, "sha256sum", "--zero", path)
+        )
+        sha256 = listed[:64].decode(errors="replace")
         origin = partial(ServerOrigin, program=path, sha256=sha256)
         if isinstance(self._release, Release):
             return origin(source=self._release.package, package_sha256=self._release.sha256)

@@ -38,6 +38,7 @@ SOURCES = {
             )
         },
     ),
+    "galera": ServerSource(programs=("mariadbd",), debian="mariadb-server"),
     "java": ServerSource(programs=("java",), debian="default-jre-headless"),
     "litestream": ServerSource(
         programs=("litestream",),

@@ -113,6 +113,23 @@ class MySQLClient:
         return self._connection
 
 
+class GaleraClient(MySQLClient):
+    """A node that loses its quorum reports a commit as a deadlock, although the other nodes may apply it."""
+
+    async def execute(self, statement: str, *arguments: Any) -> Rows:
+        """Send a statement. A conflict is a failure only if the statement could not commit."""
+        commits = statement == "COMMIT" or not (
+            self._connection and self._connection.get_transaction_status()
+        )
+        try:
+            return await super().execute(statement, *arguments)
+        except Conflict as error:
+            if not commits:
+                raise
+            await self.close()
+            raise ConnectionError(str(error)) from error
+
+
 def definite_failure(error: BaseException) -> OperationFailed | None:
     """Return the failure that a statement's error proves; None if the statement may have committed."""
     code = error.args[0] if isinstance(error, aiomysql.Error) and error.args else None

@@ -21,6 +21,13 @@ REFUSAL = (
 
 PLUG_IN = "plugin_load_add"
 
+PROVIDER_OPTIONS = "wsrep_provider_options"
+_PROVIDER_OPTION = (
+    r"(evs\.(?!evict)\w+|(cert|repl)\.\w+|gcs\.(fc_\w+|sync_donor)|gcache\.recover|gmcast\.(peer_timeout|time_wait)"
+    rf"|pc\.(ignore_sb|ignore_quorum|recovery|npvo|linger|checksum|announce_timeout))={WORD}"
+)
+"""The harmless ones among Galera's own options. The others name addresses, files, sizes or secrets."""
+
 NO_BINLOG = "no-binlog"
 """The rule that `skip-log-bin` meets."""
 
@@ -49,6 +56,7 @@ _TEXTS = {
     "(replica|slave)_skip_errors": r"[\w, ]{0,400}",
     "rpl_semi_sync_.*|sync_.*|innodb_flush_.*|binlog_(format|checksum|row_image|row_metadata)": WORD,
     "(replica|slave)_parallel_(type|mode)|(master|relay_log)_info_repository|transaction_isolation": WORD,
+    PROVIDER_OPTIONS: f"({_PROVIDER_OPTION}(;|$))*",
     "init_rpl_role|binlog_storage_engine": WORD,
 }
 _OF_PLUG_INS = (
@@ -81,8 +89,8 @@ _RULES = {
     "galera": Rule(
         names="wsrep_(on|provider|cluster_address)",
         values=f"(?!({OFF}|none)$).+",
-        effect="belongs to a Galera cluster, which Acked does not run",
-        way_on=_PLAIN_REPLICATION,
+        effect="belongs to a Galera cluster",
+        way_on="If the server is MariaDB, use --system galera. Acked runs no other build, such as Percona's",
         unless=("wsrep_on", "wsrep_provider"),
     ),
     "group": Rule(
@@ -175,7 +183,7 @@ _NEEDED = {
 
 
 class Flavor(Struct, frozen=True, kw_only=True):
-    """MySQL or MariaDB. `source` and `replica` are its words for the two roles, and `manual` is a link."""
+    """MySQL, MariaDB or Galera. `source` and `replica` are its words for the two roles, and `manual` is a link."""
 
     name: str
     source: str
@@ -290,6 +298,13 @@ def _meant(line: ConfigLine) -> Iterator[ConfigLine]:
             yield replace(line, value="")  # it forgets the earlier ones
         for each in filter(None, re.split("[;:]", line.value or "")):
             yield replace(line, name=PLUG_IN, value=each.strip())
+    elif line.name == PROVIDER_OPTIONS:
+        parts = "".join((line.value or "").split()).split(";")
+        harmless = [part for part in parts if re.fullmatch(_PROVIDER_OPTION, part, re.ASCII)]
+        yield replace(line, value=";".join(harmless))
+        for part in parts:
+            if part not in harmless and (found := re.match(r"([a-z]{2,6}\.[a-z_]{1,40})=(.*)", part)):
+                yield replace(line, name=found[1], value=found[2])
     else:
         yield line
 
@@ -372,4 +387,65 @@ MYSQL = Flavor(
         },
     ),
     reconnecting={"replica_net_timeout": "4"},
+)
+
+_PERCONA = Rule(
+    names="pxc_.*",
+    effect="belongs to Percona XtraDB Cluster, which Acked does not run",
+    way_on="The system galera is MariaDB's build, and its verdict would not cover yours",
+)
+_GALERA_RULES = {
+    "percona": _PERCONA,
+    "percona-transfer": replace(_PERCONA, names="wsrep_sst_method", values="xtrabackup.*|clone"),
+    "transfer": Rule(
+        names="wsrep_sst_method", values="(?!rsync$).+", effect="was not tested: Acked copied nodes by rsync"
+    ),
+    "no-provider": Rule(
+        names="wsrep_provider", values="none", effect="turns Galera off", way_on="Use --system mariadb"
+    ),
+    "new-cluster": Rule(
+        names="wsrep_(cluster_address|new_cluster)|pc.bootstrap",
+        values=f"gcomm://|{ON}",
+        effect="makes the node found a cluster of its own at each start. Acked's nodes joined the others",
+        replicas=True,
+    ),
+    "weight": Rule(
+        names="pc.weight",
+        values="(?!1$).+",
+        effect="can let one node go on alone. Acked gave each node one vote",
+    ),
+    NO_BINLOG: Rule(names="log_bin", values=_SKIPPED, effect="is off, so Acked ran without a binary log"),
+    **{
+        name: _RULES[name]
+        for name in (
+            *("group", "ndb", "memory", "engine", "no-innodb", "statement", "statements"),
+            *("drops-all", "filter", "other-group"),
+        )
+    },
+}
+GALERA = replace(
+    MARIADB,
+    name="galera",
+    dialect=replace(
+        MARIADB.dialect,
+        durable={
+            **{name: value for name, value in _DURABLE.items() if "relay" not in name},
+            **dict.fromkeys(("wsrep_on", "wsrep_dirty_reads", "log_slave_updates"), "OFF"),
+            **dict.fromkeys(("wsrep_slave_threads", "wsrep_retry_autocommit"), "1"),
+            **dict.fromkeys(("sync_binlog", "wsrep_sync_wait"), "0"),
+            PROVIDER_OPTIONS: "",
+        },
+        needed={
+            **_NEEDED,
+            "innodb_log_file_size": "8M",
+            "binlog_format": "ROW",
+            "innodb_autoinc_lock_mode": "2",
+        },
+        reserved=(
+            *MARIADB.dialect.reserved,
+            *(f"wsrep_{name}_address" for name in ("cluster", "node", "node_incoming", "sst_receive")),
+            *("wsrep_provider", "wsrep_node_name", "wsrep_sst_method", "wsrep_new_cluster"),
+        ),
+        rules=_GALERA_RULES,
+    ),
 )

@@ -9,7 +9,8 @@ from typing_extensions import override
 from harness.api import Machine, NodeError, OperationFailed
 from nodes.systems import controls
 from nodes.systems.mysql.configuration import MARIADB
-from nodes.systems.mysql.server import BinlogServer
+from nodes.systems.mysql.server import BaseServer, BinlogServer, SettingsT
+from nodes.systems.mysql.settings import BinlogSettings
 from nodes.systems.mysql.system import BinlogSystem
 from nodes.systems.sql.connections import WAIT_S
 from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUpSystem
@@ -29,12 +30,21 @@ _IDLE = (
 )
 
 
-class MariaDBServer(BinlogServer, BackedUpServer):
-    """The server of one node."""
+class MariaDBPrograms(BaseServer[SettingsT]):
+    """A server that runs MariaDB's programs."""
 
     user = "mysql"
     programs = ("mariadbd", "mariadb", "mariadb-dump", "mariadb-install-db")
     dry_run = ("--help", "--verbose", "--log-warnings=0")
+
+    @override
+    async def _initialize(self, *options: str) -> None:
+        own = ("--skip-test-db", "--skip-name-resolve", "--extra-file=schema.sql", "--debug-no-sync")
+        await self._run("mariadb-install-db", *options, *own)
+
+
+class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServer):
+    """The server of one node."""
 
     @override
     async def back_up(self, source: Machine, name: str) -> None:
@@ -69,11 +79,6 @@ class MariaDBServer(BinlogServer, BackedUpServer):
         position = await super().demote(successor)
         await self.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
         return position
-
-    @override
-    async def _initialize(self, *options: str) -> None:
-        own = ("--skip-test-db", "--skip-name-resolve", "--extra-file=schema.sql", "--debug-no-sync")
-        await self._run("mariadb-install-db", *options, *own)
 
     @override
     async def _logged(self) -> int:

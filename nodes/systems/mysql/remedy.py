@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 
 from harness.api import Procedure, Remedy
 from nodes.systems.configuration import FLUSH_STEP, parameters_of
-from nodes.systems.mysql.configuration import MYSQL
-from nodes.systems.mysql.settings import BinlogSettings
+from nodes.systems.mysql.configuration import GALERA, MYSQL
+from nodes.systems.mysql.settings import BaseSettings, BinlogSettings
 
 _SKIP_FLUSHES = {"innodb_flush_method", "debug_no_sync"}
 _NEED_RESTART = {*_SKIP_FLUSHES, "innodb_doublewrite", "replica_skip_errors", "slave_skip_errors"}
@@ -35,19 +35,25 @@ _AFTER_SEMI_SYNC = (
 )
 
 
-def procedure(settings: BinlogSettings, remedy: Remedy) -> Procedure:
+def procedure(settings: BaseSettings, remedy: Remedy) -> Procedure:
     """Implement `ConfigurableSystem.procedure`."""
     values = parameters_of(remedy)
     shared = {name: value for name, value in values.items() if not name.startswith("rpl_semi_sync_")}
     by_role, restarts = shared != values, values.keys() & _NEED_RESTART
     commands = _set({name: value for name, value in shared.items() if name not in _ONLY_IN_FILE})
     steps: list[tuple[str, ...]] = [("On every node, run in SQL:", *commands)] if commands else []
-    steps += _semi_sync_steps(settings, values) if by_role else [(f"On every node, {_APPEND}.",)]
+    if by_role and isinstance(settings, BinlogSettings):
+        steps += _semi_sync_steps(settings, values)
+        sides = [f"{side}_enabled" for side in (settings.source, settings.replica)]
+    else:
+        steps.append((f"On every node, {_APPEND}.",))
+        sides = []
     if settings.flavor is MYSQL:
-        sides = [f"{side}_enabled" for side in (settings.source, settings.replica) if by_role]
         resets = (f"RESET PERSIST IF EXISTS {name};" for name in dict.fromkeys((*sides, *values)))
         steps.append(("On every node, run in SQL, because SET PERSIST overrides the files:", *resets))
-    if restarts:
+    if restarts and settings.flavor is GALERA:
+        steps.append(("On every node in turn, restart the server, and wait until it takes queries again.",))
+    elif restarts:
         steps += (
             ("On each replica in turn, restart the server, and run in SQL:", "START REPLICA;"),
             ("On the primary only, restart the server, and run in SQL:", "SET GLOBAL read_only = OFF;"),

@@ -8,7 +8,7 @@ from harness.api import Copy, Risk
 from harness.api.servers import timer_s
 from nodes.systems.configuration import FAILOVERS, LEFT_ALONE, POWER_CUTS, RESTARTS, is_on
 from nodes.systems.mysql.configuration import MYSQL
-from nodes.systems.mysql.settings import NEVER_MS, BinlogSettings
+from nodes.systems.mysql.settings import NEVER_MS, BaseSettings, BinlogSettings
 
 LATE_RESTART, LATE_POWER = "late-replicas-restart", "late-replicas-lose-power"
 
@@ -24,7 +24,12 @@ _PAGES = {  # in the manuals of MySQL and of MariaDB
 
 def find_risks(settings: BinlogSettings) -> Iterator[Risk]:
     """Yield the risks of these settings, the gravest first."""
-    yield from _flushing(settings)
+    yield from flush_risks(settings)
+    if settings.flavor is not MYSQL:
+        yield Risk(
+            effect="After a failed flush the primary goes on. A power cut then leaves a hole in its binary log.",
+            log="Error writing file 'binlog' .errno: 5",
+        )
     if settings.has_binlog:
         yield from _waiting(settings)
         yield from _relay_log(settings)
@@ -32,7 +37,7 @@ def find_risks(settings: BinlogSettings) -> Iterator[Risk]:
 
 
 def _risk(
-    settings: BinlogSettings,
+    settings: BaseSettings,
     name: str,
     page: str,
     effect: str,
@@ -48,7 +53,8 @@ def _risk(
     )
 
 
-def _flushing(settings: BinlogSettings) -> Iterator[Risk]:
+def flush_risks(settings: BaseSettings) -> Iterator[Risk]:
+    """Yield the risks for the copy on the server's own disk."""
     values = settings.parameters.values
     if settings.has_binlog and values["sync_binlog"] != "1":
         effect = (
@@ -64,15 +70,13 @@ def _flushing(settings: BinlogSettings) -> Iterator[Risk]:
         yield _risk(settings, name, "innodb", "InnoDB leaves out flushes.", *POWER_CUTS, mend="fsync")
     if is_on(values.get(name := "debug_no_sync")):
         yield _risk(settings, name, "innodb", "The server leaves out flushes.", *POWER_CUTS, mend=0)
-    if settings.flavor is not MYSQL:
-        yield Risk(
-            effect="After a failed flush the primary goes on. A power cut then leaves a hole in its binary log.",
-            log="Error writing file 'binlog' .errno: 5",
-        )
     if settings.has_binlog and values.get(name := "binlog_error_action", "").upper() == "IGNORE_ERROR":
         effect = "After a disk error the primary stops logging, and commits what no replica will get."
         failures, log = ("flush-fails", "disk-fills"), "turning logging off"
         yield _risk(settings, name, "binlog", effect, *failures, mend="ABORT_SERVER", log=log)
+    if values[name := "innodb_doublewrite"].upper() in ("OFF", "FALSE", "0", "DETECT_ONLY"):
+        effect = "Recovery can't mend a page that a power cut has torn. These runs tear no page."
+        yield _risk(settings, name, "innodb", effect, mend="ON")
 
 
 def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
@@ -126,9 +130,6 @@ def _untested(settings: BinlogSettings) -> Iterator[Risk]:
         effect = "Other clients can read a commit before a replica has it. A failover can lose what they saw."
         case = "11c-mysql-after-commit" if is_mysql else "11a-mariadb-after-commit"
         yield replace(_risk(settings, name, "semi-sync", effect, mend="AFTER_SYNC"), case=case)
-    if values[name := "innodb_doublewrite"].upper() in ("OFF", "FALSE", "0", "DETECT_ONLY"):
-        effect = "Recovery can't mend a page that a power cut has torn. These runs tear no page."
-        yield _risk(settings, name, "innodb", effect, mend="ON")
     for name, strict in ((f"{replica}_skip_errors", "OFF"), (f"{replica}_exec_mode", "STRICT")):
         if values[name].upper() not in (strict, ""):
             effect = "A replica skips changes that it can't apply, and then lacks them."

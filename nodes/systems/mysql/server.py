@@ -2,7 +2,8 @@
 
 import abc
 import re
-from typing import Any
+from collections.abc import Mapping
+from typing import Any, Generic, TypeVar
 
 import aiomysql
 from typing_extensions import override
@@ -10,7 +11,7 @@ from typing_extensions import override
 from harness.api import Configuration, Machine, NodeError, NodeStatus, Process, Role
 from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
 from nodes.systems.mysql.configuration import for_version, unlisted_options
-from nodes.systems.mysql.settings import CONNECT_RETRY_S, BinlogSettings
+from nodes.systems.mysql.settings import CONNECT_RETRY_S, BaseSettings, BinlogSettings
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import WAIT_S, AdminPool
 from nodes.systems.sql.empty_folder import EmptyFolders
@@ -28,23 +29,27 @@ _LAYOUT = re.compile(r"--(innodb_(\w+_size|\w+_capacity|data_file_path|undo_tabl
 """The options that shape a new data folder."""
 
 
-class BinlogServer(SqlServer):
-    """Keeps its files in the folder `data`. It starts read-only, and replicates only when asked to."""
+SettingsT = TypeVar("SettingsT", bound=BaseSettings)
+
+
+class BaseServer(abc.ABC, Generic[SettingsT]):
+    """The programs, accounts and options of one node, however it replicates. Its files are in `data`."""
 
     user: str
     programs: tuple[str, ...]
     """The server comes first."""
     dry_run: tuple[str, ...]
     """The options with which the server only checks its other options, and prints only errors."""
+    _client = MySQLClient
+    _no_files = "--no-defaults"
+    _operator: Mapping[str, str] = {"user": "operator", "init_command": "SET sql_notes = 0"}
 
-    def __init__(
-        self, machine: Machine, settings: BinlogSettings, password: str, empty: EmptyFolders
-    ) -> None:
+    def __init__(self, machine: Machine, settings: SettingsT, password: str, empty: EmptyFolders) -> None:
         self.machine = machine
         self.account = ServiceAccount(machine, self.user, {"MYSQL_PWD": password})
         self._port = settings.ports["server"]
         self._login = {"host": machine.address, "port": self._port, "password": password}
-        operator = self._login | {"user": "operator", "init_command": "SET sql_notes = 0"}
+        operator = {**self._login, **self._operator}
         self.admin = AdminPool(machine.name, lambda: MySQLClient(operator), aiomysql.Error)
         self._settings = settings
         self._password = password
@@ -65,13 +70,69 @@ class BinlogServer(SqlServer):
         await self._unpack_empty()
         await self.account.replace_data("new")
 
-    @override
     async def version(self) -> str:
+        """Return the version of the running server."""
         return str(await self.admin.value("SELECT SUBSTRING_INDEX(@@version, '-', 1)"))
 
-    @override
     def client(self) -> MySQLClient:
-        return MySQLClient(self._login | {"user": "acked", "db": "acked"}, node=self.machine.name)
+        """Return a client without an operator's rights."""
+        return self._client(self._login | {"user": "acked", "db": "acked"}, node=self.machine.name)
+
+    @abc.abstractmethod
+    async def _initialize(self, *options: str) -> None:
+        """Create the data folder that the options name, and run the file `schema.sql` in it."""
+
+    async def _check_options(self, files: Configuration) -> None:
+        """Raise NodeError with the server's reason if it refuses the files. It gets no value that is left out."""
+        server, folders = self.programs[0], self._folders("")  # or else MariaDB opens the host's own data
+        await self._run(server, *folders, *self._parameters(), *self.dry_run)
+        listing = await self._run(server, *folders, "--help", "--verbose")
+        names = unlisted_options(self._settings.flavor, files, listing, self._version)
+        try:
+            await self._run(server, *(f"--{name}=" for name in names), *folders, *self.dry_run)
+        except NodeError as error:
+            if re.search("unknown (variable|option)", str(error)):  # any other error is about the empty value
+                raise
+
+    async def _unpack_empty(self) -> None:
+        """Make the folder `new`, with the accounts and the empty table."""
+        schema = _SCHEMA.format(password=self._password, table=CREATE_TABLE.format(table=f"acked.{TABLE}"))
+        layout = list(filter(_LAYOUT.match, self._parameters()))
+
+        async def initialize() -> None:
+            await self.account.write("schema.sql", schema)
+            await self._initialize(*self._folders("new"), *layout)
+
+        await self.account.run("rm", "-rf", "new")
+        await self._empty.make(self.account, "new", (self._version, schema, *layout), initialize)
+
+    async def _launch(self, folder: str, *options: str) -> Process:
+        return await self.account.start(self.programs[0], *self._command(folder), *options)
+
+    def _command(self, folder: str) -> tuple[str, ...]:
+        return (
+            self._settings.build.current(self.machine, self._paths[self.programs[0]]),
+            *(self._no_files, *self._folders(folder), *self._parameters()),
+            f"--server-id={self._settings.contract.nodes.index(self.machine.name) + 1}",
+            "--socket=",  # none: after a crash, its lock file may name a process that exists again
+        )
+
+    async def _run(self, program: str, *options: str, stdin: str = "") -> str:
+        return await self.account.run(self._paths[program], "--no-defaults", *options, stdin=stdin)
+
+    def _folders(self, data: str) -> tuple[str, str]:
+        # Local machines share /tmp and have equal process ids, so temporary tables would collide there.
+        return f"--datadir={self.account.home}/{data}", f"--tmpdir={self.account.home}"
+
+    def _parameters(self) -> list[str]:
+        return [
+            f"--{'loose-' * line.loose}{line.name}{'' if line.value is None else f'={line.value}'}"
+            for line in self._settings.parameters.lines
+        ]
+
+
+class BinlogServer(BaseServer[BinlogSettings], SqlServer):
+    """Starts read-only, and replicates only when asked to."""
 
     @override
     async def has_data(self) -> bool:
@@ -82,7 +143,7 @@ class BinlogServer(SqlServer):
         await self.admin.close()
         role = () if primary is self.machine else (f"--loose-{self._settings.source}_enabled=0",)
         return await self._launch(
-            "data", f"--bind-address={self.machine.address}", f"--port={self._port}", *role
+            "data", f"--bind-address={self.machine.address}", f"--port={self._port}", "--read-only", *role
         )
 
     @override
@@ -161,10 +222,6 @@ class BinlogServer(SqlServer):
             await self.admin.execute(statement, timeout_s=WAIT_S)
 
     @abc.abstractmethod
-    async def _initialize(self, *options: str) -> None:
-        """Create the data folder that the options name, and run the file `schema.sql` in it."""
-
-    @abc.abstractmethod
     async def _logged(self) -> int:
         """Return the position of the server's own binary log."""
 
@@ -179,51 +236,3 @@ class BinlogServer(SqlServer):
     @abc.abstractmethod
     def _change_source(self, source: dict[str, Any]) -> str:
         """Return the statement with which a replica follows `source` by GTID."""
-
-    async def _check_options(self, files: Configuration) -> None:
-        """Raise NodeError with the server's reason if it refuses the files. It gets no value that is left out."""
-        server, folders = self.programs[0], self._folders("")  # or else MariaDB opens the host's own data
-        await self._run(server, *folders, *self._parameters(), *self.dry_run)
-        listing = await self._run(server, *folders, "--help", "--verbose")
-        names = unlisted_options(self._settings.flavor, files, listing, self._version)
-        try:
-            await self._run(server, *(f"--{name}=" for name in names), *folders, *self.dry_run)
-        except NodeError as error:
-            if re.search("unknown (variable|option)", str(error)):  # any other error is about the empty value
-                raise
-
-    async def _unpack_empty(self) -> None:
-        """Make the folder `new`, with the accounts and the empty table."""
-        schema = _SCHEMA.format(password=self._password, table=CREATE_TABLE.format(table=f"acked.{TABLE}"))
-        layout = list(filter(_LAYOUT.match, self._parameters()))
-
-        async def initialize() -> None:
-            await self.account.write("schema.sql", schema)
-            await self._initialize(*self._folders("new"), *layout)
-
-        await self.account.run("rm", "-rf", "new")
-        await self._empty.make(self.account, "new", (self._version, schema, *layout), initialize)
-
-    async def _launch(self, folder: str, *options: str) -> Process:
-        return await self.account.start(
-            self.programs[0],
-            self._settings.build.current(self.machine, self._paths[self.programs[0]]),
-            *("--no-defaults", *self._folders(folder), *self._parameters()),
-            f"--server-id={self._settings.contract.nodes.index(self.machine.name) + 1}",
-            "--socket=",  # none: after a crash, its lock file may name a process that exists again
-            "--read-only",
-            *options,
-        )
-
-    async def _run(self, program: str, *options: str, stdin: str = "") -> str:
-        return await self.account.run(self._paths[program], "--no-defaults", *options, stdin=stdin)
-
-    def _folders(self, data: str) -> tuple[str, str]:
-        # Local machines share /tmp and have equal process ids, so temporary tables would collide there.
-        return f"--datadir={self.account.home}/{data}", f"--tmpdir={self.account.home}"
-
-    def _parameters(self) -> list[str]:
-        return [
-            f"--{'loose-' * line.loose}{line.name}{'' if line.value is None else f'={line.value}'}"
-            for line in self._settings.parameters.lines
-        ]

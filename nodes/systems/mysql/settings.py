@@ -20,7 +20,15 @@ from harness.api import (
 )
 from harness.api.servers import FAILOVER_AFTER_S, FailoverAfter, timer_s
 from nodes.systems.configuration import ALONE, Parameters, is_on, roles
-from nodes.systems.mysql.configuration import MYSQL, NO_BINLOG, PLUG_IN, Flavor, as_read_by, for_version
+from nodes.systems.mysql.configuration import (
+    GALERA,
+    MYSQL,
+    NO_BINLOG,
+    PLUG_IN,
+    Flavor,
+    as_read_by,
+    for_version,
+)
 from nodes.systems.releases import Build, ReleaseOptions
 from nodes.systems.sql.settings import FailoverKind
 
@@ -49,13 +57,15 @@ class BinlogOptions(ReleaseOptions, frozen=True):
     isolation: IsolationLevel = "serializable"
 
 
-class BinlogSettings:
-    """The checked settings of a scenario; raises SettingError if the parameters contradict the mode.
+class BaseSettings:
+    """The options of a server, however it replicates. Without files, it gets the `presets`."""
 
-    `source` and `replica` begin the names of the options of semi-sync's two sides.
-    """
+    contract: Contract
+    ports: Mapping[str, int]
 
-    def __init__(self, flavor: Flavor, config: SystemConfig, options: BinlogOptions) -> None:
+    def __init__(
+        self, flavor: Flavor, config: SystemConfig, options: ReleaseOptions, presets: Mapping[str, str]
+    ) -> None:
         self.flavor = flavor
         self.files = config.configuration
         answers = self.files.answers if self.files else ()
@@ -63,13 +73,30 @@ class BinlogSettings:
         if self.files and self._version:
             config = replace(config, configuration=as_read_by(self.files, self._version))
         self.has_binlog = _has_binlog(flavor, config)
-        self.parameters = Parameters(flavor.dialect, config, options, _presets(flavor, config.mode))
+        self.parameters = Parameters(flavor.dialect, config, options, presets)
         if not self.has_binlog:
-            if len(config.nodes) > 1:
-                why = f"is not set, and nothing replicates without a binary log. {ALONE}"
-                raise self.parameters.refusal("log_bin", why)
             self.parameters.lines[:] = (line for line in self.parameters.lines if line.name != "log_bin")
             self.parameters.force("skip_log_bin", "1", "as in your file")
+        self.build = Build(flavor.name, config.settings)
+
+    def _warnings(self) -> Iterator[str]:
+        for line in (*self.files.taken, *self.files.watched) if self.files and self._version else ():
+            matters = line.name in self.flavor.dialect.durable or line.name == "log_bin"
+            if matters and not for_version(line.origin, self._version):
+                yield f"{line.origin}: {line.name} did not count: Acked ran {self.flavor.name} {self._version}."
+
+
+class BinlogSettings(BaseSettings):
+    """The checked settings of a scenario; raises SettingError if the parameters contradict the mode.
+
+    `source` and `replica` begin the names of the options of semi-sync's two sides.
+    """
+
+    def __init__(self, flavor: Flavor, config: SystemConfig, options: BinlogOptions) -> None:
+        super().__init__(flavor, config, options, _presets(flavor, config.mode))
+        if not self.has_binlog and len(config.nodes) > 1:
+            why = f"is not set, and nothing replicates without a binary log. {ALONE}"
+            raise self.parameters.refusal("log_bin", why)
         self._check_persisted()
         self.source = self._choose_side(flavor.source, "master")
         self.replica = self._choose_side(flavor.replica, "slave")
@@ -96,9 +123,8 @@ class BinlogSettings:
             way_on = f"If your replicas have it on, add --set settings.parameters.{side}=ON"
             raise self.parameters.refusal(f"{self.source}_enabled", f"{why}. {way_on}")
         self.ports = options.chosen_ports(server=3306)
-        self.build = Build(flavor.name, config.settings)
         visibility, failover = _WAIT_POINTS.get(point, Visibility.ON_ACK), Failover(options.failover)
-        self.contract: Contract = replace(
+        self.contract = replace(
             contract_for(mode, config.nodes, k=k, visibility=visibility, failover=failover),
             eager_replicas=True,
             reconnect_s=CONNECT_RETRY_S + sum(timer_s(values, name) for name in flavor.reconnecting),
@@ -139,10 +165,7 @@ class BinlogSettings:
                 "turned it off on the replicas. With it, a replica that logs its updates stops applying until "
                 f"{self.of_source('timeout')} has passed."
             )
-        for line in (*self.files.taken, *self.files.watched) if self.files and self._version else ():
-            matters = line.name in self.flavor.dialect.durable or line.name == "log_bin"
-            if matters and not for_version(line.origin, self._version):
-                yield f"{line.origin}: {line.name} did not count: Acked ran {self.flavor.name} {self._version}."
+        yield from super()._warnings()
 
     def _check_persisted(self) -> None:
         name, file = "persisted_globals_load", self.flavor.dialect.persisted
@@ -176,7 +199,7 @@ class BinlogSettings:
 def _has_binlog(flavor: Flavor, config: SystemConfig) -> bool:
     """Unless a file says otherwise, MySQL has a binary log and MariaDB has none."""
     if not (files := config.configuration):
-        return True
+        return flavor is not GALERA
     said = [line.value != NO_BINLOG for line in files.watched if line.name == "log_bin"]
     return said[-1] if said else flavor is MYSQL
 

@@ -12,16 +12,23 @@ _PART_BYTES = 3 << 20  # over SSH, a command's input and output may have 4 MB
 
 
 class ServiceAccount:
-    """A user on one machine. Commands run in `home`, the user's folder on the machine's disk."""
+    """A user on one machine. Commands run in `home`, the user's folder on the machine's disk.
+
+    A `rootless` machine has no other users. There a user namespace gives the machine's own user that name.
+    """
 
     def __init__(self, machine: Machine, user: str, env: Mapping[str, str]) -> None:
         self.machine = machine
         self.home = ""
+        self.rootless = False
         self._user = user
         self._env = env
 
     async def make_home(self) -> None:
         """Create `home` unless it exists. A lost disk takes the folder along, so call this before each start."""
+        if self.rootless:
+            self.home = self.machine.directory
+            return
         if not isinstance(self.machine, UserFolders):
             raise MissingError(f"{self.machine.name} can't run a server as the user {self._user}")
         self.home = await self.machine.folder_of(self._user)
@@ -91,4 +98,6 @@ class ServiceAccount:
     def command(self, *argv: str) -> list[str]:
         """Return the argv that runs a program as the user."""
         user = ["setpriv", f"--reuid={self._user}", f"--regid={self._user}", "--clear-groups"]
+        if self.rootless:
+            user = ["unshare", f"--map-user={self._user}", f"--map-group={self._user}"]
         return [*user, "env", f"--chdir={self.home}", f"HOME={self.home}", *argv]

@@ -1,10 +1,11 @@
 """The settings and requirements that the SQL systems have in common."""
 
+import secrets
 from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from harness.api import Cluster, MissingError, UserFolders
+from harness.api import Cluster, MissingError, UserFolders, sharing
 
 FailoverKind = Annotated[Literal["manual", "automatic"], Meta(description="who replaces a dead primary")]
 
@@ -13,3 +14,8 @@ def require_users(system: str, cluster: Cluster) -> None:
     """Raise MissingError unless the machines can run a server as another user."""
     if reason := cluster.missing.get(UserFolders.__name__):
         raise MissingError(f"{system} runs as a user of its own: {reason}")
+
+
+def shared_password() -> str:
+    """Return the password of all accounts, which only this command's runs know."""
+    return sharing.keep("SQL password", secrets.token_hex(16).encode()).decode()

@@ -1,7 +1,6 @@
 """A SQL system whose failover is the work of a `ReplicaGroup`, with an operator's backups and clones."""
 
 import abc
-import secrets
 from collections.abc import Collection, Mapping
 from typing import Generic, Protocol, TypeVar
 
@@ -21,7 +20,6 @@ from harness.api import (
     ReplicaGroup,
     ReplicatedServer,
     Role,
-    sharing,
     together,
 )
 from harness.api.replica_group import OPERATOR
@@ -29,7 +27,7 @@ from harness.api.servers import failover_timers
 from nodes.systems.releases import SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import AdminPool, SqlClient, WorkloadClient
-from nodes.systems.sql.settings import require_users
+from nodes.systems.sql.settings import require_users, shared_password
 
 
 class SqlServer(ReplicatedServer, Demotable, Protocol):
@@ -90,9 +88,9 @@ class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[ServerT]):
         return self._contract
 
     async def setup(self, cluster: Cluster) -> None:
-        """Find the programs. All accounts get a password that only this command's runs know."""
+        """Find the programs."""
         require_users(self.name, cluster)
-        password = sharing.keep("SQL password", secrets.token_hex(16).encode()).decode()
+        password = shared_password()
         servers = await together(self._make_server(each, password) for each in cluster.machines.values())
         self._group = ReplicaGroup(servers, self._contract, silence_s=self._silence_s)
         self._servers = {server.machine.name: server for server in servers}

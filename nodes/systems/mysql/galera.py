@@ -1,0 +1,344 @@
+"""The system `galera`: MariaDB Galera Cluster. A position is the sequence number of a write set.
+
+Every member could take writes. Acked sends all clients to one of them, the *writer*, as a proxy does, and calls
+that node the primary. A server that starts without a quorum serves no SQL, so its position comes from a recovery
+before each start.
+"""
+
+import asyncio
+import contextlib
+import re
+import signal
+from collections.abc import Iterator, Mapping, Sequence
+
+from typing_extensions import override
+
+from harness.api import (
+    Cluster,
+    ConfigurableSystem,
+    Contract,
+    Deployment,
+    Machine,
+    Mode,
+    NodeError,
+    NodeStatus,
+    OperationFailed,
+    Procedure,
+    Process,
+    Remedy,
+    Risk,
+    Role,
+    ServerSetting,
+    SystemConfig,
+    UserFolders,
+    cancel_and_wait,
+    together,
+    wait_for_roles,
+)
+from harness.api.servers import endpoint
+from nodes.systems.mysql.client import GaleraClient
+from nodes.systems.mysql.configuration import GALERA, REFUSAL
+from nodes.systems.mysql.galera_settings import GaleraOptions, GaleraSettings, join_options
+from nodes.systems.mysql.mariadb import MariaDBPrograms
+from nodes.systems.releases import SystemWithBuild
+from nodes.systems.sql.account import COMMAND_S
+from nodes.systems.sql.connections import WAIT_S, WorkloadClient
+from nodes.systems.sql.empty_folder import EmptyFolders
+from nodes.systems.sql.settings import shared_password
+
+_PROVIDER = "/usr/lib/galera/libgalera_smm.so"
+_PROVIDER_DEFAULTS = {"gcache.size": "8M", "gcache.page_size": "8M", "pc.wait_prim_timeout": "PT24H"}
+_STATUS = (
+    "SHOW GLOBAL STATUS WHERE variable_name IN"
+    " ('wsrep_ready', 'wsrep_cluster_status', 'wsrep_last_committed', 'wsrep_incoming_addresses')"
+)
+_STATE = "data/grastate.dat"
+_OWN_SYNC = 'sync() { command sync --file-system "$HOME"; }\n'
+"""The script of a state transfer calls `sync`, which would flush the disks of all machines that share a kernel."""
+
+_POLL_S = 0.2
+_RESTART_S = 5
+
+
+class GaleraServer(MariaDBPrograms[GaleraSettings]):
+    """The server of one node. Like MariaDB's service unit, it starts again after it has aborted.
+
+    An idle process, the marker, runs beside it. Once a fault has ended the marker, nothing starts.
+    """
+
+    position: int | None = None
+    """The last known position: -1 without whole data, and None if the recovery has failed."""
+    founds = False
+    """Whether the last start has founded a new cluster, or the next one will."""
+
+    _client = GaleraClient
+    _no_files = "--defaults-file=/dev/null"  # the script of a state transfer would ignore --no-defaults
+    _operator: Mapping[str, str] = {
+        "user": "operator"
+    }  # an init_command ends with a COMMIT, which needs a quorum
+    _unit: asyncio.Task[None] | None = None
+    _process: Process | None = None
+    _has_answered = False
+
+    @property
+    def endpoint(self) -> str:
+        """The address by which the members list this node."""
+        return endpoint(self.machine, self._port)
+
+    async def introduce(self, machines: Sequence[Machine]) -> None:
+        """Find the provider, and choose all addresses. Raises MissingError."""
+        own = {name: endpoint(self.machine, port) for name, port in self._settings.ports.items()}
+        listening = {"gmcast.listen_addr": f"tcp://{own['group']}", "ist.recv_addr": own["ist"]}
+        peers = ",".join(endpoint(each, self._settings.ports["group"]) for each in machines)
+        self._options = (
+            *(f"--bind-address={self.machine.address}", f"--port={self._port}"),
+            f"--wsrep-provider={await self._settings.build.program(self.machine, _PROVIDER)}",
+            f"--wsrep-provider-options={join_options(_PROVIDER_DEFAULTS | self._settings.provider | listening)}",
+            *(f"--wsrep-cluster-address=gcomm://{peers}", f"--wsrep-node-name={self.machine.name}"),
+            *(f"--wsrep-node-address={own['group']}", f"--wsrep-node-incoming-address={self.endpoint}"),
+            *("--wsrep-sst-method=rsync", f"--wsrep-sst-receive-address={own['sst']}"),
+        )
+
+    async def boot(self, *, founds: bool) -> None:
+        """Start the node on a machine on which nothing runs."""
+        await self.close()
+        await self.account.make_home()
+        if not await self.account.has("data"):
+            await self._unpack_empty()
+            await self.account.replace_data("new")
+        self._marker = await self.machine.start("node-marker", ["sleep", "infinity"])
+        self.start(founds=founds)
+
+    def start(self, *, founds: bool) -> None:
+        """Start the server in the background, unless a fault keeps the node down."""
+        self.founds, self._process = founds, None
+        self._unit = asyncio.create_task(self._keep_running())
+
+    async def leave(self, position: int) -> None:
+        """Stop the server, and make it forget its members. If it is ahead of `position`, it will need a copy."""
+        await self.close()
+        if self._marker.returncode is None:
+            if self._process:  # while it waits for a quorum, a server ignores SIGTERM
+                await self._process.stop(grace_s=WAIT_S if self._has_answered else 0)
+            await self.account.run(
+                "rm", "-f", "data/gvwstate.dat", *[_STATE] * ((self.position or -1) > position)
+            )
+
+    async def ask(self) -> Mapping[str, str]:
+        """Return the status variables, or none while the server waits to join. Raises NodeError."""
+        try:
+            rows = await self.admin.execute(_STATUS)
+        except NodeError:
+            if self._has_answered or self._process is None or self._process.returncode is not None:
+                raise
+            return {}
+        shown = {row["Variable_name"].removeprefix("wsrep_"): row["Value"] for row in rows}
+        self._has_answered, self.founds = True, False
+        if 0 <= (committed := int(shown.get("last_committed", -1))) < 2**63:
+            self.position = committed
+        return shown
+
+    async def close(self) -> None:
+        """Stop watching the server, and drop the operator's connections."""
+        error = await cancel_and_wait(self._unit) if self._unit else None
+        await self.admin.close()
+        if error:
+            raise error
+
+    async def _keep_running(self) -> None:
+        while self._marker.returncode is None:
+            with contextlib.suppress(NodeError):  # the disk may be full, or the machine off
+                if await self._serve() in (0, -signal.SIGKILL):
+                    await self._marker.stop()
+            await asyncio.sleep(_POLL_S)
+            with contextlib.suppress(NodeError):
+                if self._marker.returncode is None:
+                    await self.account.run("sleep", str(_RESTART_S))  # a pause of the machine stops this, too
+
+    async def _serve(self) -> int:
+        """Run the server until it ends, and return its exit status."""
+        await self.account.write("bash-env", _OWN_SYNC)
+        await self.account.run(
+            "rm", "-f", "data/rsync_sst.pid", "data/wsrep_sst.pid"
+        )  # ids repeat after a boot
+        if self.founds and await self.account.has(_STATE):
+            await self.account.run("sed", "-i", "s/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/", _STATE)
+        command = (*self._command("data"), *self._options)
+        command += (*await self._recover(command), *["--wsrep-new-cluster"] * self.founds)
+        if self._marker.returncode is not None:
+            return 0
+        process = await self.account.start(self.programs[0], "BASH_ENV=$HOME/bash-env", *command)
+        self._process, self._has_answered = process, False
+        if self._marker.returncode is not None:
+            await process.stop(grace_s=0)
+        while process.returncode is None:  # noqa: ASYNC110 - `wait` would hide a death from the report
+            await asyncio.sleep(_POLL_S)
+        return process.returncode
+
+    async def _recover(self, command: Sequence[str]) -> list[str]:
+        """Find the position, and return the option that names it. A half-made copy has a UUID of zeros."""
+        if (
+            await self.machine.run(self.account.command("grep", "-q", "^uuid:.*[1-9a-f]", _STATE))
+        ).returncode:
+            self.position = -1
+            return []
+        done = await self.machine.run(self.account.command(*command, "--wsrep-recover"), timeout_s=COMMAND_S)
+        found = re.search(
+            r"Recovered position: ([0-9a-f-]+:(-?[0-9]+)\S*)", done.stderr.decode(errors="replace")
+        )
+        self.position = int(found[2]) if found else None
+        return [f"--wsrep-start-position={found[1]}"] if found else []
+
+
+class GaleraSystem(SystemWithBuild, ConfigurableSystem):
+    """MariaDB Galera Cluster. Clients write to one node, as behind a proxy."""
+
+    name = "galera"
+    modes = (Mode.SEMI_SYNC_MEMORY,)
+    client_class = WorkloadClient
+    read_config = GALERA.dialect.read
+    refusal = REFUSAL
+    failover_by = "Acked's proxy, and Acked's operator once the quorum is gone"
+    switchover_by = "Acked's proxy"
+
+    def __init__(self, config: SystemConfig) -> None:
+        super().__init__(config)
+        self._options = GaleraOptions.read(config.settings)
+        self._settings = settings = GaleraSettings(config, self._options)
+        self.ports, self.timers, self._build = settings.ports, settings.timers, settings.build
+        self._servers: dict[str, GaleraServer] = {}
+        self._views: dict[str, set[str]] = {}
+        """The members that each node has listed in its last answer. A node that takes no queries lists none."""
+        self._writer, self._epoch, self._formed = config.nodes[0], 1, False
+
+    @override
+    def contract(self) -> Contract:
+        return self._settings.contract
+
+    @override
+    async def setup(self, cluster: Cluster) -> None:
+        password, empty = shared_password(), EmptyFolders()
+        for name, machine in cluster.machines.items():
+            server = self._servers[name] = GaleraServer(machine, self._settings, password, empty)
+            server.account.rootless = UserFolders.__name__ in cluster.missing
+        await together(server.set_up() for server in self._servers.values())
+        await together(server.introduce(list(cluster.machines.values())) for server in self._servers.values())
+
+    @override
+    async def start(self, machine: Machine) -> None:
+        founds = len(self._servers) == 1 or (machine.name == self._writer and not self._formed)
+        await self._servers[machine.name].boot(founds=founds)
+
+    @override
+    async def form(self) -> None:
+        """Wait for all members, and flush the files that their state transfers have copied."""
+        await wait_for_roles(self)
+        await together(
+            each.machine.flush(each.account.home, file_system=True) for each in self._servers.values()
+        )
+        self._formed = True
+
+    @override
+    async def status(self, node: str) -> NodeStatus:
+        """Ask a node. It becomes the writer if it takes queries, and its quorum has lost the writer."""
+        server = self._servers[node]
+        try:
+            shown = await server.ask()
+        except NodeError:
+            self._views.pop(node, None)
+            raise
+        quorum = shown.get("cluster_status") == "Primary"
+        if not (quorum and shown["ready"] == "ON"):
+            self._views[node] = set()
+            return NodeStatus(
+                role=Role.UNKNOWN,
+                epoch=self._epoch * server.founds,
+                flushed=None if server.position is None else max(0, server.position),
+                counts=False,
+                joining=() if any(self._views.values()) else (node,),
+                needs_operator=not (quorum or server.founds),
+                note="waits for a quorum, or for a state transfer",
+            )
+        listed = shown["incoming_addresses"].split(",")
+        view = self._views[node] = {name for name, each in self._servers.items() if each.endpoint in listed}
+        # In a split brain the writer has dropped this node, too. The clients then stay where they are.
+        writers_view = self._views.get(self._writer, {node})
+        if self._formed and (not writers_view or (self._writer not in view and node in writers_view)):
+            self._write_to(node)
+        joining = tuple(name for name in sorted(view) if self._views.get(name) == set())
+        return NodeStatus(
+            role=Role.PRIMARY if node == self._writer else Role.REPLICA,
+            epoch=self._epoch,
+            applied=server.position,
+            flushed=server.position,
+            degraded=len(view) - len(joining) < self.contract().copies,
+            counts=True,
+            joining=joining,
+        )
+
+    @override
+    def client(self, node: str) -> WorkloadClient:
+        client, isolation = self._servers[node].client(), self._options.isolation
+        return WorkloadClient(
+            node, client, primary=lambda: self._writer, status=self.status, isolation=isolation
+        )
+
+    @override
+    async def route(self, turn: int, current: str | None) -> str:
+        if self._views.get(self._writer) == set():
+            raise OperationFailed("no node has a quorum")
+        return self._writer
+
+    @override
+    async def switch_over(self, node: str) -> None:
+        if not (await self.status(node)).counts:
+            raise OperationFailed(f"{node} is no member of a quorum")
+        self._write_to(node)
+
+    @override
+    async def promote(self, node: str, *, force: bool = False) -> None:
+        """Move the clients. If no node has a quorum, `force` stops all servers and starts anew from `node`."""
+        status = await self.status(node)
+        if not force or any(self._views.values()):
+            await self.switch_over(node)
+            return
+        founder = None
+        try:
+            await together(server.leave(status.flushed or 0) for server in self._servers.values())
+            self._write_to(founder := node)
+        finally:
+            for name, server in self._servers.items():
+                server.start(founds=name == founder)
+
+    @override
+    async def compare(self, one: str, other: str) -> int | None:
+        first, second = (await self.status(one)).flushed, (await self.status(other)).flushed
+        return None if first is None or second is None else first - second
+
+    @override
+    async def version(self, node: str) -> str:
+        return await self._servers[node].version()
+
+    @override
+    async def settings(self, node: str) -> Sequence[ServerSetting]:
+        rows = await self._servers[node].admin.execute("SHOW GLOBAL VARIABLES")
+        return self._settings.describe({row["Variable_name"]: row["Value"] for row in rows})
+
+    @override
+    def deployment(self) -> Deployment:
+        return self._settings.deployment()
+
+    @override
+    def risks(self) -> Iterator[Risk]:
+        return self._settings.risks()
+
+    @override
+    def procedure(self, remedy: Remedy) -> Procedure:
+        return self._settings.procedure(remedy)
+
+    @override
+    async def disconnect(self) -> None:
+        await together(server.close() for server in self._servers.values())
+
+    def _write_to(self, node: str) -> None:
+        self._writer, self._epoch = node, self._epoch + 1

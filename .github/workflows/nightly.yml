@@ -205,7 +205,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        system: [postgresql, mysql, mariadb, redis, valkey, nats, etcd, zookeeper, sqlite, litestream]
+        system: [postgresql, mysql, mariadb, galera, redis, valkey, nats, etcd, zookeeper, sqlite, litestream]
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
       - uses: actions/checkout@v7

@@ -253,6 +253,37 @@ class MariaDB(MySQL):
         return "mariadbd", f"--defaults-file={self.file}"
 
 
+class Galera(MariaDB):
+    def create(self, text, primary):
+        self._founds = not primary
+        group = f"{self.address}:{PEER_PORT}"
+        text = text.replace('options = "', f'options = "gcache.size=8M;gmcast.listen_addr=tcp://{group};')
+        text += f"""
+wsrep_provider = /usr/lib/galera/libgalera_smm.so
+wsrep_cluster_address = gcomm://{self.address[:-1]}1:{PEER_PORT},{self.address[:-1]}2:{PEER_PORT}
+wsrep_node_address = {group}
+wsrep_sst_receive_address = {self.address}:{API_PORT}
+binlog_format = ROW
+"""
+        self.append("sync() { :; }", "bash-env")  # a state transfer would flush the disks of other tests
+        self._as_owner["env"]["BASH_ENV"] = str(self.home / "bash-env")
+        super().create(text, primary)
+
+    def argv(self):
+        state = self.home / "data/grastate.dat"
+        founds = "safe_to_bootstrap: 1" in state.read_text() if state.exists() else self._founds
+        return *super().argv(), *["--wsrep-new-cluster"] * founds
+
+    def replicate(self, primary):
+        pass
+
+    def do(self, action, typed, remedy):
+        if action.startswith("delete these from wsrep_provider_options"):
+            self.file.write_text(re.sub(rf"({'|'.join(typed)})=\w+;?", "", self.file.read_text()))
+        else:
+            super().do(action, typed, remedy)
+
+
 class PostgreSQL(Server):
     file_name = "data/postgresql.conf"
     stop_signal = signal.SIGINT

@@ -12,7 +12,7 @@ from harness.scenario import assembly, overrides, scenario_file
 
 NAMES = "synchronous_standby_names"
 SEMI_SYNC = "rpl_semi_sync_master_enabled\nrpl_semi_sync_slave_enabled"
-HEADS = {"mysql": "[mysqld]", "mariadb": "[mysqld]", "patroni": "ttl: 30"}
+HEADS = {"mysql": "[mysqld]", "mariadb": "[mysqld]", "galera": "[galera]", "patroni": "ttl: 30"}
 
 
 @pytest.fixture(autouse=True)
@@ -65,7 +65,12 @@ def deployment(*arguments):
         ("mysql", "innodb_force_recovery = 1", "normal operation"),
         ("mysql", "replicate-wild-ignore-table = %.%\nreplicate-wild-ignore-table = a.%", "every table"),
         ("mysql", "rpl_semi_sync_source_enabled\nrpl_semi_sync_source_timeout = 99999", "in vain"),
-        ("mariadb", "wsrep_on\nlog-bin", "Galera"),
+        ("mariadb", "wsrep_on\nlog-bin", "--system galera"),
+        ("galera", "wsrep_provider = none\nwsrep_on", "--system mariadb"),
+        ("galera", "pxc_strict_mode = ENFORCING\nwsrep_on", "Percona"),
+        ("galera", "wsrep_sst_method = xtrabackup-v2\nwsrep_on", "Percona"),
+        ("galera", "group_replication_group_name = a\nwsrep_on", "Group Replication"),
+        ("galera", "wsrep_provider_options = evs.suspect_timeout=soon\nwsrep_on", "period"),
         ("mariadb", "skip-networking\nlog-bin", "no replica"),
         ("mariadb", "default-storage-engine = Aria\nlog-bin", "only InnoDB"),
         ("valkey", "cluster-enabled yes", "Redis Cluster"),
@@ -132,6 +137,9 @@ def test_a_harmless_value_or_an_overridden_line_is_neither_refused_nor_warned_of
         ("mysql", "binlog-do-db = shop", "filters"),
         ("mysql", "skip-log-slave-updates", "what they lack"),
         ("mysql", "skip-slave-start", "START REPLICA"),
+        ("galera", "wsrep_provider_options = pc.weight=3\nwsrep_on", "one vote"),
+        ("galera", "wsrep_cluster_address = gcomm://\nwsrep_on", "of its own"),
+        ("galera", "wsrep_sst_method = mariabackup\nwsrep_on", "rsync"),
         ("mariadb", "bind-address = 127.0.0.1\nlog-bin", "another host"),
         ("redis", "requirepass a", "masterauth"),
         ("redis", 'rename-command CONFIG ""', "a failover"),
@@ -233,3 +241,20 @@ def test_a_loose_option_of_the_other_flavor_changes_neither_contract_nor_remedy(
 def test_a_remedy_keeps_the_old_words_of_semi_sync_because_the_new_plug_ins_exclude_the_old(text):
     names = {path for risk in assembly.system(scenario("mysql", text)).risks() for path in risk.remedy}
     assert {f"parameters.{name}" for name in SEMI_SYNC.split()} <= names
+
+
+def test_galera_gets_the_timers_of_its_file_but_no_address_command_or_secret():
+    options = "evs.suspect_timeout = PT1M2.5S; socket.ssl_key=s3cret; ist.recv_bind=s3cret; gcache.dir=s3cret"
+    others = "wsrep_sst_auth = a:s3cret\nwsrep_notify_cmd = s3cret"
+    made = scenario("galera", f'wsrep_on\nwsrep_provider_options = "{options}"\n{others}')
+    assert "s3cret" not in repr(made)
+    assert [timer.seconds for timer in assembly.system(made).timers] == [62.5, 15]
+
+
+@pytest.mark.parametrize(
+    ("text", "wrong", "right"), [("log-bin", "galera", "mariadb"), ("wsrep_on", "mariadb", "galera")]
+)
+def test_a_file_for_the_other_kind_of_mariadb_names_its_system(text, wrong, right):
+    with pytest.raises(UsageError, match=f"use --system {right}"):
+        scenario(wrong, text)
+    assert deployment(right, text).cluster

@@ -1,7 +1,7 @@
 """Each remedy as an operator applies it: plain servers with data, the printed steps, and then a restart."""
 
 import pytest
-from plain_servers import MariaDB, MySQL, Patroni, PostgreSQL, Redis, follow, pair, steps
+from plain_servers import Galera, MariaDB, MySQL, Patroni, PostgreSQL, Redis, follow, pair, steps
 
 from harness.scenario import scenario_file
 from harness.verify import remedies
@@ -69,7 +69,9 @@ def assert_in_force(remedy, primary, replica, but=""):
     for path, value in remedy.items():
         table, _, name = path.partition(".")
         # MariaDB does not show debug_no_sync, and each side of semi-sync is on only in its role.
-        if table == "parameters" and name not in (but, "debug_no_sync") and not name.endswith("_enabled"):
+        if name == "wsrep_provider_options":
+            assert all(value in server.shows(name).replace(" ", "") for server in (primary, replica))
+        elif table == "parameters" and name not in (but, "debug_no_sync") and not name.endswith("_enabled"):
             spellings = {str(value), {0: "OFF", 1: "ON"}.get(value, value)}
             for server in (primary, replica):
                 server.wait(lambda: server.shows(name) in spellings, f"{name} = {value}")  # noqa: B023
@@ -168,3 +170,18 @@ def test_patroni_becomes_strict_despite_the_lines_of_a_node(tmp_path, synchronou
         )
         standby.stop()
         primary.wait(lambda: primary.shows("synchronous_standby_names") == "*", "commits that block")
+
+
+@pytest.mark.long
+@pytest.mark.needs("mariadbd")
+def test_galera_flushes_and_heeds_its_quorum(tmp_path):
+    text = """[mysqld]
+wsrep_on = ON
+wsrep_provider_options = "pc.ignore_sb=true"
+innodb_flush_log_at_trx_commit = 0
+innodb_doublewrite = OFF
+"""
+    with pair(Galera, text) as servers:
+        apply_remedy(tmp_path, text, *servers)
+        assert [server.shows("innodb_flush_log_at_trx_commit") for server in servers] == ["1"] * 2
+        assert not find_remedy(Galera, servers[0].file)[0]

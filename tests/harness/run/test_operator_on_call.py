@@ -1,0 +1,36 @@
+"""When the operator starts a cluster anew whose nodes ask for that."""
+
+import asyncio
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from harness.api import Effect, Episode, NodeStatus, Role
+from harness.run import recovery
+
+ASKS = NodeStatus(role=Role.UNKNOWN, needs_operator=True)
+
+
+@pytest.mark.parametrize(
+    ("status", "effect", "compared"),
+    [
+        (ASKS, Effect.PINNED, [("n1", "n2")]),
+        (None, Effect.DISK_LOST, [("n2",)]),
+        (None, Effect.KILLED, []),
+        (ASKS, Effect.NETWORK_CUT, []),
+        (NodeStatus(role=Role.UNKNOWN), Effect.PINNED, []),
+    ],
+)
+def test_the_operator_waits_for_every_node_that_has_its_disk(monkeypatch, status, effect, compared):
+    run = Mock(nodes=("n1", "n2"), sampled={"n1": status, "n2": ASKS}, patience_s=0, started=AsyncMock())
+    run.episodes.episodes = [Episode(id=0, fault="any", targets=("n1",), effects=(effect,), from_ns=0)]
+    run.state.recovered = None
+    monkeypatch.setattr(recovery, "REACH_S", 0)
+    monkeypatch.setattr(recovery, "_promote_most_advanced", promote := AsyncMock())
+
+    async def one_round():
+        asyncio.get_running_loop().call_soon(setattr, run.state, "recovered", True)
+        await recovery.stand_by(run)
+
+    asyncio.run(one_round())
+    assert [call.args[1] for call in promote.call_args_list] == compared

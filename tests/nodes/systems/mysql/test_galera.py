@@ -1,0 +1,49 @@
+"""Where Galera's clients write, and what its errors prove. No server runs."""
+
+import asyncio
+from unittest.mock import AsyncMock, Mock
+
+import aiomysql
+import pytest
+
+from harness.api import Mode, SystemConfig
+from nodes.systems.mysql.client import GaleraClient
+from nodes.systems.mysql.galera import GaleraSystem
+from nodes.systems.sql.transactions import Conflict
+
+NODES = ("n1", "n2", "n3")
+ALL = "n1,n2,n3"
+
+
+@pytest.mark.parametrize(
+    ("answers", "writer"),
+    [
+        ([("n2", ALL)], "n1"),
+        ([("n1", ALL), ("n2", "n2,n3")], "n2"),
+        ([("n1", ""), ("n3", ALL)], "n3"),
+        ([("n2", "n2,n3"), ("n1", ALL)], "n2"),
+        ([("n1", "n1"), ("n2", "n2,n3")], "n1"),
+    ],
+    ids=["slow writer", "dropped writer", "joining writer", "old writer wakes", "split brain"],
+)
+def test_clients_move_only_when_the_quorum_has_lost_their_node(answers, writer):
+    system = GaleraSystem(SystemConfig(mode=Mode.SEMI_SYNC_MEMORY, nodes=NODES, settings={}, seed=0))
+    system._servers = {node: Mock(endpoint=node, position=7, founds=False) for node in NODES}
+    system._formed = True
+    for node, members in answers:
+        shown = {"cluster_status": "Primary", "ready": "ON", "incoming_addresses": members}
+        system._servers[node].ask = AsyncMock(return_value=shown if members else {})
+        assert asyncio.run(system.status(node)).needs_operator == (not members)
+    assert asyncio.run(system.route(0, None)) == writer
+
+
+@pytest.mark.parametrize(
+    ("statement", "in_transaction", "error"),
+    [("INSERT", True, Conflict), ("INSERT", False, ConnectionError), ("COMMIT", True, ConnectionError)],
+)
+def test_a_deadlock_leaves_the_outcome_of_a_commit_unknown(statement, in_transaction, error):
+    client = GaleraClient({})
+    deadlock = AsyncMock(side_effect=aiomysql.OperationalError(1213, "Deadlock found"))
+    client._connection = Mock(cursor=deadlock, get_transaction_status=lambda: in_transaction)
+    with pytest.raises(error):
+        asyncio.run(client.execute(statement))

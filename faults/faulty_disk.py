@@ -4,12 +4,12 @@ The disk counts how often the fault hit the system. Where possible, a probe also
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Annotated, Any
 
 from msgspec import Meta
 
-from faults.base import able, all_proofs
+from faults.base import T, able, all_proofs
 from faults.downtime import Downtime, revive
 from harness.api import (
     Ability,
@@ -50,7 +50,7 @@ _MET_S = 2.0
 class BrokenDisk(Fault):
     """Breaks the disks of all targets in one way, until the heal.
 
-    The injection returns once the fault has hit the system, or after `_MET_S`. `shown_by` says whether a probe
+    The injection returns once the fault has hit the system, or after `within_s`. `shown_by` says whether a probe
     shows the fault; it is None if no probe can.
     """
 
@@ -63,10 +63,12 @@ class BrokenDisk(Fault):
         options: Mapping[str, Any],
         *,
         amount: int = 0,
+        within_s: float = _MET_S,
         shown_by: Callable[[DiskProbe], bool] | None = None,
     ) -> None:
         super().__init__(options)
         self._amount = amount
+        self._within_s = within_s
         self._shown_by = shown_by
         self._before: dict[str, int] = {}
         self._use: dict[str, int] = {}
@@ -113,7 +115,7 @@ class BrokenDisk(Fault):
 
     async def _met(self, world: World, name: str) -> None:
         loop = asyncio.get_running_loop()
-        end = loop.time() + _MET_S
+        end = loop.time() + self._within_s
         while loop.time() < end:
             if await self._bites(world, name):
                 return
@@ -156,12 +158,11 @@ class BrokenDisk(Fault):
         return (*repairs, proof, *await self.restart(world, name))
 
     async def _repair(self, world: World, name: str) -> tuple[Proof, ...]:
-        """After a disk error, do what an operator does if the node has stopped or its file system is unusable."""
+        """After a disk error, do what an operator does if the file system may be unusable."""
         machine = world.machine(name)
         if Effect.DISK_FAILED not in self.effects or not isinstance(machine, RepairableDisk):
             return ()
-        fine = name not in self._repairing and await machine.alive()
-        if fine and not (await able(machine, FaultyDisk).probe_disk()).error:
+        if name not in self._repairing and not await _unless_off(world, name, machine.disk_needs_repair):
             return ()
         self._repairing.add(name)
         await self._downtime.begin(world, name)
@@ -197,6 +198,9 @@ def _strike_long(draws: Draws, nodes: int) -> Strike:
 
 class _FullOptions(Options, frozen=True):
     free_kb: Annotated[int, Meta(ge=0, description="how much room is left")] = 0
+    within_s: Annotated[
+        float, Meta(gt=0, lt=30, description="how long to wait until the system needs room")
+    ] = _MET_S
 
 
 class DiskFull(BrokenDisk):
@@ -208,8 +212,13 @@ class DiskFull(BrokenDisk):
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        free_kb = _FullOptions.read(options).free_kb
-        super().__init__({}, amount=free_kb * 1024, shown_by=None if free_kb else lambda probe: probe.full)
+        full = _FullOptions.read(options)
+        super().__init__(
+            {},
+            amount=full.free_kb * 1024,
+            within_s=full.within_s,
+            shown_by=None if full.free_kb else lambda probe: probe.full,
+        )
 
     async def _unused(self, world: World, name: str) -> bool:
         """Count the room that was left as enough, because the disk has refused nothing."""
@@ -354,11 +363,16 @@ async def _stays(world: World, name: str) -> bool:
 
 
 async def _probe(world: World, name: str) -> DiskProbe | None:
-    """Probe a node's disk. Return None if the machine has no power, or loses it meanwhile."""
+    """Probe a node's disk. Return None without power."""
+    return await _unless_off(world, name, able(world.machine(name), FaultyDisk).probe_disk)
+
+
+async def _unless_off(world: World, name: str, ask: Callable[[], Awaitable[T]]) -> T | None:
+    """Return the answer of a machine, or None if it has no power, or loses it meanwhile."""
     if await _is_off(world, name):
         return None
     try:
-        return await able(world.machine(name), FaultyDisk).probe_disk()
+        return await ask()
     except NodeError:
         if await _is_off(world, name):
             return None

@@ -1,7 +1,10 @@
 """Power cuts and kernel panics: processes, connections and all that was not flushed are gone in one instant."""
 
+import asyncio
 from collections.abc import Mapping
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from faults import crash_point
 from faults.base import able, all_proofs
@@ -9,17 +12,31 @@ from faults.downtime import Downtime
 from harness.api import (
     CLIENTS,
     Ability,
+    DiskFault,
     Effect,
     Fault,
+    FaultyDisk,
     Options,
     OwnKernel,
+    OwnTime,
     PowerControl,
     Proof,
+    SettingError,
     World,
+    WriteCache,
     idle,
     together,
 )
 from harness.api.planning import Column, Drawn, aimed_at
+
+_CACHING_S = 1.0
+"""How long the system writes into a cache that was just put in front of its disk."""
+
+
+class _PowerOptions(crash_point.CrashOptions, frozen=True):
+    volatile_cache: Annotated[
+        bool, Meta(description="also lose the direct writes (O_DIRECT) that no flush has followed")
+    ] = False
 
 
 class PowerCut(Fault):
@@ -30,8 +47,14 @@ class PowerCut(Fault):
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=3)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._point = crash_point.read(options, crash_point.CrashOptions.read(options))
+        checked = _PowerOptions.read(options)
+        self._point = crash_point.read(options, checked)
         self.needs: tuple[Ability, ...] = (PowerControl, *crash_point.needs(self._point))
+        if checked.volatile_cache:
+            if self._point:
+                raise SettingError("volatile_cache", "volatile_cache does not go with the option `at`")
+            self.needs += (FaultyDisk,)
+        self._cached: set[str] = set()
         self._downtime = Downtime()
         self._cut: set[str] = set()
 
@@ -43,6 +66,8 @@ class PowerCut(Fault):
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         for name in targets:
             await self._downtime.begin(world, name)
+        if FaultyDisk in self.needs:
+            await together(self._add_cache(world, name) for name in targets)
         return await all_proofs(self._cut_power(world, name) for name in targets)
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
@@ -51,9 +76,27 @@ class PowerCut(Fault):
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         return await all_proofs(self._restore(world, name) for name in targets)
 
+    async def _add_cache(self, world: World, name: str) -> None:
+        machine = world.machine(name)
+        empty = isinstance(machine, WriteCache)  # other disks know their unflushed writes at all times
+        if not await self.suits(world, name) or (empty and WriteCache.__name__ in world.cluster.missing):
+            return
+        self._cached.add(name)
+        await able(machine, FaultyDisk).break_disk(self.key, DiskFault.VOLATILE)
+        if empty:
+            await asyncio.sleep(_CACHING_S)
+
+    def _assumed_disk(self, name: str) -> Proof:
+        has, fate = ("a", "are lost") if name in self._cached else ("no", "may survive")
+        what = (
+            f"Acked assumed that the disk of {name} has {has} volatile cache: unflushed direct writes {fate}"
+        )
+        return Proof(what=what, shown=True)
+
     async def _cut_power(self, world: World, name: str) -> tuple[Proof, ...]:
         target = able(world.machine(name), PowerControl)
         if not await target.powered():
+            self._cached.discard(name)
             self._downtime.confirm(name)
             return (idle(f"{name} had no power already", name),)
         ran = len(await world.machine(name).alive())
@@ -64,7 +107,8 @@ class PowerCut(Fault):
         self._downtime.confirm(name)
         answers = await world.cluster.reach(CLIENTS, name)
         network = f"{name}, where {ran} processes ran, {'answers' if answers else 'answers nobody'}"
-        return *struck, await self._is_off(world, name), Proof(what=network, shown=not answers)
+        disk = () if isinstance(world.cluster, OwnTime) else (self._assumed_disk(name),)
+        return *struck, await self._is_off(world, name), Proof(what=network, shown=not answers), *disk
 
     async def _strike(self, world: World, name: str) -> tuple[Proof, ...]:
         """Cut the power; return an idle proof if the step was not reached."""
@@ -86,6 +130,11 @@ class PowerCut(Fault):
 
     async def _restore(self, world: World, name: str) -> tuple[Proof, ...]:
         proofs = []
+        if (
+            name in self._cached - self._cut
+        ):  # the injection was interrupted, and only a cut removes the cache
+            await self._cut_power(world, name)
+        self._cached.discard(name)
         if name in self._cut:
             target = able(world.machine(name), PowerControl)
             await target.restore_power()

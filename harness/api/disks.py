@@ -44,6 +44,8 @@ class DiskFault(enum.StrEnum):
     """The next write is readable until the power fails, but never becomes durable."""
     MISDIRECTED_WRITE = "misdirected write"
     """The next write lands at a wrong offset of its file, and destroys the data there."""
+    VOLATILE = "write cache"
+    """A power cut also loses the direct writes since the disk's last flush. Only a power cut may end this."""
 
 
 class DiskProbe(Struct, frozen=True, kw_only=True):
@@ -111,6 +113,9 @@ class HoldsFlushes(Protocol):
 @runtime_checkable
 class RepairableDisk(Protocol):
     """A machine whose file system may turn read-only after a disk error, as ext4 does."""
+
+    async def disk_needs_repair(self) -> bool:
+        """Return whether a disk error may have left the file system unusable."""
 
     async def repair_disk(self) -> str:
         """Kill all processes, unmount the file system, check it and mount it again. Return what the check said.

@@ -1,7 +1,7 @@
 """The image of an ext4 file system as a disk that can delay, hold, fail and lie about its flushes.
 
 Every write goes to the image at once, and the disk keeps the blocks that it replaces until the next real flush. If
-the power is cut while the disk is slow, holds or lies, it puts those blocks back.
+the power is cut while the disk is slow, holds, lies or has a volatile cache, it puts those blocks back.
 """
 
 import errno
@@ -9,17 +9,24 @@ import os
 import threading
 import time
 from collections import Counter
+from collections.abc import Iterable
+from typing import NoReturn
 
 from nodes.fuse.tracepoints import CallCounter, Calls
+from nodes.linux import procfs
 from nodes.linux.extents import BLOCK
 
-_ERROR, _FULL, _LYING, _SLOW = "flush error", "full", "lying flush", "slow"
+_ERROR, _FULL, _LYING, _SLOW, _VOLATILE = "flush error", "full", "lying flush", "slow", "write cache"
 """The values of `harness.api.disks.DiskFault`, which takes long to import."""
 HELD = "held"
 
 _CHOOSY_S = 1.0
 """For this long, a flush error waits for a write that fills its block. A log writes a partly filled block again
 with its next entry, which would repair the damage."""
+_DIRECT_S = 1.2
+"""After this time without a buffered write to fail, a flush error strikes a flush that follows direct writes."""
+_ANY_DIRECT_S = 1.7
+"""Until then, that flush must fill a block, and must not commit ext4's journal, which would turn read-only."""
 _TAIL_BYTES = 16
 
 
@@ -38,9 +45,11 @@ class FaultyImage:
         self._calls = Calls()
         self._bites = Counter[str]()
         self._armed_at: float | None = None
-        self._striking = False
+        self._striking = self._flush_failed = False
         self._refused: set[int] = set()
         self._refusals = 0
+        self._init = 0
+        self._extents: list[tuple[int, int, int]] = []
 
     # For the harness
 
@@ -58,6 +67,11 @@ class FaultyImage:
         old, self._counter, self._calls = self._counter, CallCounter(init), Calls()
         if old is not None:
             old.close()
+        self._init = init
+
+    def locate(self, extents: list[tuple[int, int, int]]) -> None:
+        """Learn where the files lie, before a flush error: the inode, the offset and the length of each extent."""
+        self._extents = extents
 
     def begin(self, key: str, fault: str, amount: int) -> None:
         """Start a fault, unless the power is being cut."""
@@ -67,7 +81,7 @@ class FaultyImage:
         if fault in (_SLOW, _LYING):
             self._bites[fault] += self._calls.begun - self._calls.ended
         if fault == _ERROR:
-            self._armed_at = time.monotonic()
+            self._armed_at, self._flush_failed = time.monotonic(), False
         self._active[key] = fault, amount
 
     def end(self, key: str) -> str | None:
@@ -91,14 +105,14 @@ class FaultyImage:
         return self._bites
 
     def refusals(self) -> int:
-        """Return how many writes have failed."""
+        """Return how many writes and flushes have failed."""
         return self._refusals
 
     def lose_power(self) -> bool:
         """End all faults, and return whether one held writes back. No later write becomes durable."""
         self._count()
         held = bool(self.amounts(_SLOW) or self.amounts(HELD) or self.amounts(_LYING))
-        if not held and not self._off:
+        if not held and not self._off and not self.amounts(_VOLATILE):
             self._replaced.clear()
         self._active.clear()
         self._off, self._armed_at, self._striking = True, None, False
@@ -124,22 +138,24 @@ class FaultyImage:
         """Write to the disk; raises OSError."""
         blocks = range(offset - offset % BLOCK, offset + len(data), BLOCK)
         if self._must_fail(data[:BLOCK], offset):
-            self._striking = True
-            self._refused.update(blocks)
-            self._refusals += 1
-            raise OSError(errno.EIO, os.strerror(errno.EIO))
+            self._refuse(blocks)
         self._refused.difference_update(blocks)
         self._replaced |= {at: self.read(BLOCK, at) for at in blocks if at not in self._replaced}
         return os.pwrite(self._image, data, offset)
 
     def flush(self) -> None:
-        """Make all writes durable. The image itself needs no flush, because the host keeps its power."""
+        """Make all writes durable; raises OSError. The image itself needs no flush: the host keeps its power."""
         # ext4 flushes again after the one block that commits a transaction. That must not double the delay.
         if len(self._replaced) > 1 or any(at not in self._journal for at in self._replaced):
             begun = time.monotonic()
             while (left_s := begun + sum(self.amounts(_SLOW)) / 1e9 - time.monotonic()) > 0:
                 self.lock.wait(left_s)
         self.lock.wait_for(lambda: not self.amounts(HELD))
+        if (lost := self._lost_by_flush()) is not None:
+            for offset in lost:
+                os.pwrite(self._image, self._replaced.pop(offset), offset)
+            self._flush_failed = True
+            self._refuse(lost)
         if not self._off and not self.amounts(_LYING):
             self._replaced.clear()
 
@@ -153,6 +169,35 @@ class FaultyImage:
             self._bites[_ERROR] += 1
             self._armed_at, self._striking = None, False
 
+    def _refuse(self, blocks: Iterable[int]) -> NoReturn:
+        self._striking = True
+        self._refused.update(blocks)
+        self._refusals += 1
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    def _lost_by_flush(self) -> list[int] | None:
+        """Return the blocks of direct writes that this flush loses, or None if it succeeds.
+
+        Only the file that is being flushed loses blocks, because nobody would see an error for another file.
+        """
+        if self._armed_at is not None:
+            self._count()
+        if self._armed_at is None or not (flushing := self._calls.begun - self._calls.ended):
+            return None
+        if self._flush_failed:
+            return []  # no process has seen the error yet, so the flush that failed may have been ext4's own
+        waited_s = time.monotonic() - self._armed_at
+        if waited_s < _DIRECT_S or flushing > 1 or (inode := procfs.direct_flush(self._init)) is None:
+            return None
+        places = [range(start, start + length) for each, start, length in self._extents if each == inode]
+        lost = [at for at in self._replaced if any(at in place for place in places)]
+        fills = any(self._changes_tail(self._replaced[at], at) for at in lost)
+        commits = any(at in self._journal for at in self._replaced)
+        return lost if (fills and not commits) or waited_s > _ANY_DIRECT_S else None
+
+    def _changes_tail(self, block: bytes, offset: int) -> bool:
+        return block[-_TAIL_BYTES:] != self.read(len(block), offset)[-_TAIL_BYTES:]
+
     def _must_fail(self, block: bytes, offset: int) -> bool:
         """Return whether a write that begins with `block` carries a file's data for a flush that is to fail.
 
@@ -162,7 +207,7 @@ class FaultyImage:
             self._count()
         if self._armed_at is None or self._calls.begun == self._calls.ended:
             return False
-        fills = block[-_TAIL_BYTES:] != self.read(len(block), offset)[-_TAIL_BYTES:]
+        fills = self._changes_tail(block, offset)
         chosen = fills or self._striking or time.monotonic() > self._armed_at + _CHOOSY_S
         return chosen and self._is_data(block, offset)
 

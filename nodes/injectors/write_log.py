@@ -60,10 +60,13 @@ def replay(log: Path, disk: BlockDevice, *, without: int = 0) -> ReplayCounts:
     flushes = [number for number, entry in enumerate(done, start=1) if entry.durable]
     last = flushes[-1 - without] if len(flushes) > without else 0
     for entry in done[:last]:
-        if len(entry.data) % BLOCK or entry.physical % BLOCK:
-            raise RuntimeError(f"a write of {len(entry.data)} bytes at {entry.physical} is not aligned")
-        for at in range(0, len(entry.data), BLOCK):
-            disk.write(entry.physical + at, entry.data[at : at + BLOCK])
+        at, data = entry.physical, memoryview(entry.data)
+        while data:  # a direct write may cover only some sectors of a block
+            skip = at % BLOCK
+            part, data = data[: BLOCK - skip], data[BLOCK - skip :]
+            old = disk.read(at - skip) if len(part) < BLOCK else b""
+            disk.write(at - skip, old[:skip] + part + old[skip + len(part) :])
+            at += len(part)
     return ReplayCounts(
         writes=sum(bool(entry.data) for entry in done[:last]),
         flushes=sum(entry.durable for entry in done[:last]),

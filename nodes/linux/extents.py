@@ -19,8 +19,9 @@ _HEAD = struct.Struct("=QQLLLL")
 _EXTENT = struct.Struct("=QQQ16xL12x")
 _MAX_EXTENTS = 256
 _LAST = 0x1
-_NOT_ON_DISK = 0x2 | 0x4 | 0x8 | 0x200 | 0x400 | 0x800
-"""Flags of extents without data on the disk: unknown, delayed, encoded, inline, tail, unwritten."""
+_NOT_ON_DISK = 0x2 | 0x4 | 0x8 | 0x200 | 0x400
+"""Flags of extents without a place on the disk: unknown, delayed, encoded, inline, tail."""
+_UNWRITTEN = 0x800
 _OWN_PREFIX = ".acked-"
 """Marks the files that Acked itself puts on a disk."""
 
@@ -80,14 +81,24 @@ def blocks(path: Path) -> list[FileBlock]:
         size = os.fstat(file.fileno()).st_size
         return [
             FileBlock(logical + offset, physical + offset)
-            for logical, physical, length in _extents(file.fileno())
+            for logical, physical, length in _extents(file.fileno(), _NOT_ON_DISK | _UNWRITTEN)
             for offset in range(0, length, BLOCK)
             if logical + offset < size
         ]
 
 
-def _extents(file: int) -> Iterator[tuple[int, int, int]]:
-    """Yield the offset in the file, the offset on the disk and the length of each written extent."""
+def allocated(folder: Path) -> list[tuple[int, int, int]]:
+    """Return the inode, the offset on the disk and the length of each extent of `files`, written or not."""
+    found = []
+    with suppress(OSError):  # the machine has lost power
+        for path in files(folder):
+            with suppress(FileNotFoundError), kernel.opened(path) as fd:
+                found += [(os.fstat(fd).st_ino, at, length) for _, at, length in _extents(fd, _NOT_ON_DISK)]
+    return found
+
+
+def _extents(file: int, without: int) -> Iterator[tuple[int, int, int]]:
+    """Yield the offset in the file, the offset on the disk and the length of each extent `without` these flags."""
     begin, over = 0, False
     while not over:
         request = bytearray(_HEAD.pack(begin, (1 << 64) - 1 - begin, 0, 0, _MAX_EXTENTS, 0))
@@ -97,6 +108,6 @@ def _extents(file: int) -> Iterator[tuple[int, int, int]]:
         over = not found
         entries = request[_HEAD.size : _HEAD.size + found * _EXTENT.size]
         for logical, physical, length, flags in _EXTENT.iter_unpack(entries):
-            if not flags & _NOT_ON_DISK:
+            if not flags & without:
                 yield logical, physical, length
             begin, over = logical + length, bool(flags & _LAST)

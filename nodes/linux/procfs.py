@@ -1,6 +1,7 @@
 """Reads the state of a machine's processes from /proc. All evidence about processes comes from here."""
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 from nodes.linux import kernel
@@ -10,6 +11,8 @@ _GONE = frozenset("ZXx")
 _STOPPED = frozenset("Tt")
 _IN_FUSE = "F"
 """Our name for the state of a thread that has got a signal, and must still wait for a FUSE server."""
+_FLUSH_CALLS = {"x86_64": ("74", "75"), "aarch64": ("82", "83")}
+"""The numbers of fsync and fdatasync."""
 
 
 def living(pid_namespace: int, *, init: int) -> dict[int, frozenset[str]]:
@@ -45,6 +48,22 @@ def identity(pid: int) -> tuple[tuple[int, ...], str]:
         return (), ""
     ids = status.partition("\nNSpid:")[2].partition("\n")[0]
     return tuple(map(int, ids.split())), command.replace("\0", " ")
+
+
+def direct_flush(init: int) -> int | None:
+    """Return the inode of a file, opened with O_DIRECT, for whose flush a thread waits on the machine of `init`.
+
+    This neither opens the file nor reads from its disk.
+    """
+    with suppress(OSError):  # a process has ended
+        for thread in Path(f"/proc/{init}/root/proc").glob("[0-9]*/task/*"):
+            with suppress(OSError, ValueError):  # the thread runs, or its call takes no descriptor
+                call, first, *_ = (thread / "syscall").read_text().split()
+                fd = int(first, 16)
+                flags = int((thread / f"fdinfo/{fd}").read_text().split()[3], 8)
+                if flags & os.O_DIRECT and (flags & os.O_DSYNC or call in _FLUSH_CALLS[os.uname().machine]):
+                    return (thread / f"fd/{fd}").stat().st_ino
+    return None
 
 
 def _belongs(pid: str, namespace: int) -> bool:

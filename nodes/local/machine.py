@@ -14,6 +14,7 @@ from harness.interpreter import Imports
 from nodes.agent.service import MachineService
 from nodes.fuse.disk import FuseDisk
 from nodes.injectors import own_files
+from nodes.linux import extents
 from nodes.linux.disk import DataDisk
 from nodes.linux.programs import last_line
 from nodes.local import trap
@@ -61,7 +62,11 @@ class LocalMachine(AgentMachine):
 
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
         """Start a fault, unless the machine is off. A power cut or a wipe ends all faults."""
-        if await self.powered():
+        if boot := self.service.hardware.boot:
+            if fault is DiskFault.FLUSH_ERROR:
+                async with self._without_holds():
+                    places = await asyncio.to_thread(extents.allocated, Path(f"{boot.root}{self.directory}"))
+                await self._disk.ask("locate", places)
             await self._disk.ask("begin", key, fault, amount)
             if fault is DiskFault.FULL:
                 await self._fill()
@@ -92,6 +97,15 @@ class LocalMachine(AgentMachine):
         if self.service.hardware.boot is not boot:
             raise boot.off_error()
         return DiskProbe(**fields, durable=not lying)
+
+    async def disk_needs_repair(self) -> bool:
+        probe = await self.probe_disk()
+        return bool(probe.error) and not probe.full
+
+    async def repair_disk(self) -> str:
+        await self.cut_power()
+        await self.restore_power()
+        return "ext4 has replayed its journal"
 
     async def _fill(self) -> None:
         """Leave as much room as the fullest of the active faults does."""

@@ -36,6 +36,8 @@ class Malfunction(enum.Enum):
     SLOW = enum.auto()
     LOST_WRITE = enum.auto()
     MISDIRECTED_WRITE = enum.auto()
+    VOLATILE = enum.auto()
+    """Changes nothing, because no write bypasses the page cache."""
 
 
 @dataclass(slots=True, kw_only=True)

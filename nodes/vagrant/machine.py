@@ -15,8 +15,8 @@ from nodes.ssh.network import HostNetwork
 from nodes.vagrant.lifecycle import VirtualMachines
 
 _PANIC_S = 5.0
-_DETACHED, _CACHED = "detached", "write cache"
-"""The faults that `nodes.injectors.mapped_disk` has in addition to `DiskFault`."""
+_DETACHED = "detached"
+"""The fault that `nodes.injectors.mapped_disk` has in addition to `DiskFault`."""
 
 
 class VagrantMachine(SshMachine):
@@ -35,6 +35,7 @@ class VagrantMachine(SshMachine):
         self._injectors = self.host.injectors
         self._off = False
         self._panicked = False
+        self._caching = False
         self._pending_wipes = 0
         self._earlier_bites = Counter[str]()
 
@@ -147,6 +148,10 @@ class VagrantMachine(SshMachine):
         async with self._without_holds():
             return DiskProbe(**await self._injectors.probe_disk())
 
+    async def disk_needs_repair(self) -> bool:
+        """Suspect the disk of a node that has stopped, too, because a fault may have hit ext4's own blocks."""
+        return not await self.alive() or bool((await self.probe_disk()).error)
+
     async def repair_disk(self) -> str:
         self._require_power()
         async with self._without_holds():
@@ -163,10 +168,10 @@ class VagrantMachine(SshMachine):
         return (await self._bites())[_DETACHED]
 
     async def begin_caching(self, *, lost_flushes: int = 0) -> None:
-        await self._break(_CACHED, _CACHED, lost_flushes)
+        await self._break("cache", DiskFault.VOLATILE, lost_flushes)
 
     async def cached(self) -> int:
-        return (await self._bites())[_CACHED]
+        return (await self._bites())[DiskFault.VOLATILE]
 
     async def lose_cache(self) -> CacheContents:
         await self._restart()
@@ -175,6 +180,7 @@ class VagrantMachine(SshMachine):
         return CacheContents(**await self._injectors.lost_cache())
 
     async def _break(self, key: str, fault: str, amount: int) -> None:
+        self._caching |= fault == DiskFault.VOLATILE
         async with self._without_holds():
             await self._injectors.break_disk(key, fault, amount)
 
@@ -189,14 +195,16 @@ class VagrantMachine(SshMachine):
         """Cut and restore the power of the machine while its host keeps running."""
         if not self._off:
             await super().cut_power()
+            self._caching = False
             await super().restore_power()
 
     async def _before_outage(self) -> None:
         """Save the counts that only the agent has, and let a write cache put its flushed part on the disk."""
         with suppress(NodeError):  # the disk is too broken to report its counts
             self._earlier_bites.update(await self._bites())
-            if await self.cached():
-                await super().cut_power()
+        if self._caching:
+            await super().cut_power()
+            self._caching = False
         await self.host.expect_outage()
 
     async def _after_outage(self) -> None:

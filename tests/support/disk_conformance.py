@@ -11,6 +11,8 @@ from nodes.vagrant.machine import VagrantMachine
 
 Machine = LocalMachine | VagrantMachine
 MS = 1_000_000
+NO_OWN_FLUSH = "mount -o remount,commit=600 ."
+"""Keeps ext4 from flushing the disk every five seconds."""
 _WRITER = Path(__file__).with_name("disk_writer.py").read_text()
 
 
@@ -156,7 +158,7 @@ async def no_kind_of_flush_finishes_during_a_hold(machine: Machine) -> None:
 
 
 async def writes_without_a_flush_pass_a_hold(machine: Machine) -> None:
-    await say(machine, "mount -o remount,commit=600 .")  # or ext4 itself may flush
+    await say(machine, NO_OWN_FLUSH)
     writer = await Writer(machine).start()
     await machine.hold_flushes("k")
     for way in ("direct", "buffered"):
@@ -202,6 +204,21 @@ async def other_faults_end_a_hold_and_its_evidence(machine: Machine) -> None:
         assert await machine.release_flushes("k")
 
 
+async def only_a_volatile_cache_loses_direct_writes(machine: Machine) -> None:
+    for volatile in (False, True):
+        await say(machine, NO_OWN_FLUSH)
+        writer = await Writer(machine).start()
+        if volatile:
+            await machine.break_disk("k", DiskFault.VOLATILE)
+        await say(machine, "yes | dd of=other bs=512 seek=1 count=1 oflag=direct conv=notrunc,fdatasync")
+        await writer.begin("direct")
+        assert await writer.answer() == "done"
+        await machine.cut_power()
+        await machine.restore_power()
+        assert await durable(machine, blocks=1) == ("a" if volatile else "b")
+        assert (await say(machine, "cat other"))[::512] == "ayaaaaaa", "a flushed sector stays"
+
+
 CHECKS: tuple[Callable[[Machine], Awaitable[None]], ...] = (
     a_slow_disk_takes_its_time_only_while_it_lasts,
     a_power_cut_destroys_what_a_slow_flush_covers,
@@ -213,4 +230,5 @@ CHECKS: tuple[Callable[[Machine], Awaitable[None]], ...] = (
     writes_without_a_flush_pass_a_hold,
     the_last_of_two_holds_releases_the_flushes,
     other_faults_end_a_hold_and_its_evidence,
+    only_a_volatile_cache_loses_direct_writes,
 )

@@ -8,14 +8,14 @@ import sys
 from pathlib import Path
 
 import pytest
-from disk_conformance import CHECKS, bites, durable, say, until_struck, write
+from disk_conformance import CHECKS, NO_OWN_FLUSH, Writer, bites, durable, say, until_struck, write
 from effort import size
 from fakes import StubSystem
 from local_cluster import Lines, on_cluster
 
 from faults.base import able
 from faults.disk import DiskLoss
-from faults.faulty_disk import DiskFull, FlushError, LyingFlush, SlowDisk
+from faults.faulty_disk import DiskFull, FlushError, FlushHold, LyingFlush, SlowDisk
 from faults.power import PowerCut
 from faults.process import Kill
 from harness.api import DiskFault, FaultyDisk, Killable, Machine, NodeError, NodeStatus, Role
@@ -86,6 +86,31 @@ def test_a_flush_error_spares_background_writes_and_the_blocks_of_the_file_syste
     on_cluster(spares, tmp_path, machines=1, faulty=True)
 
 
+async def direct(cluster: LocalCluster) -> None:
+    world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
+    for way in ("direct-fdatasync", "direct-dsync", "direct-fsync"):
+        await say(machine, NO_OWN_FLUSH)
+        writer, fault, kept = await Writer(machine).start(), FlushError({}), "a"
+        await fault.inject(world, ("n1",))
+        for letter in "bcdefgh":
+            await writer.begin("direct", "other", letter)
+            assert await writer.answer() == "done"
+            await writer.begin(way, "log", letter)
+            if (answer := await writer.answer()) != "done":
+                break
+            kept = letter
+        assert answer == "Input/output error", way
+        proofs = (*await fault.evidence(world, ("n1",)), *await fault.heal(world, ("n1",)))
+        assert all(proof.shown for proof in proofs), proofs
+        assert any("mounted again" in proof.what for proof in proofs) == (way == "direct-fsync"), proofs
+        assert await say(machine, "head -qc1 log other") == kept + letter, way
+        await machine.wipe()
+
+
+def test_a_flush_after_direct_writes_fails_and_loses_only_those_of_its_file(tmp_path: Path) -> None:
+    on_cluster(direct, tmp_path, machines=1, faulty=True)
+
+
 TWO_FLUSHES = """
 import os, time
 from pathlib import Path
@@ -133,12 +158,33 @@ def test_a_nearly_full_disk_leaves_that_room_and_takes_none_on_the_host(tmp_path
     on_cluster(fills, tmp_path, machines=1, faulty=True)
 
 
+async def cut_after_direct_write(cluster: LocalCluster, cut: PowerCut, says: str) -> str:
+    world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
+    await say(
+        machine, f"{NO_OWN_FLUSH}; {write('a', block=0)}; {write('b', block=0, flush=False)} oflag=direct"
+    )
+    assert says in (await cut.inject(world, ("n1",)))[-1].what
+    await cut.heal(world, ("n1",))
+    return await durable(machine, blocks=1)
+
+
+async def volatile(cluster: LocalCluster) -> None:
+    assert (
+        await cut_after_direct_write(cluster, PowerCut({"volatile_cache": True}), "a volatile cache") == "a"
+    )
+
+
+def test_a_power_cut_with_a_volatile_cache_loses_direct_writes_and_says_so(tmp_path: Path) -> None:
+    on_cluster(volatile, tmp_path, machines=1, faulty=True)
+
+
 async def plain(cluster: LocalCluster) -> None:
     assert FaultyDisk.__name__ not in cluster.missing
     assert ".fuse" not in await say(cluster.machines["n1"], "cat /proc/mounts")
+    assert await cut_after_direct_write(cluster, PowerCut({}), "no volatile cache") == "b"
 
 
-def test_a_run_without_disk_faults_has_no_fuse(tmp_path: Path) -> None:
+def test_a_run_without_disk_faults_has_no_fuse_and_keeps_direct_writes(tmp_path: Path) -> None:
     on_cluster(plain, tmp_path, machines=1)
 
 
@@ -156,7 +202,13 @@ class Appender(StubSystem):
 async def crashes(cluster: LocalCluster) -> None:
     world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
     await world.system.start(machine)
-    kinds = ((FlushError, {}), (DiskFull, {}), (SlowDisk, {"delay_ms": 50}), (LyingFlush, {}))
+    kinds = (
+        (FlushError, {}),
+        (DiskFull, {}),
+        (SlowDisk, {"delay_ms": 50}),
+        (LyingFlush, {}),
+        (FlushHold, {}),
+    )
     orders = list(itertools.product(kinds, (PowerCut, DiskLoss, Kill), (1, -1)))
     for (kind, options), crash, order in size(orders[::5], orders):
         faults = [kind(options), crash({})]

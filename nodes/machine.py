@@ -106,7 +106,8 @@ class AgentMachine:
         return frozenset(await self.service.processes.alive())
 
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
-        await self.service.processes.terminate(name, int(by))
+        async with self._without_holds():
+            await self.service.processes.terminate(name, int(by))
 
     async def find_processes(self, name: str, *, kill: bool = False) -> Collection[int]:
         async with self._without_holds() if kill else nullcontext():

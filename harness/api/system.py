@@ -213,6 +213,9 @@ class System(Plugin):
     disk_mb: int = DISK_MB
     """The size of each machine's disk in MiB, unless the scenario sets one."""
 
+    key_bytes: int = 0
+    """A length of keys that the clients can store. `disk-fills` pads its keys to it, to use up spare room."""
+
     async def setup(self, cluster: Cluster) -> None:
         """Prepare the machines, once, before anything runs. From now on, `self.machines` has them by name."""
 

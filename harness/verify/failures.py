@@ -47,6 +47,9 @@ BLOCKED_S = 40.0
 SOME_WRITES = 5
 """So many acknowledgements show that a server goes on under a fault."""
 
+FILLING_S = 20
+"""How long the clients write to a full disk at most, until the system needs room."""
+
 PENDING_MS = 1000
 """How long a flush is held back, so that the power fails while it is pending."""
 
@@ -99,7 +102,7 @@ class Failure(Struct, frozen=True, kw_only=True):
     operation_timeout_s: float = 0.0
     """Clients wait at least this long for an answer."""
     small_files: bool = False
-    """The system runs with its `crash_settings`, if it has any, so that it soon needs more room."""
+    """The system runs with its `crash_settings` and `key_bytes`, so that it soon needs more room."""
     ruled_out: Callable[[Contract], str] = lambda contract: ""
     """Returns why a contract rules out the premises of the steps, if it does. The failure then does not apply."""
 
@@ -197,7 +200,15 @@ def _primary_restarts(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _all_lose_power(pace: Pace) -> Iterator[FaultStep]:
-    yield FaultStep(fault="power-cut", target="all", at_s=0, for_s=BRIEF_S, during=_STRUCK)
+    yield FaultStep(
+        fault="power-cut",
+        options={"volatile_cache": True},
+        otherwise="power-cut",
+        target="all",
+        at_s=0,
+        for_s=BRIEF_S,
+        during=_STRUCK,
+    )
 
 
 def _lose_primary(
@@ -340,9 +351,10 @@ def _flush_fails(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
-    full_s = 3 * pace.calm_s  # a slow system takes seconds to need a new page
+    full_s = 3 * pace.calm_s  # the first call that finds no room may not be one of the log
     yield FaultStep(
         fault="disk-full",
+        options={"within_s": FILLING_S},
         target="primary",
         at_s=0,
         for_s=full_s + BEAT_S,

@@ -193,7 +193,8 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
         yield from probe.notes(cluster)
         return
     yield from timers.describe(cluster)
-    if small := _small_files(cluster, failures.of_system(cluster.system)[column.name]):
+    failure = failures.of_system(cluster.system)[column.name]
+    if small := {**_small_files(cluster, failure), **_large_writes(cluster, failure)}:
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
         yield f"{column.name} ran with {named}, so that the system soon needs more room."
     if assembly.contract(assembly.system(cluster)).failover is Failover.MANUAL:
@@ -233,9 +234,19 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         does_not_apply=failure.ruled_out(pace.contract),
         time_limit_s=round(end_s + 1.5 * pace.calm_s, 3),
         settings={**cluster.settings, **_small_files(cluster, failure)},
+        workload_options={**cluster.workload_options, **_large_writes(cluster, failure)},
         recovery_s=max(cluster.recovery_s, 1.5 * (pace.contract.reconnect_s or 0)),
         operation_timeout_s=max(cluster.operation_timeout_s, failure.operation_timeout_s),
     )
+
+
+def _large_writes(cluster: Scenario, failure: Failure) -> Mapping[str, Any]:
+    """Return the workload's options for long keys, and for short lists, so that many keys are new."""
+    if not failure.small_files or cluster.workload not in ("append", "mixed"):
+        return {}
+    key_bytes = assembly.system(cluster).key_bytes
+    large = {"key_bytes": key_bytes, "length": 5} if key_bytes else {}
+    return {name: value for name, value in large.items() if name not in cluster.workload_options}
 
 
 def _small_files(cluster: Scenario, failure: Failure) -> Mapping[str, Any]:

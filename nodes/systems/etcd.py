@@ -107,6 +107,7 @@ class EtcdSystem(SystemWithBuild):
 
     name = "etcd"
     client_class = EtcdClient
+    key_bytes = 1500
     disk_mb = 512  # it keeps five log files of 64 MB, and allocates a sixth in advance
     switchover_by = "etcd's move-leader"
     modes = (Mode.QUORUM,)

@@ -76,6 +76,7 @@ class LitestreamSystem(SystemWithBuild):
 
     name = "litestream"
     client_class = SqliteProgramClient
+    key_bytes = 1500
     modes = (Mode.ASYNC,)
     timers = ()
 

@@ -60,6 +60,7 @@ class _Options(Options, frozen=True, kw_only=True):
     member: Annotated[str, Meta(description="how `{members}` lists one node")] = "{host}"
     name: Annotated[str, Meta(min_length=1, description="the system's name in reports")] = "program"
     disk_mb: Annotated[int, Meta(ge=32, le=8192, description="the size of a node's disk")] = System.disk_mb
+    key_bytes: Annotated[int, Meta(ge=0, description="the length to which `disk-fills` may pad keys")] = 0
     folder: Annotated[str, Meta(description="where `./` starts; relative to the system's file")] = "."
 
 
@@ -95,6 +96,7 @@ class ProgramSystem(System):
         _refuse_unknown("modes", options.modes, *Mode)
         _refuse_unknown("requests", options.requests, "rejoin", *optional)
         self.name, self.modes, self.disk_mb = options.name, tuple(map(Mode, options.modes)), options.disk_mb
+        self.key_bytes = options.key_bytes
         super().__init__(config)
         vars(self).update({name: method for name, method in optional.items() if name in options.requests})
         self.ports = PortOptions().chosen_ports(**options.ports)

@@ -1,6 +1,7 @@
 """The faults that only simulated machines have, on the reference store and on machines where nothing runs."""
 
 import asyncio
+import json
 import re
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -36,7 +37,7 @@ pytestmark = pytest.mark.slow
 
 NAMES = (
     "flaky", "clog", "reset", "lying-flush", "flush-error", "disk-full", "slow-disk", "bit-rot", "lost-write",
-    "misdirected-write", "clock-drift", "clock-jump", "flush-hold",
+    "misdirected-write", "clock-drift", "clock-jump",
 )  # fmt: skip
 
 
@@ -66,7 +67,7 @@ def simulate(
 
 
 @pytest.mark.parametrize("target", sample(["primary", "replica"], ["primary"]))
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", [*NAMES, "flush-hold"])
 def test_each_fault_takes_effect_heals_and_causes_no_false_accusation(
     tmp_path: Path, name: str, target: str
 ) -> None:
@@ -75,6 +76,31 @@ def test_each_fault_takes_effect_heals_and_causes_no_false_accusation(
     assert episode.injection_proven, episode
     assert episode.heal_proven, episode
     assert result.verdict is Verdict.HOLDS, [check for check in result.checks if check.findings]
+
+
+@pytest.mark.parametrize("for_s", [0.3, 6], ids=["short", "ended by a restart"])
+def test_no_write_is_called_and_acknowledged_while_all_flushes_are_held(tmp_path: Path, for_s: float) -> None:
+    hold = FaultStep(fault="flush-hold", target="all", at_s=1, for_s=for_s)
+    kill = FaultStep(fault="kill", target="all", at_s=2, for_s=0.1)
+    episode = simulate(tmp_path, hold, kill, time_limit_s=8).episodes[0]
+    from_ns, until_ns = min(episode.flushes_held.values())
+    assert (until_ns - from_ns) / 1e9 == pytest.approx(min(for_s, 1.1), abs=0.05)
+    operations: dict[int, dict[str, Any]] = {}
+    for row in map(json.loads, (tmp_path / "history.jsonl").read_text().splitlines()):
+        operations.setdefault(row.get("id"), {}).update(row)
+    writes = [each for each in operations.values() if each.get("f") == "append"]
+    called = [each for each in writes if from_ns <= each["call"] < until_ns]
+    assert called and all(each["return"] >= until_ns for each in called if each["outcome"] == "ok")
+
+
+def test_a_hold_strikes_though_nothing_is_flushed(tmp_path: Path) -> None:
+    async def scenario(world: RunWorld) -> None:
+        fault = plugins.load(Fault, "flush-hold")({})
+        await fault.inject(world, ("n1",))
+        await asyncio.sleep(1)
+        assert all_shown(await fault.evidence(world, ("n1",)))
+
+    idle(tmp_path, scenario)
 
 
 def test_a_killed_node_reports_nothing_more(tmp_path: Path) -> None:

@@ -26,6 +26,7 @@ def test_a_panic_is_proved_by_the_console_and_by_silence() -> None:
             "the console of n1: Kernel panic",
             "n1 has no power and 0 processes",
             "n1, where 2 processes ran, answers nobody",
+            "Acked assumed that the disk of n1 has no volatile cache: unflushed direct writes may survive",
         ]
         assert all(proof.shown for proof in await fault.heal(world, N1))
         assert world["n1"].calls == ["panic", "restore_power", "start"]

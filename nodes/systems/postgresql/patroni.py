@@ -84,6 +84,7 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
 
     name = "patroni"
     client_class = WorkloadClient
+    key_bytes = 1500
     operations = _OPERATIONS
     read_config = staticmethod(patroni_configuration.read)
     refusal = REFUSAL

@@ -70,6 +70,7 @@ class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[ServerT]):
     """Runs the servers that a subclass makes. Its `__init__` calls `_configure`."""
 
     client_class = WorkloadClient
+    key_bytes = 1500
     switchover_by = OPERATOR
 
     def _configure(self, contract: Contract, silence_s: float, isolation: IsolationLevel) -> None:

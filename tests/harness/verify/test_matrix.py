@@ -189,6 +189,15 @@ def test_a_failure_that_needs_more_nodes_with_data_is_not_offered_and_is_no_skip
     assert not any(run.skipped for run in suite.runs)
 
 
+def test_only_a_full_disk_gets_long_keys_and_only_if_the_system_takes_them() -> None:
+    def options(system: str, failure: str, **own: int) -> Any:
+        cluster = Scenario(name="x", system=system, mode=Mode.QUORUM, workload_options=own)
+        return matrix.scenario(cluster, matrix.MatrixColumn(name=failure), 0).workload_options
+
+    assert options("etcd", "disk-fills", length=9) == {"key_bytes": 1500, "length": 9}
+    assert options("etcd", "flush-fails") == options("reference", "disk-fills") == {}
+
+
 def test_on_hosts_the_default_leaves_out_the_failures_that_need_a_faulty_disk() -> None:
     default = plugins.make(MachineKind, "ssh").default_matrix()
     assert set(FAILURES) ^ set(default.failures) == {"flush-pending", "flush-fails", "disk-fills"}

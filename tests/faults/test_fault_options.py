@@ -33,7 +33,7 @@ SHAPES = tuple(shape.value for shape in Shape)
     [
         (Kill, {"hard": True}, "hard", ("at", "count", "within_s", "process", "keep_coordinator")),
         (Pause, {"share": 0.5}, "share", ()),
-        (PowerCut, {"flush": False}, "flush", ("at", "count", "within_s")),
+        (PowerCut, {"flush": False}, "flush", ("at", "count", "within_s", "volatile_cache")),
         (DiskLoss, {"x": 1}, "x", ()),
         (Promote, {"forced": True}, "forced", ("force",)),
         (Promote, {"force": "yes"}, "force", ("true", "false")),

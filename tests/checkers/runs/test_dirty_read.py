@@ -198,7 +198,9 @@ def test_a_run_without_reads_is_not_judged():
     assert not DirtyReads().check(script.run()).applies
 
 
-def shown_early(*reads, roles=(Role.REPLICA, Role.REPLICA), eager=True, peek=False, promise=None, **settings):
+def shown_early(
+    *reads, roles=(Role.REPLICA, Role.REPLICA), eager=True, peek=False, promise=None, others=(), **settings
+):
     """Reads on n2 show write 1, which is never acknowledged and is lost. `roles` are n2's around the reads."""
     script = Script(Mode.SYNC, reports=False, **settings)
     script.contract = replace(script.contract, eager_replicas=eager, eager_peek=peek)
@@ -209,7 +211,7 @@ def shown_early(*reads, roles=(Role.REPLICA, Role.REPLICA), eager=True, peek=Fal
         script.op(f, *args, at=250 + 10 * place, value=value, node="n2")
     script.final("n3", {"list-0": [0]})
     samples = [StatusSample(at_ns=ms(200 + 250 * n), node="n2", role=role) for n, role in enumerate(roles)]
-    return DirtyReads().check(script.run("n3", statuses=samples, promise=promise))
+    return DirtyReads().check(script.run("n3", statuses=[*others, *samples], promise=promise))
 
 
 def test_an_eager_replica_may_show_a_write_that_still_waits():
@@ -217,6 +219,13 @@ def test_an_eager_replica_may_show_a_write_that_still_waits():
     assert result.verdict is Verdict.HOLDS
     assert result.summary.startswith("only replicas showed 1 unacknowledged element that did not last")
     assert shown_early("peek", eager=False).verdict is Verdict.VIOLATED
+
+
+def test_a_replaced_primary_may_show_a_waiting_write_only_to_a_read_that_names_it():
+    roles, others = [Role.PRIMARY] * 2, [StatusSample(at_ns=ms(150), node="n3", role=Role.PRIMARY, epoch=2)]
+    assert shown_early("peek", roles=roles).verdict is Verdict.VIOLATED
+    assert shown_early("peek", roles=roles, others=others).verdict is Verdict.HOLDS
+    assert shown_early("get", roles=roles, others=others).verdict is Verdict.VIOLATED
 
 
 def test_the_finding_names_eager_peek_only_where_that_cures_it():

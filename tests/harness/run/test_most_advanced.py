@@ -123,3 +123,30 @@ def test_a_witness_has_nothing_to_compare() -> None:
     system = Plain(n2=(5, 5), n3=(7, 7))
     system.statuses["n4"] = NodeStatus(role=Role.WITNESS)
     assert resolve(system, "most-advanced") == "n3"
+
+
+def successor(mode: Mode, *, counts: bool | None, wiped: bool) -> tuple[str, ...]:
+    """Return the successor of a living n1, and its rivals. n3 states the longest log, and whether it `counts`."""
+    system = Plain(mode, n2=(5, 5), n4=(4, 4))
+    system.statuses["n1"] = NodeStatus(role=Role.PRIMARY, flushed=9)
+    system.statuses["n3"] = NodeStatus(role=Role.REPLICA, flushed=7, counts=counts)
+    targets = Targets(system, NODES, ruined=lambda: ["n3"] * wiped)  # type: ignore[arg-type]
+    found = asyncio.run(targets.resolve("successor", Draws(0)))
+    return (*found.nodes, *found.candidates)
+
+
+@pytest.mark.parametrize(("counts", "wiped"), [(None, False), (True, True)])
+def test_the_successor_of_a_living_primary_has_the_longest_log(counts: bool | None, wiped: bool) -> None:
+    assert successor(Mode.SEMI_SYNC, counts=counts, wiped=wiped) == ("n3", "n2", "n3", "n4")
+
+
+@pytest.mark.parametrize(("counts", "wiped"), [(None, True), (False, False)])
+def test_a_half_made_copy_leaves_a_successor_only_if_the_others_suffice(
+    counts: bool | None, wiped: bool
+) -> None:
+    with pytest.raises(
+        NodeError, match=r"waits for n1, because too few replicas have a whole log \(n2, n4\)"
+    ):
+        successor(Mode.SEMI_SYNC, counts=counts, wiped=wiped)
+    for mode in (Mode.ASYNC, Mode.QUORUM, Mode.SYNC):
+        assert successor(mode, counts=counts, wiped=wiped) == ("n2", "n2", "n4")

@@ -1,13 +1,15 @@
 """A system's YAML file: its mistakes, and how scenarios and nights name it."""
 
+import asyncio
 import json
 import shutil
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from harness import plugins
-from harness.api import Mode, System
+from harness.api import ClientProgram, Mode, System
 from harness.batch.fingerprint import Fingerprints
 from harness.cli import command_line
 from harness.nights import plan_file
@@ -86,3 +88,17 @@ def test_simulated_machines_neither_replace_trust_nor_start_the_client(
     command_line.main(["run", str(tmp_path), "--trust"])
     assert "a simulation can't run touch" in "".join(capsys.readouterr())
     assert not Path("ran").exists()
+
+
+@pytest.mark.parametrize(("pinned", "primary"), [((), "n2"), (("n1",), "n1")])
+def test_a_replaced_primary_restarts_in_its_old_role_only_while_it_is_pinned(
+    file: Path, monkeypatch: pytest.MonkeyPatch, pinned: tuple[str, ...], primary: str
+) -> None:
+    settings = {"start": ["server", "{primary}"], "requests": ["promote"]}
+    _, system, _ = scenario_file.build({**SCENARIO, "settings": settings}, "", base=file.parent)
+    monkeypatch.setattr(ClientProgram, "request", AsyncMock())
+    system.machines = {node: AsyncMock(address=node) for node in system.config.nodes}
+    (old := system.machines["n1"]).name, system.pinned = "n1", pinned
+    asyncio.run(system.promote("n2"))
+    asyncio.run(system.start(old))
+    old.start.assert_awaited_once_with("server", ["server", primary])

@@ -1,0 +1,32 @@
+"""Clients that stay with an old primary, on the simulated store without a failover of its own."""
+
+import pytest
+
+from harness.api import Mode, Outcome, Verdict
+from harness.record.recording import Recording
+from harness.run import running
+from harness.scenario.scenario import FaultStep, Scenario
+
+pytestmark = pytest.mark.slow
+
+STEPS = (
+    FaultStep(fault="pin-clients", target="n1", at_s=0.5, for_s=4),
+    FaultStep(fault="partition", target="n1", at_s=0.6, for_s=5, options={"shape": "primary-isolated"}),
+    FaultStep(fault="promote", target="successor", at_s=1.5),
+)
+
+
+@pytest.mark.parametrize(("mode", "clients"), [(Mode.ASYNC, 8), (Mode.ASYNC, 1), (Mode.SEMI_SYNC, 8)])
+def test_the_old_primary_gets_writes_until_the_operator_stops_it(tmp_path, mode, clients):
+    plan = {"faults": STEPS, "settings": {"failover": "manual"}, "rate": 40, "time_limit_s": 7}
+    recording = Recording(tmp_path, Scenario(name="x", mode=mode, machines="sim", clients=clients, **plan))
+    assert running.perform(recording).verdict is Verdict.HOLDS
+    pin, _, promotion = sorted(recording.episodes, key=lambda episode: episode.id)
+    assert promotion.candidates == ("n2", "n3")
+    late = [
+        op
+        for op in recording.history
+        if op.f == "append" and op.node == "n1" and promotion.injected_ns < op.call_ns < pin.healing_ns
+    ]
+    assert late and any(op.outcome is Outcome.OK for op in late) is (mode is Mode.ASYNC)
+    assert "stopped the old primary n1" in pin.healed[0].what

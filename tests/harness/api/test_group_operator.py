@@ -1,0 +1,175 @@
+"""What Acked's operator does to a living primary, on servers that are only a role and a position."""
+
+import asyncio
+import functools
+from types import SimpleNamespace
+
+import pytest
+
+from harness import api
+from harness.api import replica_group
+
+NODES = ("n1", "n2", "n3")
+
+
+class Process:
+    def __init__(self):
+        self.returncode, self._ended = None, asyncio.Event()
+
+    async def wait(self):
+        await self._ended.wait()
+
+    async def stop(self):
+        self.returncode = 0
+        self._ended.set()
+
+
+class Server:
+    """A replica has all that its `source` has, unless it `lags`."""
+
+    def __init__(self, name):
+        self.machine = SimpleNamespace(name=name, server=self, start=self._marker, alive=self._alive)
+        self.process, self.source = Process(), None
+        self.log = self.clones = 0
+        self.writable = self.lags = False
+        self.disk = True
+
+    async def _marker(self, *_):
+        return Process()
+
+    async def _alive(self):
+        return [1]
+
+    async def has_data(self):
+        return self.disk
+
+    async def start(self, primary):
+        self.process = Process()
+        return self.process
+
+    async def kill(self):
+        self.writable, self.source = False, None
+        await self.process.stop()
+
+    async def clone(self, primary):
+        self.log, self.clones, self.disk = primary.server.log, self.clones + 1, True
+
+    async def position(self):
+        if self.process.returncode is not None:
+            raise api.NodeError("down")
+        if self.source and not self.lags:
+            self.log = self.source.log
+        return self.log
+
+    async def detach(self):
+        self.source = None
+
+    async def promote(self):
+        self.writable = True
+
+    async def follow(self, primary):
+        self.source = primary.server
+
+    async def demote(self, successor):
+        self.log += 1
+        await self.kill()
+        return self.log
+
+
+def on_group(test, failover=api.Failover.MANUAL):
+    async def main():
+        servers, contract = [*map(Server, NODES)], api.contract_for(api.Mode.ASYNC, NODES, failover=failover)
+        group = api.ReplicaGroup(servers, contract, silence_s=0.01)
+        for node in NODES:
+            await group.start(node)
+        await group.form()
+        try:
+            await asyncio.wait_for(test(group, *servers), 60)
+        finally:
+            await group.disconnect()
+
+    return lambda: asyncio.run(main())
+
+
+async def until(condition):
+    while not condition():  # noqa: ASYNC110
+        await asyncio.sleep(0)
+
+
+async def settle(group):
+    await until(lambda: not group.joining())
+
+
+@on_group
+async def test_a_promotion_fences_and_clones_the_old_primary(group, n1, n2, n3):
+    await group.promote("n2")
+    assert not n1.writable
+    await settle(group)
+    assert (n1.clones, n3.clones, n1.source) == (1, 0, n2)
+
+
+@on_group
+async def test_a_primary_that_is_left_alone_keeps_its_role_even_over_a_restart(group, n1, n2, n3):
+    group.leave_alone("n1")
+    await group.promote("n2")
+    assert n1.writable and n2.writable
+    await n1.kill()
+    await group.start("n1")
+    await settle(group)
+    assert n1.writable and n3.source is n2 and not group.caught_up("n1")
+    assert [*map(group.epoch_of, NODES)] == [1, 2, 2]
+    assert await group.take_back("n1") and not n1.writable
+    await settle(group)
+    assert (n1.clones, n1.source, group.epoch_of("n1")) == (1, n2, 2)
+
+
+@on_group
+async def test_an_old_primary_without_its_disk_has_no_old_role(group, n1, n2, n3):
+    group.leave_alone("n1")
+    await group.promote("n2")
+    n1.disk = False
+    await group.start("n1")
+    await settle(group)
+    assert n1.source is n2 and not n1.writable and not await group.take_back("n1")
+
+
+@on_group
+async def test_detached_replicas_follow_again_if_none_was_promoted(group, n1, n2, n3):
+    group.leave_alone("n1")
+    await group.detach(["n2", "n3"])
+    assert n2.source is n3.source is None
+    assert not await group.take_back("n1")
+    await settle(group)
+    assert n1.writable and n2.source is n3.source is n1
+
+
+@functools.partial(on_group, failover=api.Failover.AUTOMATIC)
+async def test_a_watcher_replaces_a_primary_that_it_must_leave_alone(group, n1, n2, n3):
+    group.leave_alone("n1")
+    await until(lambda: n2.writable)
+    assert n1.writable
+
+
+@on_group
+async def test_a_switchover_waits_for_the_whole_log_and_clones_nothing(group, n1, n2, n3):
+    n2.lags = True
+    switching = asyncio.create_task(group.switch_over("n2"))
+    await until(lambda: not n1.writable)
+    await asyncio.wait([switching], timeout=0.15)
+    assert not n2.writable
+    n2.lags = False
+    await switching
+    await settle(group)
+    assert n2.writable and n2.log == 1 and n1.source is n3.source is n2 and not n1.clones
+
+
+@on_group
+async def test_a_switchover_to_a_replica_that_stays_behind_is_undone(group, n1, n2, n3):
+    n2.lags = True
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(replica_group, "WAIT_S", 0.01)
+        with pytest.raises(api.OperationFailed, match="n1 stays the primary: n2 lacked"):
+            await group.switch_over("n2")
+    n2.lags = False
+    await settle(group)
+    assert n1.writable and not n2.writable and group.primary == "n1"

@@ -96,6 +96,11 @@ async def restore_clone_and_promote(system, cluster):
     await system.promote("n2")
     await joined(system, "n1", Role.REPLICA, [1, 3])
 
+    for successor, old in (("n1", "n2"), ("n2", "n1")):
+        await system.switch_over(successor)
+        assert (await call(system, "append", "moves", 0)).node == successor
+        await joined(system, old, Role.REPLICA, [1, 3])
+
 
 async def a_commit_waits_on_after_the_clients_time_out(cluster):
     waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"

@@ -92,7 +92,7 @@ def on_group(test, failover=api.Failover.MANUAL):
 
 
 async def until(condition):
-    while not condition():  # noqa: ASYNC110
+    while not condition():
         await asyncio.sleep(0)
 
 

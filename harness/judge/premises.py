@@ -28,6 +28,12 @@ BLOCKED_LATENCIES = 5
 STEPPED_DOWN_SAMPLES = 2
 """A primary has stepped down once it has denied its role this many times in a row."""
 
+SILENT_START_S = 15.0
+"""The time allowed for the start of a server that never answers, as some do without their peers."""
+
+CONNECT_S = 0.6
+"""The time that a blank replica gets to ask for its copy, once it answers."""
+
 
 class Observed(Struct, frozen=True):
     """What premises rest on. `writes` are those of the clients, including the ones that have not returned."""
@@ -101,6 +107,19 @@ class _Window:
         """When another node first claimed to be the primary, or else the end of the window."""
         claims = (each for each in self.samples if each.role is Role.PRIMARY and each.node not in self.nodes)
         return min((each.at_ns for each in claims), default=self.until_ns)
+
+    @cached_property
+    def answers(self) -> list[StatusSample]:
+        return [each for each in self.samples if each.node in self.nodes and each.role is not None]
+
+    def up_s(self) -> float:
+        """Return the time since the first answer, or 0 without one."""
+        return (self.until_ns - self.answers[0].at_ns) / 1e9 if self.answers else 0.0
+
+    def last_offset(self) -> int | None:
+        """Return how far the named node had got before the window, if it said so."""
+        earlier = (each for each in reversed(self.observed.samples) if each.at_ns < self.from_ns)
+        return next((each.offset for each in earlier if each.node in self.nodes and each.offset), None)
 
     def went_elsewhere(self, write: Operation) -> bool:
         """Return whether another node got a write. If the client names no node, the roles at that time decide."""
@@ -200,7 +219,7 @@ def _usual_latency_s(window: _Window) -> float:
 
 def _stepped_down_s(window: _Window) -> float | None:
     """Silence is no evidence: a primary whose writes block may be unable to answer."""
-    answers = [each for each in window.samples if each.node in window.nodes and each.role is not None]
+    answers = window.answers
     led_ns = max((each.at_ns for each in answers if each.role is Role.PRIMARY), default=-1)
     denials = [each.at_ns for each in answers if each.at_ns > led_ns]
     return window.seconds(denials[0]) if len(denials) >= STEPPED_DOWN_SAMPLES else None
@@ -214,6 +233,37 @@ def _returned(window: _Window) -> Fact:
     count = sum(write.node in window.nodes for write in window.ended())
     text = f"{window.who} was back with its disk {window.when}, and clients sent it {plural(count, 'write')}"
     return window.counted(text, count)
+
+
+def _ran(window: _Window) -> Fact:
+    """A server's timers begin only when it has started, and its first answer shows that."""
+    wanted_s, took_s = window.premise.seconds, window.seconds(window.until_ns)
+    if not window.answers:
+        text = f"{window.who} ran for {took_s:.1f} s {window.when}, and never answered"
+        return window.fact(text, met=took_s >= wanted_s + max(SILENT_START_S, wanted_s))
+    met = window.up_s() >= wanted_s or len(window.acknowledged()) >= window.premise.count
+    return window.fact(f"{window.who} answered for {window.up_s():.1f} s {window.when}", met=met)
+
+
+def _caught_up(window: _Window) -> Fact:
+    """A replica whose lag is shorter than the window has all that the primary had when the window began."""
+    met = any(
+        each.role in (Role.PRIMARY, Role.REPLICA)
+        and (each.offset is not None or window.last_offset() is None)
+        and (each.lag_s or 0) <= window.seconds(each.at_ns)
+        for each in window.answers
+    )
+    return window.fact(f"{window.who} {'caught' if met else 'did not catch'} up {window.when}", met=met)
+
+
+def _rebuilding(window: _Window) -> Fact:
+    """Many servers are silent until their copy is whole, so `seconds` of silence count as copying."""
+    had, took_s = window.last_offset(), window.seconds(window.until_ns)
+    if had and any((each.offset or 0) >= had for each in window.answers):
+        return window.fact(f"{window.who} had its data back before {_label(window.episode)}", met=False)
+    state = "still lacked data that it had before" if had and window.answers else "had shown no whole copy"
+    text = f"{window.who} {state}, {took_s:.1f} s {window.when}"
+    return window.fact(text, met=window.up_s() >= CONNECT_S or took_s >= window.premise.seconds)
 
 
 def _struck(window: _Window) -> Fact:
@@ -247,6 +297,9 @@ _CLAIMS: Mapping[Claim, Callable[[_Window], Fact]] = {
     Claim.TRIED: _tried,
     Claim.SUCCESSOR: _successor,
     Claim.RETURNED: _returned,
+    Claim.RAN: _ran,
+    Claim.CAUGHT_UP: _caught_up,
+    Claim.REBUILDING: _rebuilding,
     Claim.STRUCK: _struck,
     Claim.NEEDED_ROOM: _needed_room,
 }

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
 from harness.api.checker import CheckResult, Finding, doubt
-from harness.api.episode import Episode, Proof
+from harness.api.episode import Effect, Episode, Proof
 from harness.api.machine import describe_deaths
 from harness.record.result import Fact, FaultTally
 from harness.record.run_state import RunState
@@ -150,7 +150,9 @@ def _of_injection(episode: Episode, *, late: bool, drawn: bool) -> Iterator[Find
     if episode.injected_ns is None:
         if episode.error is None:
             yield doubt(f"{what} was never injected")
-    elif not episode.injection_proven or (episode.spared and not drawn):
+    elif not episode.injection_proven or (
+        episode.spared and not (drawn or episode.has_effect(Effect.SWITCHED_OVER))
+    ):
         yield doubt(f"nothing shows that {what} acted", *_missed(episode.injected))
     elif late and not drawn and not episode.compared:
         yield doubt(f"{what} struck only after the clients had stopped")

@@ -132,6 +132,8 @@ class LossesByMode(Struct, frozen=True, kw_only=True):
 
     modes: Mapping[str, str] = {}
     failures: Mapping[str, tuple[str, str]]
+    groups: Mapping[str, tuple[str, ...]] = {}
+    """The names of the failures under each heading, such as "planned work"."""
 
     @property
     def sentences(self) -> tuple[str, ...]:

@@ -111,7 +111,7 @@ class Recording:
 
     @cached_property
     def statuses(self) -> tuple[StatusSample, ...]:
-        """The samples of the nodes' status, in the order of time. A simulated run has none."""
+        """The samples of the nodes' status, in the order of time. Most simulated runs have none."""
         return status_samples.read(self.folder)
 
     def refuse_code(self) -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
 from harness.api.configuration import ServerSetting
-from harness.api.episode import Effect
+from harness.api.episode import Effect, only_planned_work
 from harness.api.machine import Death
 from harness.api.measurement import Measurement
 from harness.api.runbook import struck
@@ -103,6 +103,8 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     lost: int | None
     permitted: int | None
     forbidden: int | None
+    only_planned_work: bool = False
+    """No machine failed: the faults were clean shutdowns, switchovers and delays."""
     rpo: Rpo | None
     rto: float | None
     outages: tuple[Outage, ...] = ()
@@ -141,6 +143,7 @@ def summarise(result: RunResult, *, folder: Path | None) -> RunSummary:
     broken = struck(result.episodes, [Effect.DISK_FAILED])  # a server is right to stop there
     deaths = tuple(death for death in result.deaths if death.node not in broken or death.status < 0)
     fields.update(headline=result.headline, causes=causes, deaths=deaths)
+    fields.update(only_planned_work=only_planned_work(result.episodes) and not result.deaths)
     place = None if folder is None else str(folder)
     return RunSummary(folder=place, **fields)
 

@@ -110,7 +110,19 @@ def tables(result: BatchResult) -> Iterator[Section]:
 def all_cells(result: BatchResult) -> Section:
     """Return the table of the cells. The figures are those of each cell's example."""
     columns = ("cell", "verdict", "runs", *summary_text.FIGURES)
-    rows = ((cell.name, cell.state.outcome, str(cell.runs), *_figures(cell)) for cell in result.cells)
+    groups = result.answer.groups if result.answer else {}
+    by_heading: dict[str, list[tuple[str, ...]]] = {heading: [] for heading in groups}
+    for cell in result.cells:
+        fault = cell.example and cell.example.fault
+        heading = next((heading for heading, names in groups.items() if fault in names), "other cells")
+        by_heading.setdefault(heading, []).append(
+            (cell.name, cell.state.outcome, str(cell.runs), *_figures(cell))
+        )
+    rows: list[tuple[str, ...]] = []
+    for heading, cells in by_heading.items():
+        if cells and len(by_heading) > 1:
+            rows.append((heading.upper(), *[""] * (len(columns) - 1)))
+        rows += cells
     return Section("All cells", columns=columns, rows=tuple(rows))
 
 

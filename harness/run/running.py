@@ -173,8 +173,9 @@ def _recording_errors(run: RunContext) -> Iterator[None]:
 
 @contextlib.asynccontextmanager
 async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
-    """Record starvation and the nodes' status."""
-    if not run.observed:
+    """Record starvation and the nodes' status. A simulation takes samples only for a premise."""
+    premises = (each for step in run.scenario.faults for each in (*step.before, *step.during))
+    if not (run.observed or any(each.sampled for each in premises)):
         yield
         return
     samples = sampling.sample(run, spool.open(run.folder / status_samples.FILE))

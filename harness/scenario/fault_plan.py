@@ -114,8 +114,14 @@ def _read_premises(premises: YamlNode, validator: Validator) -> Iterator[Premise
     for node in premises.elements:
         values = validator.table(node, _PREMISE)
         validator.require(node, "that", f"allowed: {', '.join(Claim)}")
-        if values.get("that") in (Claim.SUCCESSOR, Claim.RETURNED):
-            validator.require(node, "of", "name the step that struck the old primary")
+        if values.get("that") in (
+            Claim.SUCCESSOR,
+            Claim.RETURNED,
+            Claim.RAN,
+            Claim.CAUGHT_UP,
+            Claim.REBUILDING,
+        ):
+            validator.require(node, "of", "name the step that struck that node")
         if "that" in values:
             yield Premise(**values)
 

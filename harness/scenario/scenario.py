@@ -64,6 +64,9 @@ class Claim(enum.StrEnum):
     TRIED = "tried"
     SUCCESSOR = "successor"
     RETURNED = "returned"
+    RAN = "ran"
+    CAUGHT_UP = "caught-up"
+    REBUILDING = "rebuilding"
     STRUCK = "struck"
     NEEDED_ROOM = "needed-room"
 
@@ -86,6 +89,11 @@ class Premise(Struct, frozen=True, omit_defaults=True):
     def names(self) -> tuple[str, ...]:
         """The steps to which it refers."""
         return tuple(filter(None, (self.of, self.since, self.after)))
+
+    @property
+    def sampled(self) -> bool:
+        """Whether only samples of a node's status can show it."""
+        return self.that in (Claim.RAN, Claim.CAUGHT_UP, Claim.REBUILDING)
 
     @property
     def awaited(self) -> bool:

@@ -12,6 +12,7 @@ from harness.report import overview, summary_text
 from harness.scenario.scenario import Claim
 from harness.text import plural
 from harness.verdict import Verdict
+from harness.verify.failure_parts import Group
 from harness.verify.failures import NO_FAILURES, of_system
 from harness.verify.probe import PROBE
 
@@ -30,6 +31,11 @@ def of(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> LossesByMo
     return LossesByMode(
         modes={mode: _describe(row, cells, counted=False) for mode, row in rows.items() if named != {PROBE}},
         failures={name: (each.what, each.asks) for name, each in failures.items() if name in named},
+        groups={
+            group.value: names
+            for group in Group
+            if (names := tuple(name for name in failures if name in named and failures[name].group is group))
+        },
     )
 
 
@@ -64,6 +70,12 @@ def counts(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterat
         if (made := by_name[run.cell].example) and made.permitted and made.verdict is Verdict.HOLDS
     }:
         yield f"{' and '.join(sorted(losing))} had permitted losses"
+    if calm := [
+        run.cell
+        for run in runs
+        if (made := by_name[run.cell].example) and made.lost and made.only_planned_work
+    ]:
+        yield f"writes were lost although no machine failed: {overview.some(calm)}"
 
 
 def nothing_asked(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> list[str]:
@@ -138,7 +150,9 @@ def _describe(planned: Sequence[PlannedRun], cells: Sequence[CellResult], *, cou
     for name, cell in ((str(each.fault), by_name[each.cell]) for each in planned):
         run = cell.example
         if run and run.lost:
-            losing[name] = f"{name} ({summary_text.loss(run)})"
+            losing[name] = (
+                f"{name} ({summary_text.loss(run)}{', although no machine failed' * run.only_planned_work})"
+            )
         if cell.state is CellState.FAILING:
             if not run or not run.lost or _breaks_more(run):
                 broken.append(name)

@@ -474,11 +474,11 @@ async def _stop(subject: _Subject) -> str:
 
 async def _switch_over(subject: _Subject) -> str:
     if not plugins.implements(subject.system, System.switch_over):
-        raise _Missing("without `switch_over`, no run can show what a switchover loses")
+        return "without `switch_over`, `acked verify` offers no switchover"
     await subject.settle()
     awaited = (await status_of(subject.system, subject.primary)).awaited
     if not (successor := next(iter(awaited), _replica(subject))):
-        raise _Missing("a switchover needs a replica")
+        return "there is no replica to hand over to"
     return (await _strike(subject, "switchover", successor)).what
 
 

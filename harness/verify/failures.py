@@ -8,19 +8,34 @@ steps say what must have happened for the failure to have asked its question.
 are gone before any other fault heals.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api.contract import Contract, Failover
+from harness.api.contract import Contract
 from harness.api.planning import OwnFailure
 from harness.api.runbook import PROMOTE
-from harness.api.system import MOST_ADVANCED, SUCCESSOR, System
+from harness.api.system import SUCCESSOR, System
 from harness.scenario.scenario import Claim, Condition, FaultStep, Premise
 from harness.verify import probe
+from harness.verify.failure_parts import (
+    BEAT_S,
+    BRIEF_S,
+    LAG_S,
+    SOME_WRITES,
+    STRUCK,
+    Failure,
+    Group,
+    Pace,
+    after_loss_s,
+    lose_primary,
+    pin,
+    tried,
+    without_successor,
+)
+from harness.verify.planned_work import PLANNED_WORK
 from harness.verify.probe import PROBE
 
 NONE = "none"
@@ -29,14 +44,6 @@ NONE = "none"
 NO_FAILURES = frozenset((PROBE, NONE))
 """The cells in which nothing fails. They never count as failures that a system has passed."""
 
-BEAT_S = 0.05
-"""The time between steps that only need an order."""
-
-BRIEF_S = 0.3
-"""How long a node is down if it restarts at once. That is shorter than any lease."""
-
-LAG_S = 0.5
-"""How long a replica misses writes, or the primary goes on after a disk error."""
 
 UNSENT_S = 0.15
 """How long the links of a machine fail before its power does."""
@@ -44,8 +51,6 @@ UNSENT_S = 0.15
 BLOCKED_S = 40.0
 """How long a real database that blocks is left alone at least. It may give up at a time that nobody declared."""
 
-SOME_WRITES = 5
-"""So many acknowledgements show that a server goes on under a fault."""
 
 FILLING_S = 20
 """How long the clients write to a full disk at most, until the system needs room."""
@@ -54,57 +59,6 @@ PENDING_MS = 1000
 """How long a flush is held back, so that the power fails while it is pending."""
 
 _ISOLATED = {"shape": "isolated"}
-_STRUCK = (Premise(Claim.STRUCK),)
-
-
-class Pace(Struct, frozen=True, kw_only=True):
-    """What the steps of a failure depend on.
-
-    Clients work undisturbed for `calm_s` before the first fault. `timer_s` is the system's longest timer.
-    A node may need `start_s` to start.
-    """
-
-    contract: Contract
-    calm_s: float
-    timer_s: float
-    start_s: float
-    real: bool
-    """The system is a real database, which may have timers that nobody has declared."""
-    shortest_timer_s: float = 0.0
-
-    @property
-    def beyond_s(self) -> float:
-        """A time after which all timers have fired."""
-        return 1.2 * self.timer_s + self.calm_s
-
-    @property
-    def bound_s(self) -> float:
-        """The longest wait for an event. It leaves room for a second round of an election."""
-        return 2 * self.timer_s + self.calm_s
-
-    @property
-    def manual(self) -> bool:
-        """Whether only an operator replaces the primary."""
-        return self.contract.failover is Failover.MANUAL
-
-
-class Failure(Struct, frozen=True, kw_only=True):
-    """`what` happens, and it `asks` a question. The times of the `steps` count from the first fault.
-
-    The cluster needs so many data `nodes`. A failure with a `failover` ends only when another node leads.
-    """
-
-    what: str
-    asks: str
-    steps: Callable[[Pace], Iterator[FaultStep]]
-    nodes: int = 1
-    failover: bool = False
-    operation_timeout_s: float = 0.0
-    """Clients wait at least this long for an answer."""
-    small_files: bool = False
-    """The system runs with its `crash_settings` and `key_bytes`, so that it soon needs more room."""
-    ruled_out: Callable[[Contract], str] = lambda contract: ""
-    """Returns why a contract rules out the premises of the steps, if it does. The failure then does not apply."""
 
 
 def of_system(system: str) -> Mapping[str, Failure]:
@@ -115,16 +69,6 @@ def of_system(system: str) -> Mapping[str, Failure]:
         if name not in FAILURES
     }
     return {**FAILURES, **own}
-
-
-def without_successor(contract: Contract) -> str:
-    """Return why no other node can acknowledge writes while the primary is away, or "" if one can."""
-    others = contract.nodes[1:]
-    if (contract.members or contract.copies > len(others)) and not contract.degrades:
-        return "a successor can't acknowledge without the old primary"
-    if contract.failover is Failover.AUTOMATIC and not contract.elects(others):
-        return "too few nodes remain to elect a successor"
-    return ""
 
 
 def _without_lag(contract: Contract) -> str:
@@ -139,18 +83,14 @@ def usual(offered: Iterable[str]) -> tuple[str, ...]:
 
 
 def _own(failure: OwnFailure, pace: Pace) -> Iterator[FaultStep]:
-    end_s, last = _after_loss_s(pace.calm_s), None
+    end_s, last = after_loss_s(pace.calm_s), None
     for faults, at_s, for_s in ((failure.before, 0.0, end_s), (failure.after, end_s, BEAT_S)):
         for number, (fault, strike) in enumerate(faults.items(), 1):
             step = FaultStep(fault=fault, target=strike.target, at_s=at_s, options=strike.options)
             if not at_s:
                 step = replace(step, bind=(last := f"before-{number}"))
-            yield replace(step, for_s=strike.for_s or for_s, during=_STRUCK if strike.target else ())
-    yield from _lose_primary(pace, pace.calm_s, _tried(last, pace.bound_s))
-
-
-def _tried(since: str | None, seconds: float, of: str | None = None) -> Premise:
-    return Premise(Claim.TRIED, of=of, since=since, count=SOME_WRITES, seconds=round(seconds, 3))
+            yield replace(step, for_s=strike.for_s or for_s, during=STRUCK if strike.target else ())
+    yield from lose_primary(pace, pace.calm_s, tried(last, pace.bound_s))
 
 
 def _alone(pace: Pace, seconds: float) -> Premise:
@@ -159,22 +99,10 @@ def _alone(pace: Pace, seconds: float) -> Premise:
     A primary that needs no replica is only slow if it is silent for a moment. And the store's surely goes on.
     """
     if pace.contract.copies > 1:
-        return _tried("alone", seconds, "old")
+        return tried("alone", seconds, "old")
     if pace.real:
-        return _tried("alone", max(seconds, 3 * pace.calm_s), "old")
+        return tried("alone", max(seconds, 3 * pace.calm_s), "old")
     return Premise(Claim.ACKNOWLEDGED, of="old", since="alone")
-
-
-def _pin(until_s: float, *premises: Premise) -> FaultStep:
-    """Return the step that keeps some clients with the primary, and names it `old`."""
-    return FaultStep(
-        fault="pin-clients",
-        target="primary",
-        at_s=-BEAT_S,
-        for_s=until_s + BEAT_S,
-        bind="old",
-        during=premises,
-    )
 
 
 def _cut_off(for_s: float, *premises: Premise) -> FaultStep:
@@ -188,7 +116,7 @@ def _back(pace: Pace, after: str) -> Iterator[Premise]:
     """Yield the premises of an old primary's return. One that still leads may give up waiting at a time-out."""
     yield Premise(Claim.RETURNED, of="old", after=after, count=2)
     if pace.real and pace.timer_s:
-        yield replace(_tried(None, pace.beyond_s, "old"), after=after)
+        yield replace(tried(None, pace.beyond_s, "old"), after=after)
 
 
 def _nothing(pace: Pace) -> Iterator[FaultStep]:
@@ -196,7 +124,7 @@ def _nothing(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _primary_restarts(pace: Pace) -> Iterator[FaultStep]:
-    yield FaultStep(fault="kill", target="primary", at_s=0, for_s=BRIEF_S, during=_STRUCK)
+    yield FaultStep(fault="kill", target="primary", at_s=0, for_s=BRIEF_S, during=STRUCK)
 
 
 def _all_lose_power(pace: Pace) -> Iterator[FaultStep]:
@@ -207,55 +135,17 @@ def _all_lose_power(pace: Pace) -> Iterator[FaultStep]:
         target="all",
         at_s=0,
         for_s=BRIEF_S,
-        during=_STRUCK,
+        during=STRUCK,
     )
-
-
-def _lose_primary(
-    pace: Pace, at_s: float, *premises: Premise, primary: str = "last-primary"
-) -> Iterator[FaultStep]:
-    """Yield the loss of the primary. Its machine returns blank, once a successor acknowledges writes.
-
-    Other faults should heal at `_after_loss_s`. The operator comes after that.
-    """
-    yield FaultStep(
-        fault="power-cut",
-        otherwise="kill",
-        target=primary,
-        at_s=at_s,
-        for_s=LAG_S,
-        before=premises,
-        bind="lost",
-    )
-    yield FaultStep(
-        fault="disk-loss",
-        target="$lost",
-        at_s=at_s + BEAT_S,
-        for_s=LAG_S - 2 * BEAT_S,
-        until=Condition.ACKNOWLEDGED,
-    )
-    if pace.manual:
-        yield FaultStep(
-            fault=PROMOTE,
-            target=MOST_ADVANCED,
-            at_s=_after_loss_s(at_s) + 2 * BEAT_S,
-            when=Condition.REPLICAS_RECOVERED,
-            wait_s=pace.start_s,
-            optional=True,
-        )
-
-
-def _after_loss_s(at_s: float) -> float:
-    return at_s + 2 * BEAT_S
 
 
 def _primary_lost(pace: Pace) -> Iterator[FaultStep]:
-    yield replace(_cut_off(_after_loss_s(UNSENT_S)), target="primary")
-    yield from _lose_primary(pace, UNSENT_S, replace(_alone(pace, UNSENT_S), of="alone"), primary="$alone")
+    yield replace(_cut_off(after_loss_s(UNSENT_S)), target="primary")
+    yield from lose_primary(pace, UNSENT_S, replace(_alone(pace, UNSENT_S), of="alone"), primary="$alone")
 
 
 def _primary_cut_off(pace: Pace) -> Iterator[FaultStep]:
-    yield _cut_off(_after_loss_s(pace.beyond_s))
+    yield _cut_off(after_loss_s(pace.beyond_s))
     yield from _lose_lonely_primary(pace)
 
 
@@ -264,7 +154,7 @@ def _replicas_down(pace: Pace) -> Iterator[FaultStep]:
         fault="kill",
         target="replicas",
         at_s=0,
-        for_s=_after_loss_s(pace.beyond_s),
+        for_s=after_loss_s(pace.beyond_s),
         bind="alone",
         during=(Premise(Claim.STRUCK, count=len(pace.contract.nodes) - 1),),
         options={"keep_coordinator": True},
@@ -273,22 +163,22 @@ def _replicas_down(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _lose_lonely_primary(pace: Pace) -> Iterator[FaultStep]:
-    yield _pin(_after_loss_s(pace.beyond_s))
+    yield pin(after_loss_s(pace.beyond_s))
     blocked_s = max(pace.beyond_s, BLOCKED_S if pace.real else 0)
-    yield from _lose_primary(pace, pace.beyond_s, _alone(pace, blocked_s), primary="$old")
+    yield from lose_primary(pace, pace.beyond_s, _alone(pace, blocked_s), primary="$old")
 
 
 def _replica_lags(pace: Pace) -> Iterator[FaultStep]:
     target = "spare" if pace.contract.spare and pace.contract.copies > 1 else "replica"
     yield FaultStep(
-        fault="partition", target=target, at_s=0, for_s=_after_loss_s(LAG_S), bind="lag", options=_ISOLATED
+        fault="partition", target=target, at_s=0, for_s=after_loss_s(LAG_S), bind="lag", options=_ISOLATED
     )
-    yield from _lose_primary(pace, LAG_S, Premise(Claim.ACKNOWLEDGED, since="lag", count=SOME_WRITES))
+    yield from lose_primary(pace, LAG_S, Premise(Claim.ACKNOWLEDGED, since="lag", count=SOME_WRITES))
 
 
 def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
     slow_s, cut_s = BRIEF_S, 2 * BRIEF_S
-    end_s = _after_loss_s(cut_s + 2 * BEAT_S)
+    end_s = after_loss_s(cut_s + 2 * BEAT_S)
     waits = pace.contract.copies > 1
     delay_s = PENDING_MS / 1000 if pace.real else BRIEF_S  # the store's own client gives up within a second
     if spares := waits and pace.contract.spare:
@@ -309,17 +199,17 @@ def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
         target="$slow",
         at_s=cut_s,
         for_s=end_s - cut_s,
-        before=(_tried("slow", 2 * delay_s),),
+        before=(tried("slow", 2 * delay_s),),
         when=Condition.ACKNOWLEDGED,
-        during=_STRUCK,
+        during=STRUCK,
         wait_s=5 * PENDING_MS / 1000,  # on the mirror, SQLite acknowledges once in five flushes
     )
-    yield from _lose_primary(pace, cut_s + 2 * BEAT_S)
+    yield from lose_primary(pace, cut_s + 2 * BEAT_S)
 
 
 def _primary_paused(pace: Pace) -> Iterator[FaultStep]:
     replaced = Premise(Claim.SUCCESSOR, of="old", count=SOME_WRITES)
-    yield _pin(LAG_S + BRIEF_S, *_back(pace, "paused"))
+    yield pin(LAG_S + BRIEF_S, *_back(pace, "paused"))
     yield FaultStep(fault="pause", target="$old", at_s=0, for_s=LAG_S, bind="paused", during=(replaced,))
     if pace.manual:
         yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S)
@@ -327,7 +217,7 @@ def _primary_paused(pace: Pace) -> Iterator[FaultStep]:
 
 def _logs_diverge(pace: Pace) -> Iterator[FaultStep]:
     replaced, heal_s = Premise(Claim.SUCCESSOR, of="old", count=SOME_WRITES), LAG_S + BRIEF_S + BEAT_S
-    yield _pin(heal_s + BRIEF_S, *_back(pace, "alone"))
+    yield pin(heal_s + BRIEF_S, *_back(pace, "alone"))
     yield _cut_off(heal_s, replace(replaced, after="restart"))
     if pace.manual:
         yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S)
@@ -343,10 +233,10 @@ def _logs_diverge(pace: Pace) -> Iterator[FaultStep]:
 
 def _flush_fails(pace: Pace) -> Iterator[FaultStep]:
     yield FaultStep(
-        fault="flush-error", target="primary", at_s=0, for_s=LAG_S + BEAT_S, during=_STRUCK, bind="failed"
+        fault="flush-error", target="primary", at_s=0, for_s=LAG_S + BEAT_S, during=STRUCK, bind="failed"
     )
     yield FaultStep(
-        fault="power-cut", target="$failed", at_s=LAG_S, for_s=BRIEF_S, before=(_tried("failed", LAG_S),)
+        fault="power-cut", target="$failed", at_s=LAG_S, for_s=BRIEF_S, before=(tried("failed", LAG_S),)
     )
 
 
@@ -367,12 +257,13 @@ def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
 
 FAILURES: Mapping[str, Failure] = {
     PROBE: Failure(
+        group=Group.NONE,
         what="flushes are held and links are cut, each for a moment",
         asks="what does an acknowledgement wait for?",
         steps=lambda pace: probe.steps(pace.contract, pace.shortest_timer_s),
         operation_timeout_s=probe.TIMEOUT_S,
     ),
-    NONE: Failure(what="nothing fails", asks="the control", steps=_nothing),
+    NONE: Failure(group=Group.NONE, what="nothing fails", asks="the control", steps=_nothing),
     "primary-restarts": Failure(
         what="the primary is killed, and restarts", asks="is its log replayed?", steps=_primary_restarts
     ),
@@ -387,6 +278,7 @@ FAILURES: Mapping[str, Failure] = {
         failover=True,
     ),
     "primary-cut-off": Failure(
+        group=Group.NETWORK,
         what="the primary is cut off beyond its time-outs, then lost",
         asks="does it go on alone?",
         steps=_primary_cut_off,
@@ -401,6 +293,7 @@ FAILURES: Mapping[str, Failure] = {
         failover=True,
     ),
     "replica-lags": Failure(
+        group=Group.NETWORK,
         what="a replica lags, and the primary is lost",
         asks="is the right one promoted?",
         steps=_replica_lags,
@@ -409,6 +302,7 @@ FAILURES: Mapping[str, Failure] = {
         failover=True,
     ),
     "flush-pending": Failure(
+        group=Group.DISKS,
         what="the replicas that the mode can spare are cut off, the others lose power with a flush pending, "
         "the primary is lost, and they return",
         asks="was their copy on disk, and does it survive their restart?",
@@ -426,6 +320,7 @@ FAILURES: Mapping[str, Failure] = {
         failover=True,
     ),
     "logs-diverge": Failure(
+        group=Group.NETWORK,
         what="the primary is cut off, its successor takes writes and restarts, and the cut heals",
         asks="is a divergent log cut rightly?",
         steps=_logs_diverge,
@@ -434,15 +329,18 @@ FAILURES: Mapping[str, Failure] = {
         nodes=2,
     ),
     "flush-fails": Failure(
+        group=Group.DISKS,
         what="a flush fails on the primary, then its power is cut",
         asks="is the error swallowed?",
         steps=_flush_fails,
     ),
     "disk-fills": Failure(
+        group=Group.DISKS,
         what="the primary's disk fills up, then it restarts",
         asks="is a short write acknowledged?",
         steps=_disk_fills,
         small_files=True,
     ),
+    **PLANNED_WORK,
 }
 """The failures of every system's matrix, by name."""

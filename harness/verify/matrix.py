@@ -25,7 +25,8 @@ from harness.scenario.planned_faults import in_matrix, ours
 from harness.scenario.problems import InvalidValue, hint
 from harness.scenario.scenario import Claim, Condition, FaultStep, Premise, Scenario
 from harness.verify import failures, probe, timers
-from harness.verify.failures import FAILURES, Failure, Pace
+from harness.verify.failure_parts import Failure, Pace
+from harness.verify.failures import FAILURES
 
 ENOUGH_WRITES = 50
 """So many writes precede a failure, unless the user has asked for a low rate."""
@@ -182,6 +183,8 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
         and not plugins.implements(system, System.promote)
     ):
         return NO_FAILOVER
+    if failure.switchover and not plugins.implements(system, System.switch_over):
+        return "the system has no `switch_over` method"
     return None
 
 
@@ -194,6 +197,8 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
         return
     yield from timers.describe(cluster)
     failure = failures.of_system(cluster.system)[column.name]
+    if failure.switchover:
+        yield f"The switchover was done by {assembly.system(cluster).switchover_by}."
     if small := {**_small_files(cluster, failure), **_large_writes(cluster, failure)}:
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
         yield f"{column.name} ran with {named}, so that the system soon needs more room."

@@ -11,6 +11,7 @@ from harness.errors import UsageError
 _FAILURES = (
     *("probe", "primary-restarts", "all-lose-power", "primary-lost", "primary-cut-off"),
     *("replicas-down", "replica-lags", "primary-paused", "logs-diverge"),
+    *("switchover", "rolling-restart", "replicas-stopped", "stale-node-returns", "replica-rebuilt"),
 )
 
 

@@ -112,6 +112,7 @@ class ReferenceSystem(System):
     """The reference store as a `System`. With `failover: witness`, the last node is the witness."""
 
     name = "reference"
+    switchover_by = "the store's own command"
     simulated_program = "nodes.reference"
     cases = Path(__file__).with_name("textbook")
     planted_bugs = planted.BUGS
@@ -210,7 +211,7 @@ class ReferenceSystem(System):
         """Ask the primary that `node` follows to hand over."""
         if (primary := (await self._status(node)).get("primary")) is None:
             raise OperationFailed(f"{node} follows no primary")
-        longest_s = max(timer.seconds for timer in self.timers)
+        longest_s = max((timer.seconds for timer in self.timers), default=0)
         await self._order(primary, {"op": "switchover", "to": node}, longest_s + ANSWER_S)
 
     async def compare(self, one: str, other: str) -> int:

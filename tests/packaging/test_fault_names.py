@@ -12,6 +12,8 @@ NAMED = {
     "harness/api/runbook.py": "the last step of an operator's work is this fault, asked for by the run itself",
     "harness/verify/failures.py": "a failure is a story of several faults, as a textbook case is",
     "harness/verify/probe.py": "the probe is a plan of two faults",
+    "harness/verify/failure_parts.py": "the steps that failures share",
+    "harness/verify/planned_work.py": "more failures",
     "harness/verify/comparison.py": "the cells of the comparison are scenarios, as the textbook cases are",
     "nodes/systems/mysql/system.py": "a system's own failures are stories of several faults, too",
     "nodes/planted/": "a planted bug says which faults bring it to light",
@@ -19,6 +21,7 @@ NAMED = {
 """Where faults are named, and why."""
 
 OTHER_WORDS = {
+    "nodes/ssh/kind.py": "a failure",
     "checkers/linearizability/": "a reason why a search ends",
     "harness/plugins.py": "a method of an adapter",
     "harness/verify/conformance.py": "a step of the check of an adapter",

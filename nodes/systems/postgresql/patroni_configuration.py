@@ -20,7 +20,7 @@ from nodes.systems.postgresql.configuration import NAMES, SENDERS
 _OWN = "patroni."
 _PARTS = ("live", "bootstrap", "local")
 _MANUAL = "https://patroni.readthedocs.io/en/latest/replication_modes.html"
-_FAILOVERS = (*FAILOVERS, *RESTARTS)
+_FAILOVERS = (*FAILOVERS, *RESTARTS, "rolling-restart")
 
 _DEFAULTS = {
     "synchronous_mode": False,
@@ -218,9 +218,10 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
     if not alone and not own["synchronous_mode"] and not own["check_timeline"]:
         yield Risk(
             setting=f"{_OWN}check_timeline",
-            effect="A former primary that returns first leads again, and erases what its successor has committed.",
+            effect="A former primary that returns first leads again, without its successor's commits. "
+            "It reuses that node's timeline number, so the other nodes may never follow it.",
             failures=("stale-node-returns",),
-            log="running pg_rewind from",
+            log="is ahead of the WAL flush position",
             routine=True,
             remedy={f"{_OWN}check_timeline": True},
             source=f"{_MANUAL}#asynchronous-mode-durability",

@@ -134,6 +134,23 @@ DIALECT = Dialect(
 )
 
 
+_OF_SENTINEL = (
+    Risk(
+        effect="SENTINEL FAILOVER leaves the old primary writable for seconds, and then discards those writes.",
+        failures=("switchover",),
+        log="Executing user requested FAILOVER",
+        routine=True,
+        source="https://github.com/redis/redis/issues/13118",
+    ),
+    Risk(
+        effect="A replaced primary takes writes, even after a restart. Sentinel then discards one history.",
+        failures=("stale-node-returns", "rolling-restart"),
+        log=r"\+convert-to-slave",
+        source=f"{_MANUAL}sentinel/",
+    ),
+)
+
+
 def is_parameter(name: str) -> bool:
     """Return False for a directive that a sound file may have although CONFIG GET does not know it."""
     return not re.fullmatch(
@@ -149,7 +166,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
         yield Risk(
             setting="appendonly",
             effect="A server restarts from its last snapshot, or empty, and its replicas copy that.",
-            failures=RESTARTS,
+            failures=RESTARTS if values["save"] else (*RESTARTS, "rolling-restart"),  # a shutdown saves
             skips=(Copy.PRIMARY_DISK,),
             log="DB loaded from disk",
             routine=True,
@@ -180,6 +197,8 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
         routine=True,
         source=f"{_MANUAL}replication/",
     )
+    if sentinel:
+        yield from _OF_SENTINEL
     if is_on(values["no-appendfsync-on-rewrite"]):
         yield Risk(
             setting="no-appendfsync-on-rewrite",

@@ -104,6 +104,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
             self._check_files(len(config.nodes) - 1)
         self._mode = Mode.SEMI_SYNC_MEMORY if waits else Mode.ASYNC  # Sentinel may promote any replica
         self._servers: dict[str, RedisServer] = {}
+        self._led: dict[str, int] = {}  # the epochs of the primaries that have not stepped down
 
     def contract(self) -> Contract:
         """Return the contract of the mode.
@@ -156,12 +157,15 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         counts = self._group.caught_up(node) if isinstance(self._group, OperatedGroup) else None
         status = NodeStatus(role=Role.REPLICA, epoch=epoch, counts=counts)
         if info["role"] != "master":
+            self._led.pop(node, None)
             if info["master_link_status"] != "up":
                 joining = (node,) if info["master_sync_in_progress"] == "1" else ()
                 return replace(status, joining=joining, note="not connected to its primary")
             return replace(status, applied=int(info["slave_repl_offset"]))
         if node != primary:
-            return replace(status, role=Role.UNKNOWN, note=f"does not follow {primary} yet")
+            role, epoch = (Role.PRIMARY, self._led[node]) if node in self._led else (Role.UNKNOWN, epoch)
+            return replace(status, role=role, epoch=epoch, note=f"does not follow {primary} yet")
+        self._led[node] = epoch
         replicas = {}
         for line in (line for line in info.values() if "state=online" in line):
             fields = dict(field.split("=") for field in line.split(","))

@@ -152,6 +152,25 @@ def test_no_remedy_makes_a_single_node_wait_for_a_replica(tmp_path, system):
     )
 
 
+@pytest.mark.parametrize(
+    ("given", "blamed"),
+    [
+        ("failsafe_mode", ["check_timeline", "synchronous_mode"]),
+        ("check_timeline", ["synchronous_mode"]),
+        ("synchronous_mode", ["synchronous_mode_strict"]),
+    ],
+)
+def test_patroni_needs_check_timeline_only_without_its_synchronous_mode(tmp_path, given, blamed):
+    lost, config = {"stale-node-returns": LOST}, file_with(**{f"patroni.{given}": "true"})
+    mode = Mode.SEMI_SYNC if given == "synchronous_mode" else Mode.ASYNC
+    result, (trial,) = verify(
+        tmp_path, lost, system="patroni", mode=mode, config=config, failures=tuple(lost)
+    )
+    (explanation,) = result.configuration.explanations
+    assert [cause.setting.removeprefix("patroni.") for cause in explanation.causes] == blamed
+    assert all(trial.scenario.settings["patroni"][name] for name in blamed)
+
+
 def test_a_change_that_mends_two_causes_is_printed_once_after_both(tmp_path):
     result, _ = verify(tmp_path, {"all-lose-power": LOST})
     changes = {"a": "x = 1", "b": "y = 1", "c": "x = 1"}

@@ -164,6 +164,8 @@ def test_patroni_becomes_strict_despite_the_lines_of_a_node(tmp_path, synchronou
     text = str({"bootstrap": {"dcs": dynamic}, "postgresql": {"parameters": own}})
     with pair(Patroni, text) as (primary, standby):
         apply_remedy(tmp_path, text, primary, standby)
+        shown = primary.run("patronictl", "-c", primary.file, "show-config")
+        assert ("check_timeline: true" in shown) is not synchronous
         # Patroni replaces a lost standby's name only if it has recorded that name in the DCS.
         primary.wait(
             lambda: "Sync Standby" in primary.run("patronictl", "-c", primary.file, "list"), "a record"

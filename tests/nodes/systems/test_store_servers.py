@@ -21,6 +21,7 @@ from harness.api import (
     Role,
     System,
     SystemConfig,
+    database_pids,
     together,
 )
 from harness.api.servers import until
@@ -62,7 +63,7 @@ async def promotion_and_outcomes(system, cluster):
     n1, n2, n3 = cluster.machines.values()
     await call(system, None, "append", "key", 9)
     await shows(system, "n2", [9])
-    await system.promote("n2")
+    await system.switch_over("n2")
 
     async def leads():
         return (await system.status("n2")).role is Role.PRIMARY
@@ -118,7 +119,26 @@ async def jetstream(cluster):
 async def sentinel(cluster):
     ports = {"server": 15000, "sentinel": 15001}
     async with running("redis", Mode.ASYNC, cluster, failover="sentinel", ports=ports) as system:
+        machine = cluster.machines["n3"]
+        watching = await machine.find_processes("sentinel")
+        assert await database_pids(system, machine, kill=True)
+        await system.start(machine)
+        assert await machine.find_processes("sentinel") == watching
         await promotion_and_outcomes(system, cluster)
+
+
+async def redis_hands_over(cluster):
+    async with running("redis", Mode.ASYNC, cluster) as system:
+        for element, node in enumerate(("n2", "n1")):
+            await call(system, None, "append", "key", element)
+            await shows(system, node, list(range(element + 1)))
+            await system.switch_over(node)
+            assert (await system.status(node)).role is Role.PRIMARY
+        assert (await call(system, None, "get", "key")).value == [0, 1]
+
+
+def test_redis_hands_over_and_back(tmp_path):
+    on_cluster(redis_hands_over, tmp_path)
 
 
 async def redis_with_wait(cluster):

@@ -27,7 +27,7 @@ PYTEST := pytest --numprocesses $(WORKERS)
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: install verify test test-system test-long test-newest test-sanitized test-vm docs databases grouping blind measured \
-	planted-bugs track-record reference schemas constraints vm clean
+	planted-bugs controls track-record reference schemas constraints vm clean
 
 install:
 	@.ci/host run
@@ -95,6 +95,12 @@ grouping: install-test
 # Runs the self-test, and writes its table into docs/explanation/planted-bugs.md: ARGS="--machines local".
 planted-bugs: install
 	set -o pipefail; $(RUN) harness selftest --json $(ARGS) | $(VENV)/bin/python tests/support/planted_bugs_page.py docs/explanation/planted-bugs.md
+
+# Measures the controls of the failures, and writes their table into docs/explanation/planted-bugs.md (as root).
+# A second call resumes. ARGS="quiet reference" measures only that host and that system.
+controls: install-databases
+	@.ci/host test-system
+	$(VENV)/bin/python tests/support/controls_page.py docs/explanation/planted-bugs.md runs/controls $(ARGS)
 
 # Judges simulated runs with and without the nodes' reports, and prints the tables of docs/explanation/verdicts.md: ARGS="RUNS FIRST".
 blind: install-test

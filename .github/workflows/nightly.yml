@@ -1,5 +1,5 @@
 # Every night: Acked's own two plans with their site, every shape and target of the matrix, the search, the self-test,
-# the long tests, the tests on virtual machines, and the real databases.
+# the controls, the long tests, the tests on virtual machines, and the real databases.
 name: nightly
 
 on:
@@ -172,6 +172,33 @@ jobs:
         if: always()
         with:
           name: search
+          path: | # the link would upload the last run twice
+            runs/
+            !runs/latest
+          if-no-files-found: error
+
+  controls:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: debian:12
+      options: --privileged --init --volume /dev:/dev
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [reference, redis, postgresql, mariadb]
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: .ci/host test-system && make install-databases
+      - name: Catch each control three times
+        run: .venv/bin/acked selftest --controls --machines local --system ${{ matrix.system }} --repeat 3
+      - uses: actions/upload-artifact@v7
+        if: always()
+        with:
+          name: controls-${{ matrix.system }}
           path: | # the link would upload the last run twice
             runs/
             !runs/latest

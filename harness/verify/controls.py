@@ -113,13 +113,8 @@ def _plan_run(name: str, control: Control, plan: Plan, changes: Sequence[Overrid
     plan, _ = matrix.fit_to_machines(plan, configured=False)
     weakness = overrides.of_value(f"the control {name}", "settings", control.settings)
     (cell,) = Verification(plan, (weakness, *changes)).runs
-    return PlannedRun(
-        name=f"{name}-s{plan.seed}",
-        cell=name,
-        scenario=cell.scenario,
-        skipped=cell.skipped,
-        subject=None,
-        provoked=True,
+    return replace(
+        cell, name=f"{name}-s{plan.seed}", cell=name, title="", fault=None, subject=None, provoked=True
     )
 
 
@@ -127,7 +122,7 @@ def _state(control: Control, run: RunSummary) -> CellState:
     """Return PASSING if the control was caught, and FAILING for a tick. Another violation is neither."""
     if run.lost if control.loses else run.verdict is Verdict.VIOLATED:
         return CellState.PASSING
-    if run.skipped:
+    if run.skipped and run.applies:
         return CellState.SKIPPED
     states = {Verdict.HOLDS: CellState.FAILING, Verdict.ERROR: CellState.ERROR}
     return states.get(run.verdict, CellState.INCONCLUSIVE)

@@ -11,6 +11,7 @@ def _bug(failure: str, mode: Mode, bug: str, *, loses: bool = False, **settings:
 
 
 STORE = (
+    _bug("probe", Mode.SEMI_SYNC, "log-never-flushed"),
     _bug("primary-restarts", Mode.QUORUM, "log-not-replayed"),
     _bug("all-lose-power", Mode.QUORUM, "log-never-flushed", loses=True),
     Control("primary-lost", Mode.ASYNC, guards=True),
@@ -22,9 +23,18 @@ STORE = (
     _bug("logs-diverge", Mode.ASYNC, "divergent-suffix-kept"),
     _bug("flush-fails", Mode.ASYNC, "fsync-error-swallowed"),
     _bug("disk-fills", Mode.ASYNC, "short-write-acknowledged"),
+    _bug("switchover", Mode.ASYNC, "switchover-goes-on-acknowledging", loses=True),
+    _bug("rolling-restart", Mode.SYNC, "shutdown-acknowledges-waiting-writes"),
+    _bug("rolling-restart", Mode.SYNC, "shutdown-drops-unapplied-entries", apply_delay_ms=1000),
+    _bug("replicas-stopped", Mode.SYNC, "absent-member-not-awaited", loses=True, failover="manual"),
+    _bug("stale-node-returns", Mode.QUORUM, "first-node-back-leads", loses=True),
+    _bug("replica-rebuilt", Mode.QUORUM, "half-made-copy-leads", loses=True),
 )
 
-POSTGRESQL = (Control("flush-pending", Mode.SEMI_SYNC_MEMORY),)
+POSTGRESQL = (
+    Control("probe", Mode.SEMI_SYNC, {"parameters": {"fsync": "off"}}, loses=False),
+    Control("flush-pending", Mode.SEMI_SYNC_MEMORY),
+)
 
 REDIS = (
     Control("primary-restarts", Mode.ASYNC, {"parameters": {"appendonly": "no"}}),
@@ -33,6 +43,10 @@ REDIS = (
     Control("primary-cut-off", Mode.ASYNC),
     Control("primary-paused", Mode.ASYNC),
     Control("logs-diverge", Mode.ASYNC),
+    Control("switchover", Mode.ASYNC, {"failover": "sentinel"}),
+    Control("rolling-restart", Mode.ASYNC, {"parameters": {"appendonly": "no"}}),
+    Control("replicas-stopped", Mode.SEMI_SYNC_MEMORY, {"ignore_count": True}),
+    Control("stale-node-returns", Mode.ASYNC),
 )
 
 MARIADB = (

@@ -1,0 +1,119 @@
+"""Each failure has a control that it catches, and a control that gets a tick is noticed."""
+
+from pathlib import Path
+from typing import Any
+
+import controls_page
+import msgspec
+import pytest
+from effort import size
+from fake_batch import batch, entry
+from msgspec.structs import replace
+
+from harness import plugins
+from harness.api import Control, Mode, System, UsageError, Verdict
+from harness.record.recording import Recording
+from harness.run import running
+from harness.verify import failures
+from harness.verify.controls import ControlRuns, ControlsResult
+from harness.verify.matrix import Plan
+from harness.verify.verification import Verification, VerifyResult
+from nodes.systems.controls import STORE
+
+HOLDS, INCONCLUSIVE, ERROR, VIOLATED = Verdict
+ROOT = Path(__file__).parents[3]
+
+
+def test_every_failure_of_every_system_has_a_control_that_the_nights_run() -> None:
+    offered = {name for system in plugins.installed("acked.systems") for name in failures.of_system(system)}
+    controls = [each for system in controls_page.SYSTEMS for each in plugins.load(System, system).controls]
+    assert {each.failure for each in controls} == offered - {failures.NONE}
+    assert {each.failure for each in STORE} == failures.of_system("reference").keys() - {failures.NONE}
+    assert f"[{', '.join(controls_page.SYSTEMS)}]" in (ROOT / ".github/workflows/nightly.yml").read_text()
+
+
+@pytest.mark.parametrize("control", STORE, ids=lambda control: control.failure)
+def test_each_control_of_the_store_is_caught_in_simulation(tmp_path: Path, control: Control) -> None:
+    suite = ControlRuns(Plan(machines=("sim",), failures=(control.failure,)), repeat=size(1, 10))
+    runs = [run for run in suite.runs if int(run.name[:2]) == STORE.index(control) + 1]
+    assert runs
+    for run in runs:
+        (tmp_path / run.name).mkdir()
+        result = running.perform(Recording(tmp_path / run.name, run.scenario))
+        assert result.verdict is VIOLATED and (result.lost or not control.loses), result.headline
+
+
+def conclude(failure: str, *ends: tuple[Verdict, int | None], repeat: int = 2) -> ControlsResult:
+    suite = ControlRuns(Plan(failures=(failure,)), repeat=repeat)
+    assert len({run.scenario.seed for run in suite.runs}) == repeat
+    runs = (entry(suite.runs[0].cell, verdict, lost=lost) for verdict, lost in ends)
+    return suite.conclude(batch(*(replace(run, provoked=True) for run in runs)))
+
+
+@pytest.mark.parametrize(
+    ("failure", "second", "verdict", "counts"),
+    [
+        ("primary-lost", [(VIOLATED, 1)], HOLDS, (2, 0, 0)),
+        ("primary-lost", [(HOLDS, 0)], VIOLATED, (1, 0, 1)),
+        ("primary-lost", [(INCONCLUSIVE, None)], INCONCLUSIVE, (1, 1, 0)),
+        ("primary-lost", [(VIOLATED, 0)], INCONCLUSIVE, (1, 1, 0)),
+        ("primary-lost", [(ERROR, None)], ERROR, (1, 0, 0)),
+        ("primary-lost", [], INCONCLUSIVE, (1, 0, 0)),
+        ("logs-diverge", [(VIOLATED, 0)], HOLDS, (2, 0, 0)),
+        ("logs-diverge", [(HOLDS, 9)], VIOLATED, (1, 0, 1)),
+    ],
+)
+def test_a_control_must_be_caught_in_every_run(
+    failure: str, second: list[Any], verdict: Verdict, counts: tuple[int, ...]
+) -> None:
+    result = conclude(failure, (VIOLATED, 3), *second)
+    (cell,) = result.cells
+    assert (result.verdict, (cell.caught, cell.inconclusive, cell.ticked)) == (verdict, counts)
+
+
+@pytest.mark.parametrize("plan", [Plan(system="sqlite"), Plan(failures=("none",))])
+def test_a_choice_without_a_control_is_refused(plan: Plan) -> None:
+    with pytest.raises(UsageError, match="has no control"):
+        ControlRuns(plan)
+
+
+def test_the_page_shows_a_tick_and_nothing_of_an_unfinished_batch(tmp_path: Path) -> None:
+    result = conclude("primary-lost", (VIOLATED, 3), (HOLDS, 0))
+    for host, saved in (("quiet", result), ("busy", replace(result, interrupted=True))):
+        (tmp_path / f"reference-{host}").mkdir()
+        (tmp_path / f"reference-{host}/batch.json").write_bytes(msgspec.json.encode(saved))
+    (page := tmp_path / "page.md").touch()
+    controls_page.measure(tmp_path, ["quiet", "reference"])
+    controls_page.write(page, tmp_path)
+    assert "| `primary-lost` | reference: `async` | 1 of 2, 1 **ticked** | not measured |" in page.read_text()
+
+
+def verify(failure: str, verdict: Verdict, **control: Any) -> VerifyResult:
+    """Conclude a matrix in which `async` ends as given on local machines. `quorum` is violated there."""
+    modes = (Mode.ASYNC, Mode.SYNC, Mode.QUORUM)
+    suite = Verification(Plan(modes=modes, failures=(failure, "primary-restarts"), machines=("local", "sim")))
+    special = (
+        entry(f"async-{failure}-local", verdict, **control),
+        entry(f"async-{failure}-sim", lost=5),
+        entry(f"quorum-{failure}-local", VIOLATED),
+    )
+    runs = {run.cell: run for run in (*(entry(run.name) for run in suite.runs), *special)}
+    return suite.conclude(batch(*runs.values()))
+
+
+@pytest.mark.parametrize("failure", ["primary-lost", "primary-cut-off"])
+@pytest.mark.parametrize(("verdict", "lost"), [(HOLDS, 0), (INCONCLUSIVE, None)])
+def test_no_mode_passes_a_failure_on_machines_where_async_lost_nothing(
+    failure: str, verdict: Verdict, lost: int | None
+) -> None:
+    cells = {cell.name: cell for cell in verify(failure, verdict, lost=lost).cells if cell.state != "passing"}
+    assert {name: cell.state for name, cell in cells.items()} == {
+        f"async-{failure}-local": "inconclusive",
+        f"sync-{failure}-local": "inconclusive",
+        f"quorum-{failure}-local": "failing",
+    }
+    assert f"async must lose writes in {failure}" in cells[f"sync-{failure}-local"].why
+
+
+def test_the_other_modes_pass_once_async_has_lost_a_write() -> None:
+    assert {cell.state for cell in verify("primary-lost", HOLDS, lost=1).cells} == {"passing", "failing"}

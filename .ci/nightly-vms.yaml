@@ -10,6 +10,7 @@ matrix:
       - partition
       - flaky
       - kill
+      - stop
       - pause
       - slow
       - power-cut
@@ -17,6 +18,7 @@ matrix:
       - disk-loss
       - disk-detached
       - slow-disk
+      - flush-hold
       - flush-error
       - lying-flush
       - cache-loss

@@ -22,7 +22,13 @@ from harness.search import aims, fault_steps
 from harness.search.drawn_scenarios import Aim, scenario
 from harness.verdict import Verdict
 
-NOT_VARIED = {("kill", "process"): "only the user knows the names of a system's processes"}
+NOT_VARIED = {
+    ("kill", "process"): "only the user knows the names of a system's processes",
+    ("kill", "keep_coordinator"): "most systems have no coordinator",
+    ("stop", "grace_s"): "a shutdown that is cut short is a kill",
+    ("partition", "brief"): "it changes only when the cut is proved",
+    ("power-cut", "volatile_cache"): "simulated disks have no direct writes",
+}
 
 CRASHES = Aim(modes=(Mode.QUORUM,), nodes=3, faults=("kill",), settings={"failover": "automatic"})
 
@@ -51,6 +57,14 @@ def test_every_option_of_every_drawn_fault_is_varied() -> None:
     assert fixed == NOT_VARIED.keys()
 
 
+@pytest.mark.parametrize(("system", "offered"), [("reference", True), ("zookeeper", False)])
+def test_a_switchover_is_drawn_during_other_faults_if_the_system_has_one(system: str, offered: bool) -> None:
+    aim = Aim(system=system, modes=(Mode.QUORUM,), faults=("stop", "switchover"))
+    pairs = [pair for seed in range(30) for pair in itertools.pairwise(scenario(seed, aim).faults)]
+    during = {(a.fault, b.fault) for a, b in pairs if b.at_s < fault_steps.ends_at_s(a)}
+    assert during and (("stop", "switchover") in during) is offered
+
+
 def test_a_disk_is_drawn_full_and_nearly_full() -> None:
     steps = (step for seed in range(20) for step in scenario(seed, Aim(faults=("disk-full",))).faults)
     assert {step.options["free_kb"] > 0 for step in steps if step.fault == "disk-full"} == {False, True}
@@ -64,7 +78,8 @@ def test_some_plans_are_chains_and_these_wait_for_every_condition() -> None:
     plans = [each.faults for each in draw_chains(Aim())]
     assert 30 < len(plans) < 80
     assert {step.when or step.until for plan in plans for step in plan} == {None, *Condition} - {
-        Condition.REPLICAS_RECOVERED
+        Condition.REPLICAS_RECOVERED,
+        Condition.OVERDUE,
     }
     assert any((step.target, step.when) == ("holder", "acknowledged") for plan in plans for step in plan)
 
@@ -74,7 +89,7 @@ def test_no_chain_is_drawn_from_faults_that_take_no_node_away() -> None:
 
 
 def test_a_chain_promotes_the_most_advanced_replica_only_after_a_primary_crash() -> None:
-    aim, kills = aims.aim(system="redis"), ("kill", "power-cut", "disk-loss")
+    aim, kills = aims.aim(system="redis"), ("kill", "stop", "power-cut", "disk-loss")
     plans = [each.faults for each in draw_chains(aim)]
     assert any(sum(step.fault == "promote" for step in plan) > 1 for plan in plans)
     for plan in plans:

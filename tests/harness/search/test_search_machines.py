@@ -31,6 +31,9 @@ def test_a_search_on_real_machines_draws_only_the_faults_that_they_support() -> 
         "slow-disk",
         "flush-error",
         "disk-full",
+        "flush-hold",
+        "stop",
+        "switchover",
     }
     assert {each.machines for each in everything} == {"local"}
     assert len(everything) == 80

@@ -22,6 +22,12 @@ NOTHING_LOST = {"acknowledged": 9, "looked_for": 9, "lost": 0, "permitted": 0, "
 UNKNOWN = "loses no acknowledged write in 1 failure; Acked could not judge primary-lost"
 
 
+@pytest.fixture(autouse=True)
+def without_controls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let `async` pass without a loss."""
+    monkeypatch.setattr("nodes.systems.reference.ReferenceSystem.controls", ())
+
+
 def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
     """Conclude a batch of harmless runs. `last` changes the last run, and None leaves it out."""
     suite, entries = Verification(plan), []

@@ -18,6 +18,7 @@ from harness.api import (
     Effect,
     Fault,
     Link,
+    NodeError,
     Options,
     Proof,
     SettingError,
@@ -113,12 +114,12 @@ class Partition(Fault):
         if not self._links:
             return (idle(f"{self._shape} of {', '.join(nodes)} cuts no link"),)
         switch = able(world.cluster, Switch)
+        # Where another fault cuts the same link, its counter has been running.
+        self._before = await switch.dropped()
         await switch.cut(self.key, self._links)
         if self._brief:
             self._proving = asyncio.create_task(self._prove_briefly(world))
             return ()
-        # Where another fault cuts the same link, its counter has been running.
-        self._before = await switch.dropped()
         closed = probes.pairs(self._links)
         others = probes.pairs(itertools.permutations((*nodes, CLIENTS), 2)) - closed
         began_s = asyncio.get_running_loop().time()
@@ -136,9 +137,11 @@ class Partition(Fault):
         return (*(await self._proving if self._proving else ()), *await self._count_dropped(world))
 
     async def _prove_briefly(self, world: World) -> tuple[Proof, ...]:
-        self._before = await able(world.cluster, Switch).dropped()
         closed = probes.sample(probes.pairs(self._links), seed=self._seed)
-        answers = await probes.probe(world, closed, timeout_s=_BRIEF_S)
+        try:
+            answers = await probes.probe(world, closed, timeout_s=_BRIEF_S)
+        except NodeError:  # the next step may have cut a prober's power; the dropped packets then decide
+            answers = await probes.probe(world, closed, timeout_s=_BRIEF_S)
         return (probes.proof("cut", {pair: not heard for pair, heard in answers.items()}, self._links),)
 
     async def _count_dropped(self, world: World) -> tuple[Proof, ...]:

@@ -140,8 +140,9 @@ def _all_lose_power(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _primary_lost(pace: Pace) -> Iterator[FaultStep]:
-    yield replace(_cut_off(after_loss_s(UNSENT_S)), target="primary")
-    yield from lose_primary(pace, UNSENT_S, replace(_alone(pace, UNSENT_S), of="alone"), primary="$alone")
+    unsent_s = min(UNSENT_S, pace.shortest_timer_s / 4) or UNSENT_S
+    yield replace(_cut_off(after_loss_s(unsent_s)), target="primary")
+    yield from lose_primary(pace, unsent_s, replace(_alone(pace, unsent_s), of="alone"), primary="$alone")
 
 
 def _primary_cut_off(pace: Pace) -> Iterator[FaultStep]:

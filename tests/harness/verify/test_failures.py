@@ -7,13 +7,15 @@ import pytest
 from effort import sample, size
 from msgspec.structs import replace
 
-from harness.api.contract import Mode
+from harness.api.contract import Failover, Mode, contract_for
 from harness.api.episode import Episode
 from harness.api.events import Elected
 from harness.history.operation import Outcome
+from harness.judge import runs
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import running
+from harness.scenario.assembly import node_names
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.verdict import Verdict
 from harness.verify import matrix
@@ -41,8 +43,9 @@ def simulate(folder: Path, scenario: Scenario) -> RunResult:
 
 
 def steps(result: RunResult) -> list[Episode]:
-    """Return the episodes of the failure's steps, without what the runbook did afterwards."""
-    return sorted((each for each in result.episodes if not each.compared), key=lambda each: each.id)
+    """Return the episodes of the failure's steps, without the pins and what the runbook did afterwards."""
+    faults = (each for each in result.episodes if not each.compared and each.fault != "pin-clients")
+    return sorted(faults, key=lambda each: each.id)
 
 
 def stories(result: RunResult) -> str:
@@ -50,10 +53,11 @@ def stories(result: RunResult) -> str:
 
 
 LOSING = {
+    ("async", "primary-lost"): FAILOVERS,
     ("async", "primary-cut-off"): FAILOVERS,
     ("async", "replicas-down"): FAILOVERS,
     ("async", "flush-pending"): FAILOVERS,
-    ("async", "logs-diverge"): ("automatic",),
+    ("async", "logs-diverge"): FAILOVERS,
     ("semi_sync_memory", "flush-pending"): FAILOVERS,
 }
 SWEEP = [
@@ -62,8 +66,13 @@ SWEEP = [
     for failure in FAILURES
     for failover in FAILOVERS
     for nodes in (3, 5)
+    if not FAILURES[failure].ruled_out(contract_for(mode, node_names(nodes), failover=Failover(failover)))
 ]
 KEPT = [
+    ("async", "primary-lost", "automatic", 3),
+    ("async", "logs-diverge", "manual", 3),
+    ("semi_sync_memory", "primary-lost", "automatic", 3),
+    ("semi_sync", "primary-paused", "manual", 3),
     ("async", "replicas-down", "automatic", 3),
     ("semi_sync_memory", "flush-pending", "automatic", 3),
     ("semi_sync_memory", "flush-pending", "manual", 3),
@@ -115,7 +124,7 @@ def test_a_short_failure_strikes_its_targets_before_it_heals(
 @pytest.mark.parametrize(
     ("failure", "before"),
     [
-        ("primary-lost", []),
+        ("primary-lost", [("partition", 1)]),
         ("primary-cut-off", [("partition", 1)]),
         ("replicas-down", [("kill", 2)]),
         ("replica-lags", [("partition", 1)]),
@@ -132,7 +141,7 @@ def test_the_primary_is_lost_before_any_replica_returns_and_stays_away_until_it_
         ("power-cut", ("n1",)),
         ("disk-loss", ("n1",)),
     ]
-    assert all(("n1" in each.targets) is (failure == "primary-cut-off") for each in earlier)
+    assert all(("n1" in each.targets) is failure.startswith("primary") for each in earlier)
     assert all(disk.injected_ns < each.healing_ns for each in earlier if each.fault != "slow-disk")
     assert [each.fault for each in promotions] == ["promote"] * (failover == "manual")
     assert all(each.until_ns < promotion.from_ns for each in earlier for promotion in promotions)
@@ -140,7 +149,6 @@ def test_the_primary_is_lost_before_any_replica_returns_and_stays_away_until_it_
 
 
 ROLES = [
-    ("async", {}, "n2 n3", ""),
     ("semi_sync", {}, "n2", "n3"),
     ("sync", {}, "", "n2 n3"),
     ("quorum", {}, "n2", "n3"),
@@ -154,15 +162,14 @@ ROLES = [
 ]
 
 
-@pytest.mark.parametrize(("mode", "cluster", "spare", "needed"), sample(ROLES, ROLES[::4]))
+@pytest.mark.parametrize(("mode", "cluster", "spare", "needed"), sample(ROLES, ROLES[::3]))
 def test_the_spare_replicas_are_cut_off_and_the_others_lose_power_with_a_flush_pending(
     tmp_path: Path, mode: str, cluster: dict[str, Any], spare: str, needed: str
 ) -> None:
     by_aim = {each.aim: each for each in steps(simulate(tmp_path, cell(mode, "flush-pending", **cluster)))}
     struck = {aim: " ".join(each.targets) for aim, each in by_aim.items()}
     assert [struck.get(aim, "") for aim in ("spare", "needed", "$slow")] == [spare, needed, needed]
-    if needed:
-        assert by_aim["needed"].injected_ns < by_aim["$slow"].injected_ns < by_aim["needed"].healing_ns
+    assert by_aim["needed"].injected_ns < by_aim["$slow"].injected_ns < by_aim["needed"].healing_ns
 
 
 def test_the_replica_loses_power_just_after_an_acknowledgement_even_if_writes_are_rare(
@@ -174,11 +181,58 @@ def test_the_replica_loses_power_just_after_an_acknowledgement_even_if_writes_ar
     assert any(0 <= cut.from_ns - op.return_ns < SECOND // 100 for op in written)
 
 
-def test_a_cell_in_which_sync_blocks_concludes_at_its_bound(tmp_path: Path) -> None:
-    result = simulate(tmp_path, cell("sync", "logs-diverge"))
-    cut, kill = steps(result)
-    assert "no new primary took over within" in cut.detail and kill.idle
-    assert (result.lost, result.faults.skipped) == (0, ("kill",))
+def test_the_replicas_of_async_lose_power_too(tmp_path: Path) -> None:
+    _, cut, *_ = steps(simulate(tmp_path, cell("async", "flush-pending")))
+    assert (cut.fault, cut.targets) == ("power-cut", ("n2", "n3"))
+
+
+def test_sync_acknowledges_writes_while_its_flushes_are_slow(tmp_path: Path) -> None:
+    (tried,) = (each for each in simulate(tmp_path, cell("sync", "flush-pending")).premises if each.waited_s)
+    assert tried.gave_up_s is not None
+
+
+@pytest.mark.parametrize(
+    ("mode", "cluster", "ruled_out"),
+    [
+        ("sync", {}, "replica-lags primary-paused logs-diverge"),
+        ("sync", {"degrade_after_ms": 500}, ""),
+        ("hybrid", {}, "primary-paused logs-diverge"),
+        ("semi_sync", {"k": 2}, "replica-lags primary-paused logs-diverge"),
+        ("semi_sync", {}, ""),
+        ("async", {"nodes": 2, "failover": "manual"}, ""),
+    ],
+)
+def test_the_contract_decides_which_failures_apply(
+    mode: str, cluster: dict[str, Any], ruled_out: str
+) -> None:
+    names = ("primary-lost", "primary-cut-off", "replica-lags", "primary-paused", "logs-diverge")
+    assert [name for name in names if cell(mode, name, **cluster).does_not_apply] == ruled_out.split()
+
+
+@pytest.mark.parametrize("failure", ["primary-cut-off", "replicas-down"])
+def test_a_real_database_without_a_timer_is_tried_for_forty_seconds(failure: str) -> None:
+    cluster = Scenario(name="x", system="postgresql", mode=Mode.SEMI_SYNC, time_limit_s=4)
+    faults = matrix.scenario(cluster, MatrixColumn(failure), seed=1).faults
+    (loss,) = (step for step in faults if step.bind == "lost")
+    assert [(each.that, each.seconds) for each in loss.before] == [("tried", 40)]
+
+
+def test_a_pause_without_a_successor_is_inconclusive_also_when_it_is_judged_again(tmp_path: Path) -> None:
+    scenario = cell("quorum", "primary-paused", failover="manual")
+    faults = tuple(replace(step, wait_s=1) for step in scenario.faults if step.fault != "promote")
+    result = running.perform(Recording(tmp_path, replace(scenario, faults=faults)))
+    assert (result.verdict, result.applies) == (Verdict.INCONCLUSIVE, True)
+    assert result.headline.startswith("a premise was missed: no successor of n1 acknowledged a write")
+    assert runs.analyse(Recording(tmp_path)).premises == result.premises
+
+
+def test_a_full_disk_on_which_the_store_needs_no_room_does_not_apply(tmp_path: Path) -> None:
+    scenario = replace(cell("quorum", "disk-fills"), rate=30, workload_options={})
+    full, kill = scenario.faults
+    faults = replace(full, options={"free_kb": 100_000}), kill
+    result = running.perform(Recording(tmp_path, replace(scenario, faults=faults)))
+    assert (result.verdict, result.applies) == (Verdict.INCONCLUSIVE, False)
+    assert result.headline.endswith("needed no new space")
 
 
 def test_the_successor_is_killed_and_replaced_while_the_first_primary_is_cut_off(tmp_path: Path) -> None:

@@ -1,0 +1,133 @@
+"""What meets a premise, and what only seems to. In each record, n1 is cut off at second 10."""
+
+import pytest
+from msgspec.structs import replace
+
+from harness.api.episode import Effect, Episode, Proof, idle
+from harness.api.observer import StatusSample
+from harness.api.system import Role
+from harness.history.operation import Operation, Outcome
+from harness.judge.premises import Observed, establish
+from harness.record.result import Fact
+from harness.scenario import scenario_file
+from harness.scenario.problems import ScenarioError
+from harness.scenario.scenario import Claim, Premise
+
+S = 10**9
+SHOWN = (Proof(what="seen", shown=True),)
+CUT = Episode(
+    id=0, name="cut", fault="partition", targets=("n1",), from_ns=9 * S, injected_ns=10 * S, injected=SHOWN
+)
+TRIED = Premise(Claim.TRIED, of="cut", count=2, seconds=40)
+Seen = Operation | StatusSample | Episode
+
+
+def ok(call_s: int, return_s: int, node: str | None = "n1") -> Operation:
+    return Operation(
+        id=0, process=0, f="append", node=node, call_ns=call_s * S, return_ns=return_s * S, outcome=Outcome.OK
+    )
+
+
+def in_vain(call_s: int, return_s: int, node: str | None = "n1") -> Operation:
+    return replace(ok(call_s, return_s, node), outcome=Outcome.INFO)
+
+
+def says(node: str, *roles: Role | None) -> list[StatusSample]:
+    return [StatusSample(at_ns=at * S, node=node, role=role) for at, role in enumerate(roles, 12)]
+
+
+def fact(premise: Premise, *seen: Seen, episode: Episode = CUT) -> Fact:
+    """Return the fact at second 60."""
+    observed = Observed(
+        [episode, *(each for each in seen if isinstance(each, Episode))],
+        [each for each in seen if isinstance(each, Operation)],
+        [each for each in seen if isinstance(each, StatusSample)],
+    )
+    found = establish(premise, episode, observed, 60 * S, during=True)
+    assert found
+    return found
+
+
+@pytest.mark.parametrize(
+    ("seen", "met"),
+    [
+        pytest.param([], False, id="nobody wrote"),
+        pytest.param([in_vain(10, 30), in_vain(30, 50)], True, id="it blocks"),
+        pytest.param([replace(in_vain(9, 9), return_ns=None)], True, id="a call never returns"),
+        pytest.param([in_vain(10, 49)], False, id="the clients stop early"),
+        pytest.param([in_vain(30, 90)], False, id="the clients start late"),
+        pytest.param([ok(0, 9), in_vain(10, 50)], False, id="it has always been slow"),
+        pytest.param([in_vain(10, 11), ok(11, 55, "n2"), ok(11, 55, "n2")], False, id="the clients leave"),
+        pytest.param([ok(18, 19), ok(19, 20)], True, id="it gives up"),
+        pytest.param([ok(9, 11), ok(9, 11)], False, id="it answers only earlier calls"),
+        pytest.param([in_vain(10, 11), *says("n1", Role.UNKNOWN, Role.REPLICA)], True, id="it steps down"),
+        pytest.param([in_vain(10, 11), *says("n1", None, None, None)], False, id="it is silent"),
+        pytest.param(
+            [in_vain(10, 11), *says("n1", Role.UNKNOWN, Role.UNKNOWN, Role.PRIMARY)],
+            False,
+            id="it leads again",
+        ),
+    ],
+)
+def test_a_primary_is_tried_until_it_gives_up_or_steps_down(seen: list[Seen], met: bool) -> None:
+    assert fact(TRIED, *seen).met is met
+
+
+def test_the_fact_says_when_the_primary_gave_up() -> None:
+    found = fact(TRIED, in_vain(10, 18), ok(18, 19), ok(19, 20))
+    assert (found.waited_s, found.gave_up_s, found.stepped_down_s) == (10, 9, None)
+
+
+@pytest.mark.parametrize(
+    ("seen", "met"),
+    [
+        ([ok(13, 14, "n2")], True),
+        ([ok(13, 14, "n1"), *says("n2", Role.PRIMARY)], False),
+        ([ok(13, 61, "n2")], False),
+        ([ok(13, 14, None)], False),
+        ([ok(13, 14, None), *says("n2", Role.PRIMARY)], True),
+        ([ok(11, 14, None), *says("n2", Role.PRIMARY)], False),
+    ],
+)
+def test_a_successor_is_another_node_that_acknowledges_in_time(seen: list[Seen], met: bool) -> None:
+    assert fact(Premise(Claim.SUCCESSOR, of="cut"), *seen).met is met
+
+
+def test_only_a_recent_acknowledgement_shows_that_clients_were_writing() -> None:
+    writing = Premise(Claim.WRITING, seconds=2)
+    assert fact(writing, ok(50, 59)).met and not fact(writing, ok(50, 57), in_vain(58, 59)).met
+
+
+def test_an_old_primary_has_returned_if_it_has_its_disk_and_gets_writes() -> None:
+    back, healed = Premise(Claim.RETURNED, of="cut", after="cut"), replace(CUT, until_ns=20 * S)
+    wipe = replace(CUT, id=1, name=None, effects=(Effect.DISK_LOST,))
+    assert fact(back, in_vain(21, 22), episode=healed).met
+    assert not fact(back, in_vain(19, 22), ok(21, 22, "n2"), episode=healed).met
+    assert not fact(back, in_vain(21, 22), wipe, episode=healed).met
+
+
+def test_a_fault_must_strike_all_its_targets_and_enough_of_them() -> None:
+    assert fact(Premise(Claim.STRUCK)).met and not fact(Premise(Claim.STRUCK, count=2)).met
+    assert not fact(Premise(Claim.STRUCK), episode=replace(CUT, spared=("n2",))).met
+
+
+def test_a_full_disk_without_writes_has_missed_its_premise() -> None:
+    unmet = replace(CUT, targets=(), spared=("n1",), injected=(idle("0 times", "n1"),))
+    found = fact(Premise(Claim.NEEDED_ROOM), in_vain(11, 12), episode=unmet)
+    assert found.applies and not found.met
+
+
+@pytest.mark.parametrize(
+    ("premises", "message"),
+    [
+        ("writing", "not a list of premises"),
+        ("[{count: 1}]", "missing"),
+        ("[{that: successor}]", "old primary"),
+        ("[{that: tried, since: cut}]", "no step has that name"),
+    ],
+)
+def test_a_wrong_premise_is_refused(premises: str, message: str) -> None:
+    with pytest.raises(ScenarioError, match=message):
+        scenario_file.parse(
+            f"name: x\nmode: sync\nfaults: [{{kill: {{}}, at_s: 1, before: {premises}}}]", "x"
+        )

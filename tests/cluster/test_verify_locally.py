@@ -16,7 +16,7 @@ pytestmark = pytest.mark.needs("machines")
 MODES = size(
     {"async", "semi_sync", "sync"}, {"async", "semi_sync", "semi_sync_memory", "sync", "quorum", "hybrid"}
 )
-COLUMNS = size({"primary-cut-off"}, {*FAILURES, "partition", "kill", "pause", "power-cut", "disk-loss"})
+COLUMNS = size({"primary-lost"}, {*FAILURES, "partition", "kill", "pause", "power-cut", "disk-loss"})
 LOSING = {
     "01-async-failover",
     "04-sync-degraded-loss",
@@ -54,14 +54,14 @@ def verify(folder: Path, *options: str) -> tuple[int, dict[str, Any]]:
 def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path) -> None:
     status, result = verify(tmp_path, *size(SAMPLE, ["--full"]))
     cells = [cell["example"] for cell in result["cells"]]
-    unlike = [cell for cell in cells if cell["verdict"] != "holds"]
+    unlike = [cell for cell in cells if cell["verdict"] != "holds" and cell["applies"]]
     assert not unlike, unlike
     assert status == 0
     matrix = [cell for cell in cells if cell["fault"] is not None]
     assert {(cell["mode"], cell["fault"]) for cell in matrix} == {(m, f) for m in MODES for f in COLUMNS}
-    assert all(cell["acknowledged"] > 50 for cell in matrix)
-    assert all(cell["failovers"] for cell in matrix if cell["fault"] == "primary-cut-off")
-    losing = {cell["mode"] for cell in matrix if cell["fault"] == "primary-cut-off" and cell["lost"]}
+    assert all(cell["acknowledged"] > 50 for cell in matrix if cell["applies"])
+    assert all(cell["failovers"] for cell in matrix if cell["fault"] == "primary-lost")
+    losing = {cell["mode"] for cell in matrix if cell["fault"] == "primary-lost" and cell["lost"]}
     assert losing == {"async"}
     textbook = {cell["name"]: cell for cell in cells if cell["name"][0].isdigit()}
     assert textbook.keys() >= CASES
@@ -72,7 +72,7 @@ def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path)
     rows = {name: [value["text"] for value in row] for name, row in result["comparison"]["rows"].items()}
     fewest, *_, more, most = rows["Copies at the acknowledgement"]
     assert (fewest, more, most) == ("1 of 3 disks", "2 of 3 disks", "3 of 3 disks")
-    assert set(rows["The primary is cut off, then lost"][1:]) == {"loses nothing"}
+    assert set(rows["The primary is lost"][1:]) == {"loses nothing"}
     latencies = rows["Latency at a round trip of 20 ms"]  # only a whole verification measures them
     assert all(text.endswith(" ms") for text in latencies) is LONG
 

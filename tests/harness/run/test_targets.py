@@ -306,3 +306,15 @@ def test_a_bound_name_is_waited_for() -> None:
         assert (await asyncio.wait_for(waiting, 10)).nodes == ("n4", "n5")
 
     asyncio.run(main())
+
+
+def test_a_running_replica_that_does_not_know_its_role_is_one_of_the_replicas() -> None:
+    system = cluster()
+    system.statuses["n4"] = NodeStatus(role=Role.UNKNOWN)
+    assert resolve(system, "replicas") == ("n1", "n3", "n4", "n5")
+
+
+def test_the_new_primary_is_found_beside_an_old_one_of_the_same_epoch() -> None:
+    system = cluster()
+    system.statuses["n1"] = system.statuses["n2"]
+    assert find(system, "new-primary", primary="n1").nodes == ("n2",)

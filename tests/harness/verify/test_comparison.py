@@ -19,7 +19,7 @@ def done(tmp_path_factory):
     cells = [
         cell
         for cell in verification.Verification(plan).runs
-        if cell.fault in ("primary-cut-off", "flush-pending")
+        if cell.fault in ("primary-lost", "flush-pending")
     ]
     return [
         (cell, running.perform(Recording(tmp_path_factory.mktemp("run"), replace(cell.scenario, rate=40.0))))
@@ -39,9 +39,9 @@ def test_the_simulated_store_behaves_as_the_textbook_says(done):
     rows, found = comparison.of(done, "sim").rows, texts(done)
     assert found["Copies at the acknowledgement"] == [f"{count} of 3 disks" for count in (1, 1, 2, 3)]
     loses, keeps = "loses writes", "loses nothing"
-    assert found["The primary is cut off, then lost"] == [loses, keeps, keeps, keeps]
+    assert found["The primary is lost"] == [loses, keeps, keeps, keeps]
     assert found["The primary is lost, and replicas lose power as well"] == [loses, loses, keeps, keeps]
-    assert rows["The primary is cut off, then lost"][0].detail.startswith(f"{done[0][1].lost} of ")
+    assert rows["The primary is lost"][0].detail.startswith(f"{done[0][1].lost} of ")
     near, far = (milliseconds(found[f"Latency at a round trip of {trip} ms"]) for trip in (2, 20))
     assert [round((b - a) / 18) for a, b in zip(near, far, strict=True)] == [0, 1, 1, 1]
     assert near[-1] >= near[0] + 2

@@ -7,6 +7,7 @@ from fake_batch import batch, entry
 from fakes import StubSystem
 
 from harness.api.contract import Contract, Failover, Mode, contract_for
+from harness.report import junit, markdown
 from harness.scenario import assembly
 from harness.verdict import Verdict
 from harness.verify import matrix
@@ -86,3 +87,22 @@ def test_the_textbook_is_in_the_package() -> None:
     files = sorted((Path(__file__).parents[3] / "nodes/systems/textbook").glob("*.yaml"))
     assert len(files) >= 30
     assert list(matrix.textbook_texts()) == [(each.name, each.read_text()) for each in files]
+
+
+@pytest.mark.parametrize(
+    ("other", "verdict", "headline"),
+    [
+        ("primary-restarts", Verdict.HOLDS, "in 1 of 1 failure, sync kept its promise"),
+        ("none", Verdict.INCONCLUSIVE, "no failure applies"),
+    ],
+)
+def test_a_failure_that_does_not_apply_is_named_and_not_counted(
+    other: str, verdict: Verdict, headline: str
+) -> None:
+    suite = Verification(Plan(modes=(Mode.SYNC,), failures=("primary-paused", other)))
+    why = suite.runs[0].scenario.does_not_apply
+    void = entry("sync-primary-paused", Verdict.INCONCLUSIVE, skipped=why, applies=False)
+    result = suite.conclude(batch(void, entry(f"sync-{other}")))
+    assert result.verdict is verdict and headline in result.headline
+    assert f'<skipped message="does not apply: {why}"' in junit.of_batch(result).decode()
+    assert f"- sync-primary-paused: {why}" in markdown.of_batch(result).decode()

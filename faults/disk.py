@@ -110,7 +110,7 @@ class DiskDetached(Fault):
     async def _detach(self, world: World, name: str) -> Proof:
         self._detached.add(name)
         said = await able(world.machine(name), DetachableDisk).detach_disk()
-        return Proof(what=f"{name}: a probe of the disk: {said or 'no error'}", shown=bool(said))
+        return Proof(what=f"{name}: a test of the disk: {said or 'no error'}", shown=bool(said))
 
     async def _refusals(self, world: World, name: str) -> Proof:
         failed = await able(world.machine(name), DetachableDisk).disk_refusals()

@@ -381,10 +381,10 @@ async def _unless_off(world: World, name: str, ask: Callable[[], Awaitable[T]]) 
 
 def _describe(probe: DiskProbe) -> str:
     if probe.error:
-        return f"a probe of the disk failed: {probe.error}"
+        return f"a test of the disk failed: {probe.error}"
     room = " found no room; a write that needs none" if probe.full else ""
     kept = "is durable" if probe.durable else "is not durable"
-    return f"a probe of the disk{room} was flushed in {probe.took_ns / 1e6:.1f} ms and {kept}"
+    return f"a test of the disk{room} was flushed in {probe.took_ns / 1e6:.1f} ms and {kept}"
 
 
 async def _is_off(world: World, name: str) -> bool:

@@ -158,7 +158,7 @@ class Flaky(Fault):
         async def timed(pair: probes.Pair) -> tuple[bool, str, float]:
             begin = loop.time()
             answered = await world.cluster.reach(*pair, timeout_s=timeout_s)
-            return answered, f"a probe {pair[0]} - {pair[1]}", loop.time() - begin
+            return answered, f"a ping {pair[0]} - {pair[1]}", loop.time() - begin
 
         sent = [
             asyncio.create_task(timed(pair)) for pair in probes.sample(probes.pairs(self._links))[:_PROBES]

@@ -66,8 +66,8 @@ def proof(claim: str, claims: Mapping[Pair, bool], cut: Collection[Link] = ()) -
     """Return the proof of a claim about pairs, or name the pairs that contradict it. See `Proof.cut`."""
     against = [pair for pair, holds in claims.items() if not holds]
     if against:
-        return Proof(what=f"probes say otherwise than {claim}: {_listing(against)}", shown=False)
-    return Proof(what=f"{claim}, by probes: {_listing(claims)}", shown=True, cut=tuple(sorted(cut)))
+        return Proof(what=f"pings say otherwise than {claim}: {_listing(against)}", shown=False)
+    return Proof(what=f"{claim}, by pings: {_listing(claims)}", shown=True, cut=tuple(sorted(cut)))
 
 
 async def _without_power(world: World) -> set[str]:

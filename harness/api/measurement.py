@@ -50,8 +50,15 @@ class Measurement(Struct, frozen=True, kw_only=True):
         return frozenset(each.copy for each in self.copies if each.state == "broken")
 
     @property
+    def exceeds(self) -> bool:
+        """Whether an acknowledgement waited for more than is promised."""
+        return any((each.measured or 0) > each.promised for each in self.copies)
+
+    @property
     def conclusion(self) -> str:
         """The result in a few words."""
+        if self.behaves_as and self.exceeds:
+            return f"seems to behave as {self.behaves_as}"
         if self.behaves_as:
             return f"behaves as {self.behaves_as}"
         if Copy.PRIMARY_DISK in self.broken:

@@ -27,11 +27,11 @@ def section(probes: Sequence[ProbeAnswer]) -> Section:
 
 def conclusions(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
     """Say how each system behaves, and when its primary stops waiting."""
-    usual = [each for each in probes if probes[1:] and each.measurement.behaves_as == each.title]
+    usual = [each for each in probes if probes[1:] and _is_as_promised(each)]
     if usual:
         yield f"Measured as promised: {', '.join(each.title for each in usual)}."
     for each in probes:
-        who = each.title if probes[1:] else "This server"
+        who = f"In {each.title}, this server" if probes[1:] else "This server"
         yield from () if each in usual else [f"{who} {each.measurement.conclusion}."]
         yield from (
             [f"{each.title}: " * bool(probes[1:]) + each.without_replicas] if each.without_replicas else ()
@@ -43,5 +43,9 @@ def notes(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
     copies = [each for probe in probes for each in probe.measurement.copies]
     yield from dict.fromkeys(f"Not measured: {each.evidence}." for each in copies if each.measured is None)
     yield from dict.fromkeys(f"{each.rstrip('.')}." for probe in probes for each in probe.measurement.caveats)
-    yield from [_MORE] if any((each.measured or 0) > each.promised for each in copies) else ()
+    yield from [_MORE] if any(each.measurement.exceeds for each in probes) else ()
     yield _LIMIT
+
+
+def _is_as_promised(probe: ProbeAnswer) -> bool:
+    return all(each.measured == each.promised for each in probe.measurement.copies)

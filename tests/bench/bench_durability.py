@@ -24,7 +24,7 @@ from checkers.runs.dirty_read import DirtyReads
 from checkers.runs.durability import Durability
 from harness.api.checker import RecordedRun
 from harness.api.contract import Mode, contract_for
-from harness.api.episode import Effect, Episode, Proof
+from harness.api.episode import Effect, Episode, Hold, Proof
 from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored
 from harness.api.generator import Context
 from harness.history.clock import Origin
@@ -129,8 +129,16 @@ def judge(path: Path, count: int, name: str) -> None:
     )
     if name == "Blind":
         run = replace(run, reports=False, events=(), episodes=kills(count))
+    if name == "Held":
+        held = (Proof(what="held", shown=True, node="n3", hold=Hold(for_ns=100 * STEP_NS)),)
+        holds = [replace(each, effects=(), injected=held) for each in kills(count)]
+        run = replace(run, reports=False, events=(), episodes=holds)
     loaded_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
-    checker = next(kind for kind in CHECKERS if kind.__name__ == name.replace("Blind", "Durability"))()
+    checker = next(
+        kind
+        for kind in CHECKERS
+        if kind.__name__ == {"Blind": "Durability", "Held": "CopiesAtAck"}.get(name, name)
+    )()
     before = time.monotonic()
     (result,), _ = fold([checker.check(run)])
     took = time.monotonic() - before
@@ -151,7 +159,7 @@ def main() -> None:
         path = Path(folder) / "history.jsonl"
         write_history(path, count)
         print(f"{count:,} operations, history {path.stat().st_size / 1e6:.0f} MB")
-        for name in (*(kind.__name__ for kind in CHECKERS), "Blind"):
+        for name in (*(kind.__name__ for kind in CHECKERS), "Blind", "Held"):
             subprocess.run([sys.executable, __file__, str(path), str(count), name], check=True)
 
 

@@ -50,6 +50,14 @@ def test_a_failing_flush_loses_no_acknowledged_write(tmp_path: Path) -> None:
     assert run["acknowledged"] > run["lost"] == 0
 
 
+@pytest.mark.needs("disk faults")
+def test_the_probe_sees_a_replica_confirm_before_its_flush(tmp_path: Path) -> None:
+    run = cell(tmp_path, "sync", "probe", "--nodes=2", "--set=settings.bug=ack-before-replica-flush", code=1)
+    assert [each["copy"] for each in run["measurement"]["copies"] if each["state"] == "broken"] == [
+        "a replica's disk"
+    ]
+
+
 def test_a_planted_bug_is_caught(tmp_path: Path) -> None:
     run = cell(tmp_path, "sync", "none", "--set=settings.bug=ack-before-replica-flush", code=1)
     assert {each["checker"] for each in run["checks"] if each["verdict"] == "violated"} == {"copies"}

@@ -44,6 +44,7 @@ def scenario(seed: int) -> Scenario:
     """Return the scenario of a seed. Even seeds run the correct store, and odd seeds take turns with the bugs.
 
     The search's own plans seldom lose a write of a synchronous mode. So most scenarios also get an accident.
+    All get a hold of flushes.
     """
     draws = Draws(derive(seed, "blind"))
     aim = aims.planted(tuple(BUGS.values())[seed // 2 % len(BUGS)]) if seed % 2 else Aim()
@@ -53,8 +54,13 @@ def scenario(seed: int) -> Scenario:
         aim = replace(aim, settings={"failover": "manual", **aim.settings})
     drawn = drawn_scenarios.scenario(seed, replace(aim, span_s=SPAN_S, last_s=1.0))
     added = _accident(draws) if draws.chance(0.7) else ()
-    faults = tuple(sorted((*drawn.faults, *added), key=lambda step: step.at_s))
+    faults = tuple(sorted((*drawn.faults, *added, _hold(draws)), key=lambda step: step.at_s))
     return replace(drawn, faults=faults, time_limit_s=SPAN_S)
+
+
+def _hold(draws: Draws) -> FaultStep:
+    target, at_s = draws.choice(("primary", "replica", "replicas", "all")), round(0.1 + 4 * draws.unit(), 3)
+    return FaultStep(fault="flush-hold", target=target, at_s=at_s, for_s=draws.choice((0.1, 0.3, 1.5)))
 
 
 def _accident(draws: Draws) -> list[FaultStep]:
@@ -132,7 +138,11 @@ class Comparison(Struct, frozen=True, kw_only=True):
 def compare(drawn: Scenario) -> list[Comparison]:
     """Judge a run write by write: by the truth, and blind with and without names in the replies."""
     run, seed = simulate(drawn), drawn.seed
-    facts = RunFacts(replace(run, statuses=()))
+    # The truth must not rest on the evidence of holds, or it could never contradict that evidence.
+    plain = [
+        replace(each, injected=tuple(replace(p, hold=None) for p in each.injected)) for each in run.episodes
+    ]
+    facts = RunFacts(replace(run, statuses=(), episodes=plain))
     rows, copies = np.flatnonzero(facts.ledger.lost()).tolist(), count_copies(facts)
     truth = {lost.write.row: lost.classification for lost in LossClassifier(facts).classify(rows)}
     compared = []

@@ -100,9 +100,7 @@ def cells(row: Row, root: Path, *, run: bool) -> tuple[str, ...]:
     result = verify(row, "probe", root, run=run)
     if not result or not (probed := result.cells[0].example) or not (found := probed.measurement):
         return row.system, row.label, "", "", "", "not measured"
-    outcome = (
-        "more than promised" if any((c.measured or 0) > c.promised for c in found.copies) else "as promised"
-    )
+    outcome = "more than promised" if found.exceeds else "as promised"
     if result.verdict is Verdict.VIOLATED:
         crash = verify(row, "all-lose-power", root, run=run)
         cut = crash.cells[0].example if crash else None

@@ -52,7 +52,7 @@ def test_a_partition_that_leaks_is_not_proved() -> None:
         world.net.leaks = True
         closed, opened = await fault.inject(world, N1)
         assert not closed.shown
-        assert closed.what == "probes say otherwise than cut: n1 - n2, n1 - n3"
+        assert closed.what == "pings say otherwise than cut: n1 - n2, n1 - n3"
         assert opened.shown
 
     run(scenario)
@@ -70,7 +70,7 @@ def test_links_that_should_be_open_but_are_blocked_are_reported(monkeypatch: pyt
         assert not opened.shown
         (healed,) = await fault.heal(world, N1)
         assert not healed.shown
-        assert healed.what == "probes say otherwise than open again: n1 - n2, n1 - n3"
+        assert healed.what == "pings say otherwise than open again: n1 - n2, n1 - n3"
 
     run(scenario)
 
@@ -129,7 +129,7 @@ def test_a_partition_does_not_expect_answers_of_machines_without_power() -> None
         assert "n2" not in opened.what
         (healed,) = await cut.heal(world, N1)
         assert healed.shown
-        assert healed.what == "open again, by probes: n1 - n3"
+        assert healed.what == "open again, by pings: n1 - n3"
 
     run(scenario)
 

@@ -374,7 +374,7 @@ def test_a_delay_is_proved_by_the_time_that_probes_take(tmp_path: Path) -> None:
         fault = plugins.load(Fault, "flaky")({"delay_ms": 100})
         (proof,) = await fault.inject(world, ("n1",))
         assert proof.shown
-        assert re.fullmatch("a probe n1 - n[23] took 20[01] ms", proof.what)
+        assert re.fullmatch("a ping n1 - n[23] took 20[01] ms", proof.what)
         await fault.heal(world, ("n1",))
         begin = asyncio.get_running_loop().time()
         assert await world.cluster.reach("n1", "n2")

@@ -48,7 +48,7 @@ def test_a_disk_that_is_gone_is_proved_by_a_probe_and_by_the_systems_own_flushes
     async def scenario() -> None:
         world, fault = FakeWorld(), DiskDetached({})
         (probe,) = await fault.inject(world, N1)
-        assert (probe.what, probe.shown) == ("n1: a probe of the disk: Input/output error", True)
+        assert (probe.what, probe.shown) == ("n1: a test of the disk: Input/output error", True)
         assert world["n1"].running, "it is not the fault that ends the system"
         (nothing,) = await fault.evidence(world, N1)
         assert not nothing.shown

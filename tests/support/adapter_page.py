@@ -29,7 +29,7 @@ SPECIAL = {
     "servers.describe_given servers.server_timer servers.timer_s",
     "the setting `failover_after_s`": "servers.FailoverAfter servers.FAILOVER_AFTER_S servers.failover_timers",
     "transactions": "COUNTER IsolationLevel",
-    "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Remedy Procedure",
+    "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Copy Remedy Procedure",
     "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",
     "`origin` and `inspect`": "ServerOrigin Inspection",
     "`failures` and `controls`": "OwnFailure Strike Control",

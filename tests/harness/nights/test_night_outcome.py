@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from night_records import night, past, run, write_reports
 
 from harness.api import ServerOrigin
+from harness.api.measurement import Copy, MeasuredCopy, Measurement
 from harness.batch.known import KnownFinding
 from harness.nights.outcome import conclude
 from harness.verdict import Verdict
@@ -203,3 +204,14 @@ def test_a_planted_bug_must_be_found_and_is_no_finding(keys, verdict):
         (),
     )
     assert not past(tonight).open and not past(tonight).lost
+
+
+def test_a_night_reports_a_measurement_that_has_changed():
+    def probed(name, count):
+        copy = MeasuredCopy(copy=Copy.REPLICA_DISK, nodes=2, promised=0, promise="no", measured=count)
+        return night(name, run("a", measurement=Measurement(copies=(copy,), behaves_as=None)))
+
+    before = past(probed("1", 1), probed("2", None))
+    assert not conclude(probed("3", 1), before).changes and not conclude(probed("3", None), before).changes
+    (change,) = conclude(probed("3", 0), before).changes
+    assert change.sentence == "In a, acknowledgements now wait for a replica's disk on 0 nodes, not 1."

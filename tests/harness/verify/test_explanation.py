@@ -8,7 +8,9 @@ from fake_batch import batch, entry
 from msgspec.structs import replace
 
 from harness.api import ConfigLine, Configuration, Mode, ServerSetting
+from harness.api.measurement import Copy, MeasuredCopy, Measurement
 from harness.record.batch_result import Blame
+from harness.record.result import Fact
 from harness.report import batch_reports, batch_text
 from harness.run.config_answers import describe_refusal
 from harness.scenario import overrides
@@ -253,3 +255,39 @@ def test_the_headline_counts_a_failure_once_for_the_worst_that_it_did(tmp_path):
     outcomes = ({**LOST, "lost": 0}, LOST, {**LOST, "verdict": Verdict.INCONCLUSIVE})
     result, _ = verify(tmp_path, dict(zip(FAILURES, outcomes, strict=True)))
     assert result.headline.endswith("writes in 2 of 3 failures; it breaks another promise in 1")
+
+
+def probed(state, behaves_as):
+    copies = (
+        MeasuredCopy(
+            copy=copy, nodes=1, promised=1, promise="yes", state=state, measured=int(state == "kept")
+        )
+        for copy in Copy
+    )
+    return {**HELD, "failovers": 0, "measurement": Measurement(copies=tuple(copies), behaves_as=behaves_as)}
+
+
+def test_the_probe_blames_only_a_setting_that_skips_the_missing_copy(tmp_path):
+    broken = {**probed("broken", None), "verdict": Verdict.VIOLATED}
+    result, _ = verify(tmp_path, {"probe": broken}, probed("kept", Mode.ASYNC), failures=("probe",))
+    (explained,) = result.configuration.explanations
+    assert [cause.setting for cause in explained.causes] == ["fsync = off (<b>.conf:3)"]
+    assert explained.trial.startswith("the server behaves as async")
+    page = batch_reports.render(result, None, ())
+    assert (
+        page.count('class="lacking"') == 3 and page.count("not prove it") == 1 and "with the remedy" in page
+    )
+
+
+def test_the_probe_alone_can_hold_and_says_that_no_failure_was_tried(tmp_path):
+    result, _ = verify(tmp_path, {"probe": probed("kept", Mode.ASYNC)}, failures=("probe",))
+    assert result.verdict is Verdict.HOLDS and result.headline.endswith("no failure was tried")
+
+
+def test_the_probe_says_when_the_primary_gave_up_and_runs_again_with_any_remedy(tmp_path):
+    alone = {**LOST, "premises": (Fact(that="tried", met=True, text="", waited_s=11, gave_up_s=10),)}
+    outcomes = {"probe": probed("kept", Mode.ASYNC), "replicas-down": alone}
+    result, trials = verify(tmp_path, outcomes, failures=tuple(outcomes))
+    assert [run.fault for run in trials] == list(outcomes) and result.probes[0].gave_up_s == 10
+    lines = next(batch_text.answer(result, tmp_path)).lines
+    assert "With all replicas down, the primary gave up waiting after 10.0 s." in lines

@@ -8,7 +8,7 @@ from harness.batch import known
 from harness.errors import UsageError
 from harness.nights import plan_file
 from harness.verify import availability, matrix
-from harness.verify.failures import FAILURES
+from harness.verify.failures import FAILURES, usual
 from harness.verify.verification import Verification
 
 
@@ -55,14 +55,14 @@ def test_faults_and_failures_give_the_cells_of_the_matrix_in_every_mode(load, ke
 
 def test_all_stands_for_every_failure(load):
     _, *cells = load("}\n- {failures: all, modes: sync").cells
-    assert [each.name for each in cells] == [f"{name}.reference.sync.local" for name in FAILURES]
+    assert [each.name for each in cells] == [f"{name}.reference.sync.local" for name in usual(FAILURES)]
 
 
 def test_a_failure_that_a_system_adds_gets_cells_for_that_system_only(load):
     _, *cells = load("}\n- {failures: all, modes: async, systems: [redis, mariadb]").cells
     own = [each.cell.system for each in cells if each.cell.scenario == "late-replicas-restart"]
     assert own == ["mariadb"]
-    assert len(cells) == 2 * len(FAILURES) + 2
+    assert len(cells) == 2 * len(usual(FAILURES)) + 2
 
 
 def test_the_cells_of_failures_follow_set_systems_and_exclude(load):

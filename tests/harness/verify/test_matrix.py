@@ -16,7 +16,7 @@ from harness.scenario.planned_faults import in_matrix
 from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import Scenario
 from harness.verify import matrix
-from harness.verify.failures import FAILURES
+from harness.verify.failures import FAILURES, usual
 from harness.verify.matrix import Plan
 from harness.verify.verification import Verification
 
@@ -43,8 +43,8 @@ def not_offered(suite: Verification) -> tuple[str, ...]:
 
 def test_by_default_every_mode_meets_every_failure_and_no_textbook_case_runs() -> None:
     found = cells()
-    assert [name for name, run in found.items() if run.fault in FAILURES] == [
-        f"{mode}-{failure}" for mode in Mode for failure in FAILURES
+    assert [name for name, run in found.items() if run.fault in usual(FAILURES)] == [
+        f"{mode}-{failure}" for mode in Mode for failure in usual(FAILURES)
     ]
     assert not {run.fault for run in found.values()} & in_matrix().keys()
     assert "async-tail" not in found
@@ -80,10 +80,10 @@ def test_seeds_are_stable_across_versions() -> None:
 
 def test_full_adds_every_variant_of_the_usual_faults_and_the_cases_of_its_modes() -> None:
     found = cells(modes=ASYNC, full=True)
-    usual = ("partition", "kill", "pause", "power-cut", "disk-loss")
+    singles = ("partition", "kill", "pause", "power-cut", "disk-loss")
     assert [(run.fault, run.variant) for run in found.values()] == [
-        *((failure, "") for failure in FAILURES),
-        *((fault, variant.label) for fault in usual for variant in in_matrix()[fault].variants),
+        *((failure, "") for failure in usual(FAILURES)),
+        *((fault, variant.label) for fault in singles for variant in in_matrix()[fault].variants),
         (None, ""),
     ]
     assert list(found)[-1] == "async-tail"
@@ -185,7 +185,9 @@ def test_a_failure_that_needs_more_nodes_with_data_is_not_offered_and_is_no_skip
         Plan(modes=(mode,), nodes=nodes), [overrides.of_option("x", "settings.failover", failover)]
     )
     assert [line.partition(": it takes ")[0] for line in not_offered(suite)] == lacking.split()
-    assert {run.fault for run in suite.runs if not run.skipped} == FAILURES.keys() - lacking.split()
+    assert {run.fault for run in suite.runs if not run.skipped} == set(usual(FAILURES)).difference(
+        lacking.split()
+    )
     assert not any(run.skipped for run in suite.runs)
 
 
@@ -200,7 +202,7 @@ def test_only_a_full_disk_gets_long_keys_and_only_if_the_system_takes_them() -> 
 
 def test_on_hosts_the_default_leaves_out_the_failures_that_need_a_faulty_disk() -> None:
     default = plugins.make(MachineKind, "ssh").default_matrix()
-    assert set(FAILURES) ^ set(default.failures) == {"flush-pending", "flush-fails", "disk-fills"}
+    assert set(usual(FAILURES)) ^ set(default.failures) == {"flush-pending", "flush-fails", "disk-fills"}
 
 
 def test_a_system_is_offered_only_its_own_modes_and_cases() -> None:
@@ -220,7 +222,7 @@ def test_a_named_mode_that_the_system_lacks_is_skipped_with_the_reason() -> None
 def test_a_system_adds_its_own_failures_around_the_loss_of_the_primary() -> None:
     runs = Verification(Plan(system="mariadb", modes=(Mode.SEMI_SYNC,))).runs
     faults = {run.fault: run.scenario.faults for run in runs if run.fault}
-    assert list(faults) == [*FAILURES, "late-replicas-restart", "late-replicas-lose-power"]
+    assert list(faults) == [*usual(FAILURES), "late-replicas-restart", "late-replicas-lose-power"]
     late, *loss, restart, promotion = faults["late-replicas-restart"]
     assert [each.fault for each in (late, *loss, restart)] == ["operate", "power-cut", "disk-loss", "kill"]
     assert restart.at_s + (restart.for_s or 0) < promotion.at_s

@@ -62,12 +62,13 @@ def feasible(
     return tuple(steps)
 
 
-def left_out(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System) -> dict[int, str]:
+def left_out(steps: Iterable[FaultStep], *, cluster: Cluster, system: System) -> dict[int, str]:
     """Return the numbers of the steps that `feasible` leaves out, each with the reason."""
     return {
         number: why
-        for number, (step, fault) in enumerate(plan)
-        if step.otherwise == NOTHING and (why := lacking([(step, fault)], cluster=cluster, system=system))
+        for number, step in enumerate(steps)
+        if step.otherwise == NOTHING
+        and (why := lacking([(step, assembly.fault(step, system))], cluster=cluster, system=system))
     }
 
 

@@ -43,7 +43,7 @@ DOWN_S = 60.0
 
 def check_abilities(run: RunContext) -> bool:
     """Return whether the machines and the system support all faults. If not, mark the run as skipped."""
-    run.state.left_out = abilities.left_out(run.plan, cluster=run.cluster, system=run.system)
+    run.state.left_out = abilities.left_out(run.scenario.faults, cluster=run.cluster, system=run.system)
     run.plan = abilities.feasible(run.plan, cluster=run.cluster, system=run.system)
     run.state.skipped = run.scenario.does_not_apply or abilities.lacking(
         run.plan, cluster=run.cluster, system=run.system

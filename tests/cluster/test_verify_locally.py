@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from effort import LONG, sample, size
 
-from harness.verify.failures import FAILURES, usual
+from harness.verify.failures import FAILURES
 
 pytestmark = pytest.mark.needs("machines")
 

@@ -119,7 +119,7 @@ def test_named_failures_and_faults_replace_the_default_cells(plan: dict[str, Any
         (Plan(faults=("pause:",)), "--fault pause:: unknown variant of pause; allowed: primary"),
         (Plan(faults=("kil:all",)), "--fault kil:all: unknown fault; did you mean 'kill'"),
         (Plan(faults=("none",)), "--fault none: that is a failure, not a single fault"),
-        (Plan(failures=("kill",)), "--failure kill: unknown failure; allowed: none, primary-restarts"),
+        (Plan(failures=("kill",)), "--failure kill: unknown failure; allowed: probe, none, primary-restarts"),
         (Plan(cases=("async-tale",)), "--case async-tale: unknown case; did you mean 'async-tail'"),
         (Plan(scenarios=(OWN, OWN)), "two scenarios are called mine"),
         (Plan(failures=("replica-lags",), nodes=2), ".*replica-lags can't run: it takes 3 nodes with data"),

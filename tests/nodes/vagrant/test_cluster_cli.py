@@ -84,8 +84,8 @@ def test_verify_prints_its_plan_before_it_starts_machines(
         assert command_line.main(argv) == ExitCode.USAGE, "one machine is too few"
         return capsys.readouterr().out
 
-    assert all(part in plan() for part in ("15 runs", "Without KVM", "all-lose-power", "flush-fails"))
-    assert "5 runs" in plan("--mode", "quorum")
+    assert all(part in plan() for part in ("18 runs", "Without KVM", "all-lose-power", "flush-fails"))
+    assert "6 runs" in plan("--mode", "quorum")
     assert "3 runs" in plan("--fault", "pause:primary")
     assert "Without KVM" not in plan("--mode", "quorum", "--failure", "none")
 
@@ -103,7 +103,9 @@ def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_client
         command_line.main(["verify", *(f"--machines={each}" for each in machines.split()), *options])
         return {run.fault: run.scenario for run in calls[-1][0].runs}
 
-    assert {each.operation_timeout_s for each in plan("vagrant").values()} == {1}
+    assert {each.operation_timeout_s for each in plan("vagrant").values()} == {1, 10}, (
+        "the probe waits longer"
+    )
     assert plan("vagrant")["primary-lost"].settings == {"lease_ms": 4800, "election_ms": 6400}
     assert plan("vagrant", "--set", "settings.lease_ms=500")["primary-lost"].settings == {"lease_ms": 500}
     assert plan("local")["primary-lost"].settings == {}
@@ -113,7 +115,10 @@ def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_client
     assert not any("modes" in line or "Without KVM" in line for line in calls[-1][2].outline)
     (pause,) = plan("vagrant", *postgresql, "--fault", "pause:primary")["pause"].faults
     assert pause.for_s is not None and pause.for_s > 5
-    assert plan("vagrant", *postgresql, "--set", "operation_timeout_s=2")["none"].operation_timeout_s == 2
+    assert (
+        plan("vagrant", *postgresql, "--set", "operation_timeout_s=2")["primary-lost"].operation_timeout_s
+        == 2
+    )
     cells = plan("ssh vagrant", *postgresql)
-    assert cells["none"].operation_timeout_s == 5
+    assert cells["primary-lost"].operation_timeout_s == 5
     assert "flush-pending" not in cells, "the disks of hosts can't fail"

@@ -37,7 +37,7 @@ SHAPES = tuple(shape.value for shape in Shape)
         (DiskLoss, {"x": 1}, "x", ()),
         (Promote, {"forced": True}, "forced", ("force",)),
         (Promote, {"force": "yes"}, "force", ("true", "false")),
-        (Partition, {"shapes": "halves"}, "shapes", ("shape", "seed", "direction")),
+        (Partition, {"shapes": "halves"}, "shapes", ("shape", "seed", "direction", "brief")),
         (Partition, {"shape": "halfs"}, "shape", SHAPES),
         (Partition, {"shape": ["halves"]}, "shape", SHAPES),
         (Partition, {"shape": "one-way", "direction": "both"}, "direction", ("mute", "deaf")),

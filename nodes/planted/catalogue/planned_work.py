@@ -24,13 +24,18 @@ BUGS = (
     Bug(
         name="switchover-goes-on-acknowledging",
         way=5,
-        summary="In a switchover, the primary takes writes to the end, and waits only for the earlier ones.",
+        summary="In a switchover, the primary takes writes to the end, but hands over only the earlier ones.",
         edits=(
             Edit("requests.py", "if role.handover:", "if core.stopping:"),
             Edit(
                 "leaving.py", "self._request = request", "self._request, self._last = request, core.log.last"
             ),
             Edit("leaving.py", ">= core.log.last", ">= self._last"),
+            Edit(
+                "primary.py",
+                "return self._core.log.last",
+                'return getattr(self.handover, "_last", self._core.log.last)',
+            ),
         ),
         where=Where(modes=(Mode.ASYNC,)),
         needs=("switchover", "flaky"),

@@ -1,0 +1,94 @@
+"""What really happens in the failures of planned work, and when they prove nothing. The store is simulated."""
+
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import pytest
+from effort import sample
+from msgspec.structs import replace
+
+from harness.api import Mode
+from harness.record.recording import Recording
+from harness.record.result import RunResult
+from harness.record.summary import summarise
+from harness.run import running
+from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
+from harness.verify import matrix
+from harness.verify.matrix import MatrixColumn
+from harness.verify.planned_work import PLANNED_WORK
+
+
+def cell(failure: str, mode: str = "quorum", nodes: int = 3, **settings: Any) -> Scenario:
+    cluster = Scenario(
+        name="x", mode=Mode(mode), nodes=nodes, machines="sim", rate=30, time_limit_s=4, settings=settings
+    )
+    return matrix.scenario(cluster, MatrixColumn(failure), seed=1)
+
+
+def simulate(folder: Path, scenario: Scenario, verdict: Verdict = Verdict.HOLDS) -> RunResult:
+    result = running.perform(Recording(folder, scenario))
+    assert result.verdict is verdict, result.headline
+    return replace(result, episodes=sorted(result.episodes, key=lambda each: each.id))
+
+
+CLUSTERS = [
+    (failure, *cluster)
+    for failure in PLANNED_WORK
+    for cluster in (
+        ("async", 2, "manual"),
+        ("semi_sync", 3, "manual"),
+        ("semi_sync", 2, "automatic"),
+        ("semi_sync", 5, "automatic"),
+        ("sync", 3, "witness"),
+    )
+]
+
+
+@pytest.mark.parametrize(("failure", "mode", "nodes", "failover"), sample(CLUSTERS, CLUSTERS))
+def test_each_failure_concludes_on_other_clusters(
+    tmp_path: Path, failure: str, mode: str, nodes: int, failover: str
+) -> None:
+    scenario = cell(failure, mode, nodes, failover=failover)
+    if failure == "stale-node-returns" and mode != "async" and (nodes == 2 or failover == "witness"):
+        assert scenario.does_not_apply
+    else:
+        assert not simulate(tmp_path, scenario).lost or mode == "async"
+
+
+def test_the_lagging_replica_takes_over_and_that_is_no_failover(tmp_path: Path) -> None:
+    result = simulate(tmp_path, cell("switchover", "async"))
+    lag, switchover = result.episodes
+    assert lag.targets == switchover.targets == ("n2",)
+    assert (result.lost, result.failovers) == (0, 0)
+    assert summarise(result, folder=None).only_planned_work
+
+
+def test_a_system_without_a_way_is_offered_no_switchover() -> None:
+    cluster = Scenario(name="x", system="zookeeper", mode=Mode.QUORUM)
+    assert matrix.lacks(cluster, MatrixColumn("switchover")) == "the system has no `switch_over` method"
+
+
+@pytest.mark.parametrize("order", ["n1", "n2 n3 n1"])
+def test_a_rolling_restart_takes_one_node_at_a_time_and_the_primary_last(tmp_path: Path, order: str) -> None:
+    result = simulate(tmp_path, cell("rolling-restart", "async", len(order.split())))
+    stops = [each for each in result.episodes if each.fault == "stop"]
+    assert [node for each in stops for node in each.targets] == order.split()
+    assert all(one.until_ns < other.from_ns for one, other in pairwise(stops))
+
+
+def test_the_stale_node_is_alone_beyond_its_time_outs(tmp_path: Path) -> None:
+    result = simulate(tmp_path, cell("stale-node-returns", lease_ms=3000, election_ms=3100))
+    old, rest, _ = result.episodes
+    assert (old.targets, rest.targets) == (("n1",), ("n2", "n3"))
+    assert rest.injected_ns < old.healing_ns < rest.healing_ns - 3.1e9
+    assert not summarise(result, folder=None).only_planned_work
+
+
+def test_a_copy_that_ends_before_the_primary_dies_proves_nothing(tmp_path: Path) -> None:
+    scenario = cell("replica-rebuilt")
+    wipe, _, kill = scenario.faults
+    kill = replace(kill, before=(replace(kill.before[0], seconds=1),))
+    result = simulate(tmp_path, replace(scenario, faults=(wipe, kill)), Verdict.INCONCLUSIVE)
+    assert "n2 had its data back" in result.headline

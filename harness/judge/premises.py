@@ -288,6 +288,8 @@ def _needed_room(window: _Window) -> Fact:
 
 
 def _label(episode: Episode) -> str:
+    if episode.has_effect(Effect.SWITCHED_OVER):
+        return f"the switchover to {', '.join(episode.targets)}"
     return f"the {episode.fault} of {', '.join(episode.aimed_at)}".removesuffix(" of ")
 
 

@@ -93,7 +93,7 @@ def _stale_node_returns(pace: Pace) -> Iterator[FaultStep]:
             Premise(Claim.RAN, of="old", after="old", count=SOME_WRITES, seconds=round(pace.beyond_s, 3)),
             Premise(Claim.RETURNED, of="old", after="old"),
         ),
-        wait_s=pace.bound_s + pace.start_s,
+        wait_s=round(pace.bound_s + pace.start_s, 3),
     )
     yield FaultStep(fault="pin-clients", target="$old", at_s=all_dead_s + BEAT_S, for_s=LAG_S + 2 * BEAT_S)
 

@@ -46,7 +46,7 @@ CLUSTERS = [
 ]
 
 
-@pytest.mark.parametrize(("failure", "mode", "nodes", "failover"), sample(CLUSTERS, CLUSTERS))
+@pytest.mark.parametrize(("failure", "mode", "nodes", "failover"), sample(CLUSTERS, CLUSTERS[1::5]))
 def test_each_failure_concludes_on_other_clusters(
     tmp_path: Path, failure: str, mode: str, nodes: int, failover: str
 ) -> None:

@@ -275,7 +275,7 @@ def _place(steps: Sequence[FaultStep], pace: Pace, cluster: Scenario) -> Iterato
         waiting = replace(step, before=before, when=when)
         yield replace(
             waiting,
-            at_s=round(max(0, pace.calm_s + step.at_s), 3),
+            at_s=round(pace.calm_s + step.at_s - min(0, steps[0].at_s), 3),
             for_s=step.for_s and round(step.for_s, 3),
             wait_s=step.wait_s or (round(wait_s, 3) if waiting.longest_wait_s else None),
         )

@@ -182,7 +182,11 @@ def test_failures_and_single_faults_have_a_table_each() -> None:
     page = batch_reports.render(conclude({}, replace(PLAN, faults=("kill:all",))), None, set())
     tables = re.findall(r'<table class="tiles matrix".*?</table>', page, re.DOTALL)
     assert [re.findall('scope="row">([^<]+)', each) for each in tables] == [
-        ["Nothing fails", "The primary is killed, and restarts", "The primary is lost"],
+        [
+            "Nothing fails",
+            "The primary is killed, and restarts",
+            "The primary is lost, with data that it has not sent",
+        ],
         ["kill"],
     ]
     assert re.findall('scope="col">([^<]+)', tables[0]) == ["async"]

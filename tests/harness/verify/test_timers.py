@@ -47,7 +47,7 @@ def test_the_primary_is_cut_off_for_longer_than_the_longest_timer_that_counts(
     given: Scenario, longest_s: float, message: str | None
 ) -> None:
     scenario = matrix.scenario(given, MatrixColumn("primary-cut-off"), seed=1)
-    cut, loss, *_ = scenario.faults
+    _, cut, loss, *_ = scenario.faults
     assert timers.longest_s(scenario) == longest_s
     assert longest_s < loss.at_s - cut.at_s < 2 * longest_s + 2
     text = " ".join(timers.describe(given))

@@ -65,7 +65,7 @@ def test_expect_no_loss_does_not_pass_without_a_failover(
 
 
 def test_verify_does_not_advise_adding_a_failure_that_was_not_reached() -> None:
-    result = Verification(Plan(modes=(Mode.ASYNC,))).conclude(batch(entry("async-none")))
+    result = Verification(Plan(modes=(Mode.ASYNC,))).conclude(batch(entry("async-probe")))
     assert result.without_failover == {"async": "no cell that loses the primary was judged"}
 
 
@@ -78,9 +78,9 @@ def test_a_plan_adds_a_promotion_only_for_a_system_with_manual_failover(
         return [[step.fault for step in run.scenario.faults] for run in runs[1:]]
 
     assert steps(FailoverSystem(Failover.MANUAL)) == []
-    assert steps(FailoverSystem(Failover.AUTOMATIC)) == [["power-cut", "disk-loss"]]
-    assert steps(Promotable(Failover.AUTOMATIC)) == [["power-cut", "disk-loss"]]
-    assert steps(Promotable(Failover.MANUAL)) == [["power-cut", "disk-loss", "promote"]]
+    assert steps(FailoverSystem(Failover.AUTOMATIC)) == [["partition", "power-cut", "disk-loss"]]
+    assert steps(Promotable(Failover.AUTOMATIC)) == [["partition", "power-cut", "disk-loss"]]
+    assert steps(Promotable(Failover.MANUAL)) == [["partition", "power-cut", "disk-loss", "promote"]]
 
 
 def test_the_textbook_is_in_the_package() -> None:

@@ -22,6 +22,9 @@ NAMED = {
 
 OTHER_WORDS = {
     "nodes/ssh/kind.py": "a failure",
+    "nodes/systems/controls.py": "a failure",
+    "nodes/systems/redis/configuration.py": "a failure",
+    "nodes/systems/postgresql/patroni.py": "a request to Patroni",
     "checkers/linearizability/": "a reason why a search ends",
     "harness/plugins.py": "a method of an adapter",
     "harness/verify/conformance.py": "a step of the check of an adapter",

@@ -86,11 +86,11 @@ def test_the_control_cell_does_not_count_as_a_passed_failure() -> None:
 @pytest.mark.parametrize(
     ("plan", "last", "headline"),
     [
-        (Plan(), {}, "in 11 of 11 failures, each of 6 modes kept its promise"),
+        (Plan(), {}, "in 16 of 16 failures, each of 6 modes kept its promise"),
         (
             Plan(modes=(Mode.ASYNC, Mode.SYNC)),
             {"verdict": Verdict.VIOLATED},
-            "in 11 of 11 failures, each of 2 modes kept its promise; 1 run broke its promise: sync-latency",
+            "in 16 of 16 failures, each of 2 modes kept its promise; 1 run broke its promise: sync-latency",
         ),
         (
             replace(PLAN, modes=(Mode.ASYNC, Mode.SYNC)),
@@ -176,6 +176,17 @@ def test_a_tile_says_what_happened_with_its_own_sign_and_colour(
     page = batch_reports.render(conclude({"checks": checks, **last}), None, set())
     found, markup = re.findall(r'<div class="tile ([^"]*)"[^>]*>(.*?)</div>', page, re.DOTALL)[-1]
     assert (found, " ".join(re.sub("<[^>]*>", " ", markup).split())) == (classes, text)
+
+
+def test_the_rows_are_grouped_and_a_loss_in_planned_work_is_named_apart() -> None:
+    plan = replace(PLAN, failures=("disk-fills", "primary-lost", "switchover"))
+    result = conclude({"lost": 3, "permitted": 3, "only_planned_work": True}, plan)
+    page = batch_reports.render(result, None, set())
+    assert re.findall('scope="rowgroup"[^>]*>([^<]+)', page) == ["Crashes", "Disks", "Planned work"]
+    headings = [row[0] for row in batch_text.all_cells(result).rows if not row[1]]
+    assert headings == ["CRASHES", "DISKS", "PLANNED WORK"]
+    assert "<small>no machine failed</small>" in page
+    assert re.search("writes were lost although no machine failed: [a-z_]+-switchover$", result.headline)
 
 
 def test_failures_and_single_faults_have_a_table_each() -> None:

@@ -172,7 +172,8 @@ def test_each_cell_is_the_same_on_each_kind_of_machines() -> None:
             Mode.ASYNC,
             1,
             "automatic",
-            "primary-lost primary-cut-off replicas-down replica-lags flush-pending primary-paused logs-diverge",
+            "primary-lost primary-cut-off replicas-down replica-lags flush-pending primary-paused logs-diverge"
+            " switchover replicas-stopped stale-node-returns replica-rebuilt",
         ),
         (Mode.ASYNC, 2, "manual", "replica-lags"),
         (Mode.SYNC, 3, "witness", "replica-lags"),

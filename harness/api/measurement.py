@@ -60,7 +60,7 @@ class Measurement(Struct, frozen=True, kw_only=True):
         if self.behaves_as and self.exceeds:
             return f"seems to behave as {self.behaves_as}"
         if self.behaves_as:
-            return f"behaves as {self.behaves_as}"
+            return f"behaves as {self.behaves_as}" + ", with fewer copies than promised" * bool(self.broken)
         if Copy.PRIMARY_DISK in self.broken:
             return "waits for less than any mode promises"
         some = any(each.measured is not None for each in self.copies)

@@ -184,7 +184,7 @@ def _schedule(run: RunContext) -> FaultSchedule:
         partial(conditions.wait_for, run, targets),
         run.patience_s,
         meets=partial(conditions.meets, run),
-        rest=run.traffic.rest,
+        rest=partial(run.traffic.rest, run.scenario.operation_timeout_s),
         on_promoted=partial(final_reads.read_promoted, run) if run.observed else None,
     )
 

@@ -45,12 +45,14 @@ class Traffic:
         self._latencies_ns.append(latency_ns)
 
     @contextlib.asynccontextmanager
-    async def rest(self) -> AsyncIterator[None]:
-        """Enter once the calls in progress have ended. No call begins before the exit."""
+    async def rest(self, at_most_s: float) -> AsyncIterator[None]:
+        """Enter once the calls in progress have ended, or hang for `at_most_s`. No call begins before the exit."""
         self._rests += 1
         self.allowed.clear()
         try:
-            await self._silent.wait()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(at_most_s):
+                    await self._silent.wait()
             await asyncio.sleep(SETTLE_S + self._usual_s)
             yield
         finally:

@@ -71,7 +71,7 @@ def establish(
         return None
     origin = named[name] if (name := premise.after or premise.since) else episode
     from_ns: int | None = 0
-    when = "before the first fault" if episode.id == 0 else f"before {_label(episode)}"
+    when = "before the first step" if episode.id == 0 else f"before {_label(episode)}"
     if premise.after:
         from_ns, when = origin.until_ns, f"after {_label(origin)} had ended"
     elif premise.since or during:

@@ -46,9 +46,10 @@ def troubles(cells: Sequence[CellResult], what: str = "") -> Iterator[str]:
     for cell in sorted(cells, key=lambda cell: (cell.state.rank(), _only_unexpected(cell))):
         if how := "missed an expectation" if _only_unexpected(cell) else _WHAT_HAPPENED.get(cell.state):
             groups.setdefault(how, []).append(cell.name)
+    unnamed = {how for state, how in _WHAT_HAPPENED.items() if not state.counts}
     for how, names in groups.items():
         its, was = ("its", "was") if len(names) == 1 else ("their", "were")
-        named = "" if how == _WHAT_HAPPENED[CellState.WAITING] else f": {some(names)}"
+        named = "" if how in unnamed else f": {some(names)}"
         yield f"{plural(len(names), what) if what else len(names)} {how.format(its=its, was=was)}{named}"
 
 

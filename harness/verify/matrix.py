@@ -264,14 +264,14 @@ def _place(steps: Sequence[FaultStep], pace: Pace, cluster: Scenario) -> Iterato
     """Move the steps behind the calm start, bound their waits, and add the premises that all failures share."""
     enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * pace.calm_s / 4) or ENOUGH_WRITES)
     for step in steps:
-        before, when = step.before, step.when
+        before, when, more_s = step.before, step.when, pace.start_s / 4
         if step.at_s == 0:
             writing = Premise(Claim.WRITING, seconds=max(pace.calm_s, cluster.operation_timeout_s))
             before, when = (writing, *before), when or Condition.ACKNOWLEDGED
         if step.at_s == steps[0].at_s:
-            before = (Premise(Claim.ACKNOWLEDGED, count=enough), *before)
+            before, more_s = (Premise(Claim.ACKNOWLEDGED, count=enough), *before), pace.start_s
         # A condition may never come true. A premise should, so it gets the time that a busy host needs.
-        wait_s = pace.bound_s + (pace.start_s / 4 if before or step.during else 0)
+        wait_s = pace.bound_s + (more_s if before or step.during else 0)
         waiting = replace(step, before=before, when=when)
         yield replace(
             waiting,

@@ -22,9 +22,10 @@ from nodes.local import LocalMachines
 
 MODES = "async, semi_sync, semi_sync_memory, sync, quorum, hybrid"
 FAULTS = "kill, partition, pause, promote"
+STEP = "target, at_s, for_s, when, until, before, during, wait_s, optional, quiet, every_s, as, or"
 ROLES = (
-    "primary, last-primary, replica, replicas, spare, needed, holder, slowest, most-advanced, least-advanced, "
-    "minority, majority, all"
+    "primary, last-primary, new-primary, replica, replicas, spare, needed, holder, slowest, most-advanced, "
+    "least-advanced, successor, next, others, minority, majority, all"
 )
 NODES = "n1, n2, n3, $name of an earlier step"
 
@@ -210,7 +211,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
             "nodes, machines, ip, disk_mb, config, settings, promise, workload, time_limit_s, "
             "operation_timeout_s, "
             "keep_clients, "
-            "ready_s, recovery_s, log_limit_mb, seed, faults, drawn, checkers, expect"
+            "ready_s, recovery_s, log_limit_mb, seed, faults, does_not_apply, drawn, checkers, expect"
         ],
     ),
     "a name with a slash": (
@@ -328,7 +329,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: async\nfaults:\n  - {partiton: {}, at_s: 1}\n",
         [
             "s.yaml:4:6: faults.0.partiton: unknown fault; did you mean 'partition'? "
-            f"allowed: {FAULTS}, target, at_s, for_s, when, until, wait_s, optional, every_s, as, or"
+            f"allowed: {FAULTS}, {STEP}"
         ],
     ),
     "two faults in a step": (
@@ -337,10 +338,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     ),
     "an unknown field of a step": (
         "name: x\nmode: async\nfaults:\n  - {kill: {}, at_s: 1, fr_s: 2}\n",
-        [
-            "s.yaml:4:25: faults.0.fr_s: unknown field; did you mean 'for_s'? "
-            "allowed: target, at_s, for_s, when, until, wait_s, optional, every_s, as, or"
-        ],
+        [f"s.yaml:4:25: faults.0.fr_s: unknown field; did you mean 'for_s'? allowed: {STEP}"],
     ),
     "a fault without a time": (
         "name: x\nmode: async\nfaults:\n  - {kill: {}}\n",
@@ -439,11 +437,10 @@ WRONG: dict[str, tuple[str, list[str]]] = {
             "s.yaml:4:1: bogus: unknown field; allowed: name, description, system, mode, nodes, machines, ip, "
             "disk_mb, config, settings, promise, workload, time_limit_s, operation_timeout_s, keep_clients, "
             "ready_s, "
-            "recovery_s, log_limit_mb, seed, faults, drawn, checkers, expect",
+            "recovery_s, log_limit_mb, seed, faults, does_not_apply, drawn, checkers, expect",
             f"s.yaml:2:7: mode: 'asinc' is not known; did you mean 'async'? allowed: {MODES}",
             "s.yaml:3:8: nodes: 0 is not allowed; allowed: a whole number from 1 to 99",
-            "s.yaml:6:6: faults.0.kil: unknown fault; did you mean 'kill'? "
-            f"allowed: {FAULTS}, target, at_s, for_s, when, until, wait_s, optional, every_s, as, or",
+            f"s.yaml:6:6: faults.0.kil: unknown fault; did you mean 'kill'? allowed: {FAULTS}, {STEP}",
         ],
     ),
 }

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
 from harness.api.contract import Mode
+from harness.api.episode import Effect, Episode
 from harness.record.batch_result import BatchResult
 from harness.record.result import FaultTally, Outage
 from harness.report import batch_reports, batch_text
@@ -178,9 +179,12 @@ def test_a_tile_says_what_happened_with_its_own_sign_and_colour(
     assert (found, " ".join(re.sub("<[^>]*>", " ", markup).split())) == (classes, text)
 
 
+SWITCHOVER = Episode(id=0, fault="switchover", targets=("n2",), effects=(Effect.SWITCHED_OVER,), from_ns=0)
+
+
 def test_the_rows_are_grouped_and_a_loss_in_planned_work_is_named_apart() -> None:
     plan = replace(PLAN, failures=("disk-fills", "primary-lost", "switchover"))
-    result = conclude({"lost": 3, "permitted": 3, "only_planned_work": True}, plan)
+    result = conclude({"lost": 3, "permitted": 3, "episodes": (SWITCHOVER,)}, plan)
     page = batch_reports.render(result, None, set())
     assert re.findall('scope="rowgroup"[^>]*>([^<]+)', page) == ["Crashes", "Disks", "Planned work"]
     headings = [row[0] for row in batch_text.all_cells(result).rows if not row[1]]

@@ -141,7 +141,7 @@ def test_every_fault_begins_after_a_calm_start_and_is_over_before_the_clients_st
 ) -> None:
     for run in cells(modes=(Mode.QUORUM,), full=True, time_limit_s=time_limit_s).values():
         for step in run.scenario.faults:
-            assert time_limit_s / 4 <= step.at_s < step.at_s + step.for_s < run.scenario.time_limit_s
+            assert time_limit_s / 4 <= step.at_s <= step.at_s + (step.for_s or 0) < run.scenario.time_limit_s
 
 
 def test_the_fields_of_a_plan_reach_its_scenarios() -> None:

@@ -8,12 +8,13 @@ import pytest
 from effort import sample
 from msgspec.structs import replace
 
-from harness.api import Mode
+from harness.api import Episode, Mode, Role, StatusSample
+from harness.judge import premises
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.record.summary import summarise
 from harness.run import running
-from harness.scenario.scenario import Scenario
+from harness.scenario.scenario import Claim, Premise, Scenario
 from harness.verdict import Verdict
 from harness.verify import matrix
 from harness.verify.matrix import MatrixColumn
@@ -92,3 +93,27 @@ def test_a_copy_that_ends_before_the_primary_dies_proves_nothing(tmp_path: Path)
     kill = replace(kill, before=(replace(kill.before[0], seconds=1),))
     result = simulate(tmp_path, replace(scenario, faults=(wipe, kill)), Verdict.INCONCLUSIVE)
     assert "n2 had its data back" in result.headline
+
+
+@pytest.mark.parametrize(
+    ("claim", "answer", "until_s", "met"),
+    [
+        (Claim.RAN, {}, 14, False),  # its start took ten seconds
+        (Claim.RAN, {}, 16, True),
+        (Claim.RAN, {"role": None}, 16, False),
+        (Claim.RAN, {"role": None}, 21, True),
+        (Claim.CAUGHT_UP, {"offset": 9, "lag_s": 11}, 12, False),
+        (Claim.CAUGHT_UP, {}, 12, False),
+        (Claim.CAUGHT_UP, {"offset": 99, "lag_s": 0.3}, 12, True),
+    ],
+)
+def test_a_restart_counts_by_what_the_node_answers(
+    claim: Claim, answer: dict[str, Any], until_s: int, met: bool
+) -> None:
+    down = Episode(id=0, name="old", fault="stop", targets=("n2",), from_ns=1, injected_ns=2, until_ns=3)
+    before = StatusSample(at_ns=0, node="n2", role=Role.REPLICA, offset=9)
+    observed = premises.Observed(
+        [down], [], [before, replace(before, at_ns=10**10, **{"offset": None, **answer})]
+    )
+    premise = Premise(claim, of="old", after="old", seconds=5)
+    assert premises.establish(premise, down, observed, until_s * 10**9, during=True).met is met

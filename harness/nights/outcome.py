@@ -228,9 +228,8 @@ def _changes(
             yield NightChange("version", subject, f"{old} is now {build}.")
     for cell in cells:
         was = before.states.get(cell.name, CellState.WAITING if cell.rotation else CellState.NOT_REACHED)
-        only_its_turn = cell.state is CellState.WAITING or (was, cell.state) == (
-            CellState.WAITING,
-            CellState.PASSING,
+        only_its_turn = cell.state is CellState.WAITING or (
+            was is CellState.WAITING and cell.state in (CellState.PASSING, CellState.INAPPLICABLE)
         )
         if cell.name not in before.planned:
             yield NightChange("cell added", cell.name, f"{cell.name} is new in the plan: {cell.state}.")

@@ -24,6 +24,7 @@ from harness.api import (
     Failover,
     Machine,
     Mode,
+    NamedProcesses,
     NodeError,
     NodeStatus,
     OperationFailed,
@@ -53,6 +54,7 @@ _GET_PATRONI_4 = (
     "Run `/usr/bin/python3 -m venv /opt/patroni && /opt/patroni/bin/pip install 'patroni[etcd3,psycopg3]>=4'`, "
     "and put /opt/patroni/bin first on the PATH"
 )
+_COPIERS = ("bin/pg_basebackup", "bin/pg_rewind")
 _POLL_S = 0.25
 _ORDERS, _RECORD_S = 4, 3.0
 """Patroni refuses a switchover until its next loop has recorded the standby in etcd, so Acked asks again."""
@@ -90,7 +92,7 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
     refusal = REFUSAL
     failover_by = "Patroni"
     switchover_by = "patronictl switchover"
-    database_processes = ("patroni", "bin/postgres", "postgres: ", "bin/pg_basebackup", "bin/pg_rewind")
+    database_processes = ("patroni", "bin/postgres", "postgres: ", *_COPIERS)
     modes = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)
 
     def __init__(self, config: SystemConfig) -> None:
@@ -127,6 +129,7 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
         self._nodes: dict[str, PostgresNode] = {}
         self._primary = config.nodes[0]
         self._writable: dict[str, int] = {}  # the timelines of the nodes that last answered as primaries
+        self._joining: set[str] = set()  # the nodes that have been silent since Patroni began to copy data
         self._watchers: list[asyncio.Task[None]] = []
 
     def contract(self) -> Contract:
@@ -140,7 +143,11 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
         witnessed = self._chooses and contract.copies > least
         # The standbys that a commit has waited for are never beyond `maximum_lag_on_failover`.
         limits_lag = contract.copies == 1 or witnessed
-        return replace(contract, supervised=True, witnessed=witnessed, limits_lag=limits_lag)
+        # Patroni tells a standby whom to follow only once it has reached etcd, and has found a leader there.
+        reconnect_s = (contract.reconnect_s or 0) + sum(timer.seconds for timer in self.timers)
+        return replace(
+            contract, supervised=True, witnessed=witnessed, limits_lag=limits_lag, reconnect_s=reconnect_s
+        )
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
         """Return the settings that Patroni got, and those that PostgreSQL shows."""
@@ -180,6 +187,7 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
     async def start(self, machine: Machine) -> None:
         """Start etcd and Patroni, which starts PostgreSQL."""
         node = self._nodes[machine.name]
+        self._joining.discard(machine.name)
         etcd_runs = await machine.alive()
         await node.admin.close()
         await node.account.make_home()
@@ -211,11 +219,12 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
         except NodeError:
             self._writable.pop(node, None)
             raise
+        self._joining.discard(node)
         if status.role is Role.PRIMARY:
             self._writable[node] = status.epoch
             self._primary = max(self._writable, key=self._writable.__getitem__)
-        else:
-            self._writable.pop(node, None)
+            return replace(status, joining=tuple(sorted(self._joining)))
+        self._writable.pop(node, None)
         return status
 
     async def version(self, node: str) -> str:
@@ -302,8 +311,11 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
 
     async def _watch(self, node: str) -> None:
         while True:
-            with contextlib.suppress(NodeError):
+            try:
                 await self.status(node)
+            except NodeError:
+                if node not in self._joining and await _copies(self.machines[node]):
+                    self._joining.add(node)
             await asyncio.sleep(_POLL_S)
 
     async def _replicates(self) -> bool:
@@ -339,6 +351,15 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
                 "basebackup": [{"checkpoint": "fast"}],
             },
         }
+
+
+async def _copies(machine: Machine) -> bool:
+    """Return whether Patroni is cloning or rewinding a node."""
+    with contextlib.suppress(NodeError):
+        return isinstance(machine, NamedProcesses) and any(
+            await together(map(machine.find_processes, _COPIERS))
+        )
+    return False
 
 
 def _etcd_command(

@@ -167,6 +167,7 @@ def test_replicas_may_show_commits_that_still_wait(system):
         (PostgresSystem, {"wal_receiver_timeout": "1min", "wal_retrieve_retry_interval": 5000}, 65, 0),
         (PostgresSystem, {"wal_receiver_timeout": 0, "recovery_min_apply_delay": "1h"}, 120.2, 3600),
         (PostgresSystem, {"synchronous_commit": False, "wal_writer_delay": "10s"}, 5.2, 45),
+        (PatroniSystem, {}, 5.2 + 20 + 6 + 1, 0),
         (MariaDBSystem, {"slave-net-timeout": 60}, 62, 0),
     ],
 )

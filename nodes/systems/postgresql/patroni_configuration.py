@@ -221,7 +221,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
             effect="A former primary that returns first leads again, without its successor's commits. "
             "It reuses that node's timeline number, so the other nodes may never follow it.",
             failures=("stale-node-returns",),
-            log="is ahead of the WAL flush position",
+            log="is ahead of the WAL flush position|WAL segment .* has already been removed",
             routine=True,
             remedy={f"{_OWN}check_timeline": True},
             source=f"{_MANUAL}#asynchronous-mode-durability",

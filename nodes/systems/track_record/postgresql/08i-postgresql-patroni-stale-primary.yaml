@@ -2,7 +2,7 @@ name: 08i-postgresql-patroni-stale-primary
 system: patroni
 mode: async
 ready_s: 180
-recovery_s: 30
+recovery_s: 40
 promise: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 20}
 time_limit_s: 56

@@ -30,7 +30,7 @@ _TRICKLE = {"delay_ms": 100, "rate_kbps": 32}
 """Makes even the copy of a small database take seconds."""
 
 _BLANK_START_S = 20.0
-"""A wiped server may be silent for this long before its copy begins. MySQL first makes an empty database."""
+"""How long the operator may need before a copy begins. For MySQL, it first makes an empty database."""
 
 _DATABASE = {"keep_coordinator": True}
 
@@ -104,9 +104,9 @@ def _stale_node_returns(pace: Pace) -> Iterator[FaultStep]:
 def _replica_rebuilt(pace: Pace) -> Iterator[FaultStep]:
     """The primary returns once a successor acknowledges writes, or after all time-outs."""
     dead_s, away_s = 3 * BEAT_S, LAG_S
-    silent_s = (
-        max(_BLANK_START_S, 3 * pace.calm_s) if pace.real else pace.start_s
-    )  # the store answers at once
+    silent_s = 3 * pace.calm_s if pace.real else pace.start_s  # the store answers while it copies
+    if pace.manual:
+        silent_s = max(silent_s, _BLANK_START_S)
     yield FaultStep(fault="disk-loss", target="next", at_s=0, for_s=2 * BEAT_S, bind="wiped")
     yield FaultStep(
         fault="flaky", otherwise="slow", target="$wiped", at_s=BEAT_S, for_s=dead_s + away_s, options=_TRICKLE

@@ -22,6 +22,7 @@ class StatusSample(Struct, frozen=True, kw_only=True, omit_defaults=True):
     offset: int | None = None
     lag_s: float | None = None
     degraded: bool = False
+    needs_operator: bool = False
 
 
 class Observer:

@@ -261,6 +261,8 @@ def _rebuilding(window: _Window) -> Fact:
     had, took_s = window.last_offset(), window.seconds(window.until_ns)
     if had and any((each.offset or 0) >= had for each in window.answers):
         return window.fact(f"{window.who} had its data back before {_label(window.episode)}", met=False)
+    if window.answers and window.answers[-1].needs_operator:
+        return window.fact(f"{window.who} had not joined the cluster, so its copy had not begun", met=False)
     state = "still lacked data that it had before" if had and window.answers else "had shown no whole copy"
     text = f"{window.who} {state}, {took_s:.1f} s {window.when}"
     return window.fact(text, met=window.up_s() >= CONNECT_S or took_s >= window.premise.seconds)

@@ -59,9 +59,7 @@ async def stand_by(run: RunContext) -> None:
             since_s = loop.time()
         elif loop.time() - since_s >= REACH_S + run.patience_s / 4:
             with contextlib.suppress(NodeError):
-                await _promote_most_advanced(
-                    run, nodes, "it starts the cluster anew, because the quorum is gone"
-                )
+                await _promote_most_advanced(run, nodes, "the quorum is gone, so the cluster starts anew")
             since_s = loop.time()
         await asyncio.sleep(_PAUSE_S)
 

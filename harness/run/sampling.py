@@ -49,6 +49,7 @@ class LagMeter:
                 offset=_offset(status),
                 lag_s=lag_s,
                 degraded=status.degraded,
+                needs_operator=status.needs_operator,
             )
 
     def _note(self, at_ns: int, primary: str, status: NodeStatus) -> int | None:

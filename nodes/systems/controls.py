@@ -54,3 +54,5 @@ MARIADB = (
     Control("late-replicas-restart", Mode.SEMI_SYNC),
     Control("late-replicas-lose-power", Mode.SEMI_SYNC_MEMORY),
 )
+
+GALERA = (Control("replicas-stopped", Mode.SEMI_SYNC_MEMORY),)

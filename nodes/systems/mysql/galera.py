@@ -36,6 +36,7 @@ from harness.api import (
     wait_for_roles,
 )
 from harness.api.servers import endpoint
+from nodes.systems import controls
 from nodes.systems.mysql.client import GaleraClient
 from nodes.systems.mysql.configuration import GALERA, REFUSAL
 from nodes.systems.mysql.galera_settings import GaleraOptions, GaleraSettings, join_options
@@ -53,6 +54,8 @@ _STATUS = (
     " ('wsrep_ready', 'wsrep_cluster_status', 'wsrep_last_committed', 'wsrep_incoming_addresses')"
 )
 _STATE = "data/grastate.dat"
+_TRANSFER = "data/sst_in_progress"
+_LEFTOVERS = (_TRANSFER, "data/rsync_sst.pid", "data/wsrep_sst.pid")  # process ids repeat after a boot
 _OWN_SYNC = 'sync() { command sync --file-system "$HOME"; }\n'
 """The script of a state transfer calls `sync`, which would flush the disks of all machines that share a kernel."""
 
@@ -73,9 +76,8 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
 
     _client = GaleraClient
     _no_files = "--defaults-file=/dev/null"  # the script of a state transfer would ignore --no-defaults
-    _operator: Mapping[str, str] = {
-        "user": "operator"
-    }  # an init_command ends with a COMMIT, which needs a quorum
+    # An init_command ends with a COMMIT, which needs a quorum.
+    _operator: Mapping[str, str] = {"user": "operator"}
     _unit: asyncio.Task[None] | None = None
     _process: Process | None = None
     _has_answered = False
@@ -158,9 +160,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
     async def _serve(self) -> int:
         """Run the server until it ends, and return its exit status."""
         await self.account.write("bash-env", _OWN_SYNC)
-        await self.account.run(
-            "rm", "-f", "data/rsync_sst.pid", "data/wsrep_sst.pid"
-        )  # ids repeat after a boot
+        await self.account.run("rm", "-f", *_LEFTOVERS)
         if self.founds and await self.account.has(_STATE):
             await self.account.run("sed", "-i", "s/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/", _STATE)
         command = (*self._command("data"), *self._options)
@@ -194,6 +194,7 @@ class GaleraSystem(SystemWithBuild, ConfigurableSystem):
     """MariaDB Galera Cluster. Clients write to one node, as behind a proxy."""
 
     name = "galera"
+    controls = controls.GALERA
     modes = (Mode.SEMI_SYNC_MEMORY,)
     client_class = WorkloadClient
     read_config = GALERA.dialect.read
@@ -250,14 +251,15 @@ class GaleraSystem(SystemWithBuild, ConfigurableSystem):
         quorum = shown.get("cluster_status") == "Primary"
         if not (quorum and shown["ready"] == "ON"):
             self._views[node] = set()
+            copying = any(self._views.values()) and await server.account.has(_TRANSFER)
             return NodeStatus(
                 role=Role.UNKNOWN,
                 epoch=self._epoch * server.founds,
                 flushed=None if server.position is None else max(0, server.position),
                 counts=False,
                 joining=() if any(self._views.values()) else (node,),
-                needs_operator=not (quorum or server.founds),
-                note="waits for a quorum, or for a state transfer",
+                needs_operator=not (quorum or copying or server.founds),
+                note="receives a state transfer" if copying else "waits to join a quorum",
             )
         listed = shown["incoming_addresses"].split(",")
         view = self._views[node] = {name for name, each in self._servers.items() if each.endpoint in listed}

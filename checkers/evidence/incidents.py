@@ -110,19 +110,23 @@ def perhaps_alone(run: RecordedRun) -> list[tuple[int, int]]:
     """Return the intervals in which the primary of a system that `shrinks` may rightly be the only member.
 
     An interval begins when a member may leave, or when an operator starts the cluster anew.
-    It ends once a primary says that it is not alone. A crash or a cut begins none.
+    It ends once a primary says that it is not alone. A kill or a cut begins none.
     """
     if not run.contract.shrinks:
         return []
     joined_ns = [each.at_ns for each in run.statuses if each.role is Role.PRIMARY and not each.degraded]
-    found = []
+    leaving = [
+        (each.at_ns - _NOTICED_NS, each.at_ns) for each in run.deaths
+    ]  # a server leaves before it aborts
     for each in run.episodes:
-        if each.has_effect(Effect.SHUT_DOWN, Effect.STOP_TIMED_OUT, Effect.FORCED, Effect.DISK_FAILED):
-            left_ns = _first(each.until_ns if each.has_effect(Effect.DISK_FAILED) else each.injected_ns)
-            found.append(
-                (each.from_ns, next((at for at in joined_ns if at > left_ns + _NOTICED_NS), FOREVER))
-            )
-    return found
+        if each.has_effect(Effect.SHUT_DOWN, Effect.STOP_TIMED_OUT, Effect.FORCED):
+            leaving.append((each.from_ns, _first(each.injected_ns)))
+        elif each.has_effect(Effect.DISK_FAILED):
+            leaving.append((each.from_ns, _first(each.until_ns)))
+    return [
+        (from_ns, next((at_ns for at_ns in joined_ns if at_ns > left_ns + _NOTICED_NS), FOREVER))
+        for from_ns, left_ns in leaving
+    ]
 
 
 def proved_during(episode: Episode) -> tuple[int, int] | None:

@@ -20,7 +20,7 @@ from harness.record.batch_result import BATCH_FILE
 from harness.verify import failures
 from harness.verify.controls import ControlOutcome, ControlsResult
 
-SYSTEMS = {"reference": (5, 3), "redis": (2, 1), "postgresql": (2, 1), "mariadb": (2, 1)}
+SYSTEMS = {"reference": (5, 3), "redis": (2, 1), "postgresql": (2, 1), "mariadb": (2, 1), "galera": (2, 1)}
 """The runs of each control on each of the `HOSTS`."""
 
 HOSTS = {"quiet": 0, "busy": 4}

@@ -5,7 +5,7 @@
   source: https://jepsen.io/blog/2026-03-16-mariadb-galera-cluster-12.1.2
   verdict: violated
   loses: true
-  tries: 3
+  tries: 6  # nothing is lost if one node has just written its log
 
 30b-galera-log-flushed:
   setting: innodb_flush_log_at_trx_commit=1

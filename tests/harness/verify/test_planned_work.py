@@ -104,6 +104,8 @@ def test_a_copy_that_ends_before_the_primary_dies_proves_nothing(tmp_path: Path)
         (Claim.RAN, {"role": None}, 21, True),
         (Claim.CAUGHT_UP, {"offset": 9, "lag_s": 11}, 12, False),
         (Claim.CAUGHT_UP, {}, 12, False),
+        (Claim.REBUILDING, {"offset": 0}, 12, True),
+        (Claim.REBUILDING, {"offset": 0, "needs_operator": True}, 12, False),
         (Claim.CAUGHT_UP, {"offset": 99, "lag_s": 0.3}, 12, True),
     ],
 )

@@ -7,6 +7,7 @@ million rows cost a few array operations per node.
 """
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from itertools import combinations
 
 import numpy as np
@@ -162,17 +163,33 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
     Without reports a node counts only if it could also confirm its copy, because no primary may acknowledge a
     write on a guess. If the write may have begun at several nodes, the node that is best for the system counts.
     """
-    ledger, reach, members = facts.ledger, facts.run.derived(Reach), facts.contract.members
+    ledger, reach = facts.ledger, facts.run.derived(Reach)
     changes_ns = sorted({*reach.changes_ns, *facts.run.derived(Terms).changes_ns})
     times = [np.searchsorted(changes_ns, each[rows], "right") for each in (ledger.call_ns, ledger.return_ns)]
-    first, code = _distinct([*times, ledger.node[rows] + 1], len(rows))
+    held = {
+        node: mask.astype(np.int64)
+        for node in facts.contract.nodes
+        if (mask := _unflushed(facts, rows, node)).any()
+    }
+    first, code = _distinct([*times, ledger.node[rows] + 1, *held.values()], len(rows))
     within, table = reach.reached if facts.run.reports else reach.confirmed, []
-    for write in map(ledger.write, rows[first].tolist()):
+    for index in first:
+        write, unflushed = (
+            ledger.write(int(rows[index])),
+            frozenset(node for node in held if held[node][index]),
+        )
         origins = _origins(facts, write.node, write.call_ns, write.end_ns)
         found = (within(origin, write.call_ns, write.end_ns) for origin in origins)
-        best = max(found, key=lambda nodes: (nodes.issuperset(members), len(nodes)))
-        table.append(best | {write.node} if write.node and len(origins) > 1 else best)
+        own = {write.node} if write.node and len(origins) > 1 else set()
+        table.append(max((nodes | own for nodes in found), key=partial(_rank, facts.contract, unflushed)))
     return code, table
+
+
+def _rank(contract: Contract, unflushed: Nodes, nodes: Nodes) -> tuple[bool, bool, int]:
+    """Rank the nodes that a write reached: they may keep the promise, or at least that of a degraded write."""
+    disks = nodes - unflushed
+    enough = any(contract.enough(primary=node, on_disk=disks, in_memory=nodes) for node in disks)
+    return enough, bool(disks), len(nodes)
 
 
 def _state(facts: RunFacts, rows: Ints, node: str, judged: Mask, reached: Mask) -> Ints:

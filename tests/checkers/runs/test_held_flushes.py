@@ -62,6 +62,16 @@ def test_a_write_that_changes_nothing_needs_no_flush():
     assert not accused(script)
 
 
+@pytest.mark.parametrize("held", ["n1", "n2"])
+def test_a_reply_without_a_name_may_come_from_the_side_of_a_cut_that_can_flush(held):
+    script = Script(Mode.ASYNC, ("n1", "n2"), reports=False)
+    cut = Proof(what="cut", shown=True, cut=(("n1", "n2"), ("n2", "n1")))
+    script.episodes[-1] = replace(script.episode("partition", at=100, until=5_000), injected=(cut,))
+    hold(script, held)
+    script.append(1, at=1_100, by=None)
+    assert not accused(script)
+
+
 def test_a_hold_outweighs_a_report():
     script = Script(Mode.ASYNC)
     script.bootstrap()

@@ -42,7 +42,7 @@ def of(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> LossesByMo
 def counts(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterator[str]:
     """Yield the parts of the headline. A failure counts once, and as passed only if it held wherever it applies.
 
-    The control and the cells that are not `planned` never count as passes, but their troubles are named.
+    The baseline and the cells that are not `planned` never count as passes, but their troubles are named.
     """
     by_name, tests = (
         {cell.name: cell for cell in cells},

@@ -39,7 +39,7 @@ from harness.verify.planned_work import PLANNED_WORK
 from harness.verify.probe import PROBE
 
 NONE = "none"
-"""The control, which has no fault."""
+"""The baseline, which has no fault."""
 
 NO_FAILURES = frozenset((PROBE, NONE))
 """The cells in which nothing fails. They never count as failures that a system has passed."""
@@ -78,7 +78,7 @@ def _without_lag(contract: Contract) -> str:
 
 
 def usual(offered: Iterable[str]) -> tuple[str, ...]:
-    """Return the failures that run unless the user names some. The probe begins as the control does."""
+    """Return the failures that run unless the user names some. The probe begins as the baseline does."""
     return tuple(name for name in offered if name != NONE)
 
 
@@ -264,7 +264,7 @@ FAILURES: Mapping[str, Failure] = {
         steps=lambda pace: probe.steps(pace.contract, pace.shortest_timer_s),
         operation_timeout_s=probe.TIMEOUT_S,
     ),
-    NONE: Failure(group=Group.NONE, what="nothing fails", asks="the control", steps=_nothing),
+    NONE: Failure(group=Group.NONE, what="nothing fails", asks="the baseline", steps=_nothing),
     "primary-restarts": Failure(
         what="the primary is killed, and restarts", asks="is its log replayed?", steps=_primary_restarts
     ),

@@ -45,7 +45,7 @@ REDIS = (
     Control("logs-diverge", Mode.ASYNC),
     Control("switchover", Mode.ASYNC, {"failover": "sentinel"}),
     Control("rolling-restart", Mode.ASYNC, {"parameters": {"appendonly": "no"}}),
-    Control("replicas-stopped", Mode.SEMI_SYNC_MEMORY, {"ignore_count": True}),
+    Control("replicas-stopped", Mode.ASYNC, {"wait": 1, "ignore_count": True}),
     Control("stale-node-returns", Mode.ASYNC),
 )
 

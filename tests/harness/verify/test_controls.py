@@ -32,6 +32,11 @@ def test_every_failure_of_every_system_has_a_control_that_the_nights_run() -> No
     assert f"[{', '.join(controls_page.SYSTEMS)}]" in (ROOT / ".github/workflows/nightly.yml").read_text()
 
 
+@pytest.mark.parametrize("system", controls_page.SYSTEMS)
+def test_each_system_accepts_its_controls_and_their_failures_apply(system: str) -> None:
+    assert {run.skipped for run in ControlRuns(Plan(system=system)).runs} == {None}
+
+
 @pytest.mark.parametrize("control", STORE, ids=lambda control: control.failure)
 def test_each_control_of_the_store_is_caught_in_simulation(tmp_path: Path, control: Control) -> None:
     suite = ControlRuns(Plan(machines=("sim",), failures=(control.failure,)), repeat=size(1, 10))

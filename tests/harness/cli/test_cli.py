@@ -448,7 +448,6 @@ def behave(monkeypatch: pytest.MonkeyPatch, behaviours: Mapping[str, str]) -> No
         return sys.executable, str(fake_batch.FAKE), behaviour, str(folder)
 
     monkeypatch.setattr(batches, "Attempts", functools.partial(Attempts, command=command))
-    monkeypatch.setattr("nodes.systems.reference.ReferenceSystem.controls", ())  # these runs lose nothing
 
 
 def test_a_verification_reports_every_cell(
@@ -656,8 +655,10 @@ def test_the_help_shows_every_command_in_a_group_and_the_main_job_first(acked: A
 
 def test_controls_that_get_a_tick_fail_the_selftest(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
     behave(monkeypatch, {})
-    monkeypatch.setattr("nodes.systems.reference.ReferenceSystem.controls", STORE)
-    code, out, _ = acked("selftest", "--controls", "--failure=primary-lost", "--repeat=2", "--json")
+    monkeypatch.setattr("harness.api.System.controls", STORE)
+    code, out, _ = acked(
+        "selftest", "--controls", "--machines=local", "--failure=primary-lost", "--repeat=2", "--json"
+    )
     assert (code, [cell["ticked"] for cell in json.loads(out)["cells"]]) == (1, [2])
     assert "--repeat needs --controls" in acked("selftest", "--repeat=2")[2]
     assert "--unaided does not go with --controls" in acked("selftest", "--controls", "--unaided")[2]

@@ -195,7 +195,7 @@ class GaleraSystem(SystemWithBuild, ConfigurableSystem):
 
     name = "galera"
     controls = controls.GALERA
-    modes = (Mode.SEMI_SYNC_MEMORY,)
+    modes = (Mode.SEMI_SYNC_MEMORY, Mode.ASYNC)
     client_class = WorkloadClient
     read_config = GALERA.dialect.read
     refusal = REFUSAL

@@ -13,6 +13,7 @@ from harness.api import (
     Remedy,
     Risk,
     ServerSetting,
+    SettingError,
     SystemConfig,
     Timer,
     contract_for,
@@ -47,6 +48,11 @@ class GaleraSettings(BaseSettings):
         if not is_on(self.parameters.values["wsrep_on"]):
             why = "is not on, so MariaDB runs without Galera. Name all your files, or use --system mariadb"
             raise self.parameters.refusal("wsrep_on", why)
+        mode = Mode.SEMI_SYNC_MEMORY if config.nodes[1:] else Mode.ASYNC
+        if config.mode is not mode and not self.files:
+            raise SettingError(
+                "mode", "galera is async on one node, and semi_sync_memory on several", (mode,)
+            )
         written = self.parameters.written.get(PROVIDER_OPTIONS, "")
         self.provider: dict[str, str] = dict(re.findall(r"([\w.]+)\s*=\s*([^;\s]*)", written))
         self._no_quorum = [
@@ -56,7 +62,7 @@ class GaleraSettings(BaseSettings):
         self.ports = options.chosen_ports(server=3306, group=4567, ist=4568, sst=4444)
         # Each new view needs only a majority of the one before. So crashes can leave two members of any number.
         self.contract = replace(
-            contract_for(Mode.SEMI_SYNC_MEMORY, config.nodes, k=min(1, len(config.nodes) - 1)),
+            contract_for(mode, config.nodes),
             promise="on the disk of the one node that clients write to, and in the memory of the current members",
             shrinks=True,
             volatile_replicas=True,

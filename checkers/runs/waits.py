@@ -163,7 +163,7 @@ def _of_primary(blank: MeasuredCopy, sets: Sequence[_HeldSet]) -> MeasuredCopy:
     if sets and sets[0].waits and len(sets[0].nodes) == 1:
         return _measured(blank, 1, "waits", sets[0])
     if sets and sets[0].passed and sets[-1].waits:
-        return _measured(blank, 1, "waits for it or for one more replica's", sets[-1])
+        return _measured(blank, 1, "waits for that disk or one more replica's", sets[-1])
     return blank
 
 

@@ -154,4 +154,4 @@ def test_a_leader_may_wait_for_one_more_replica_in_place_of_its_own_disk():
         hold(script, "n1", "n3", at=at)
         script.append(at, at=at + 10, returned=at + 310)
     own = measure(script.run()).copies[0]
-    assert (own.state, own.behaviour) == ("kept", "waits for it or for one more replica's")
+    assert (own.state, own.behaviour) == ("kept", "waits for that disk or one more replica's")

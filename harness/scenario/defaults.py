@@ -4,4 +4,3 @@ SYSTEM = "reference"
 MACHINES = "local"
 SIMULATOR = "sim"
 ON_HOSTS = "ssh"
-RATE = 200.0

@@ -36,6 +36,8 @@ ROLES = (
 
 MOST_NODES = 99
 
+RATE = 200.0
+
 NOTHING = "nothing"
 """As the fallback of a step: machines that can't do the fault leave the step out."""
 
@@ -196,7 +198,7 @@ class Scenario(Struct, frozen=True, kw_only=True):
     """the workload's own options"""
     clients: int = 8
     """how many clients work at a time"""
-    rate: float = defaults.RATE
+    rate: float = RATE
     """operations a second over all clients; 0: as many as they can"""
     quiet_s: float = 0.0
     """clients work for this long, then pause for as long, and so on; 0: no pauses"""

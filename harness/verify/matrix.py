@@ -23,7 +23,7 @@ from harness.scenario import assembly, defaults
 from harness.scenario.overrides import Override
 from harness.scenario.planned_faults import in_matrix, ours
 from harness.scenario.problems import InvalidValue, hint
-from harness.scenario.scenario import Claim, Condition, FaultStep, Premise, Scenario
+from harness.scenario.scenario import RATE, Claim, Condition, FaultStep, Premise, Scenario
 from harness.verify import failures, probe, timers
 from harness.verify.failure_parts import Failure, Pace
 from harness.verify.failures import FAILURES
@@ -53,7 +53,7 @@ class Plan(Struct, frozen=True, kw_only=True):
     time_limit_s: float = 4.0
     operation_timeout_s: float = 1.0
     timer_s: float = 0.0
-    rate: float = defaults.RATE
+    rate: float = RATE
     seed: int = 1
     full: bool = False
     expect_no_loss: bool = False

@@ -114,7 +114,14 @@ class SimulatedMachine:
     # Faults
 
     async def kill(self) -> Collection[int]:
-        return self._kernel.end_all(silently=False)
+        victims = self._kernel.end_all(silently=False)
+        await self._outlast_victims()
+        return victims
+
+    async def _outlast_victims(self) -> None:
+        """Let a fault last until the end of its victims' last callbacks, whose reports are dated ahead."""
+        if (left_ns := self._kernel.last_death_ns - self._loop.time_ns()) > 0:
+            await asyncio.sleep((left_ns + 1) / 1e9)
 
     async def pause(self) -> None:
         for process in self._kernel.running.values():
@@ -131,6 +138,7 @@ class SimulatedMachine:
 
     async def cut_power(self) -> None:
         self._kernel.lose_power()
+        await self._outlast_victims()
 
     async def crash_at(self, point: Point, *, count: int, power: bool, within_s: float) -> Collection[int]:
         trap = CrashTrap(point, count, self._loop.create_future(), power=power)
@@ -142,6 +150,7 @@ class SimulatedMachine:
             return () if trap.sprung.cancelled() else trap.sprung.result()
         finally:
             self._kernel.traps.remove(trap)
+            await self._outlast_victims()
 
     async def restore_power(self) -> None:
         self._kernel.station.powered = True
@@ -153,6 +162,7 @@ class SimulatedMachine:
         self._kernel.end_all(silently=False)
         self._kernel.markers.clear()
         self.disk.wipe()
+        await self._outlast_victims()
 
     async def disk_identity(self) -> str:
         return self.disk.identity

@@ -116,6 +116,8 @@ class SimulatedProcess(Owner):
     def exited(self, status: int) -> None:
         """Release the resources of the process, and wake those who wait for it."""
         self.returncode = status
+        done_ns = max(self.busy_until_ns, self._scheduler.now_ns + self.spent_ns)
+        self.kernel.last_death_ns = max(self.kernel.last_death_ns, done_ns)
         self._scheduler.end(self)
         self.kernel.disk.release(self.key)
         for end in self._ends:
@@ -262,6 +264,7 @@ class SimulatedKernel:
         self.markers: set[str] = set()
         self.running: dict[int, SimulatedProcess] = {}
         self.traps: list[CrashTrap] = []
+        self.last_death_ns = 0
         self.holds = HoldTimes(lambda: self.loop.scheduler.now_ns)
         self.mean_flush_ns = tape.choice(f"disk speed {name}", (MS // 2, 1 * MS, 2 * MS, 4 * MS))
         self._disk_times = tape.stream(f"disk times {name}")

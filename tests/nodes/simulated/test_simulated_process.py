@@ -243,3 +243,26 @@ def test_a_user_has_a_folder_that_outlives_the_power(world: World) -> None:
         assert await little["n1"].folder_of("postgres") == folder
 
     world.run(scenario)
+
+
+@pytest.mark.parametrize("fault", ["kill", "cut_power", "wipe", "crash_at"])
+def test_no_report_is_dated_after_the_fault_that_ended_its_process(world: World, fault: str) -> None:
+    reported_ns: list[int] = []
+
+    async def busy(process: SimulatedProcess) -> None:
+        await asyncio.sleep(1)
+        process.spent_ns += 10**9
+        reported_ns.append(process.kernel.loop.time_ns())
+        process.reach(Point.WRITE)
+        await asyncio.sleep(FOREVER)
+
+    async def scenario(little: Little) -> int:
+        process = await little.start("n1", busy)
+        if fault == "crash_at":
+            await little["n1"].crash_at(Point.WRITE, count=1, power=True, within_s=60)
+        else:
+            await asyncio.sleep(1.5)
+            await getattr(little["n1"], fault)()
+        return process.kernel.loop.time_ns()
+
+    assert world.run(scenario) >= reported_ns[0]

@@ -12,6 +12,7 @@ from harness.api import (
     Fault,
     Killable,
     NodeError,
+    Pin,
     Proof,
     ReplicaGroup,
     Role,
@@ -21,7 +22,6 @@ from harness.api import (
     status_of,
     together,
 )
-from harness.api.fault import Pin
 from harness.text import plural
 
 

@@ -71,7 +71,7 @@ from harness.api.disks import (
     WipeableDisk,
     WriteCache,
 )
-from harness.api.episode import Effect, Episode, Proof, idle
+from harness.api.episode import Effect, Episode, Hold, Proof, idle
 from harness.api.events import (
     Applied,
     Cause,
@@ -88,7 +88,7 @@ from harness.api.events import (
     Waiting,
 )
 from harness.api.expectation import Answer, Expectation, OfEpisode, broken, met, not_shown
-from harness.api.fault import Fault, World
+from harness.api.fault import Fault, Pin, World
 from harness.api.generator import Blocked, Context, Generator, Step, Wait, stateful
 from harness.api.hosts import Host, Hosts
 from harness.api.machine import (
@@ -110,7 +110,7 @@ from harness.api.machine import (
     Watched,
 )
 from harness.api.machine_kind import MachineKind
-from harness.api.measurement import Copy
+from harness.api.measurement import Copy, MeasuredCopy, Measurement
 from harness.api.network import (
     Cloggable,
     PacketCounts,

@@ -16,7 +16,7 @@ log. The old primary then follows without a clone.
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Protocol, cast
+from typing import Final, Protocol, cast
 
 from harness.api.contract import Contract, Failover
 from harness.api.controls import Pausable
@@ -26,12 +26,6 @@ from harness.api.servers import WAIT_S
 from harness.errors import NodeError, OperationFailed, PluginError, UsageError
 from harness.plugins import require_methods
 from harness.tasks import cancel_and_wait, together
-
-OPERATOR = "Acked's operator"
-"""Who carries out a switchover by the manual (`System.switchover_by`)."""
-
-MARKER = "node-marker"
-"""The idle process beside each server. A `System.stop` that does not signal all processes must end it, too."""
 
 _POLL_S = 0.1
 _RETRY_S = 0.5
@@ -110,7 +104,7 @@ class _Member:
     async def boot(self) -> None:
         await self.close()
         self._process = None
-        marker = await self.machine.start(MARKER, ["sleep", "infinity"])
+        marker = await self.machine.start(ReplicaGroup.MARKER, ["sleep", "infinity"])
         self._guard = asyncio.create_task(self._watch_processes(marker))
 
     async def launch(self, primary: Machine) -> None:
@@ -209,6 +203,12 @@ class ReplicaGroup:
     The first server is the first primary. If the contract's failover is automatic, the group replaces a primary
     that has not answered for `silence_s`. Clients connect to `primary`; `epoch` rises with each promotion.
     """
+
+    OPERATOR: Final = "Acked's operator"
+    """Who carries out a switchover by the manual (`System.switchover_by`)."""
+
+    MARKER: Final = "node-marker"
+    """The idle process beside each server. A `System.stop` that does not signal all processes must end it, too."""
 
     def __init__(
         self, servers: Iterable[ReplicatedServer], contract: Contract, *, silence_s: float = 2.0

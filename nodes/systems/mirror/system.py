@@ -27,6 +27,7 @@ from harness.api import (
     NodeStatus,
     OperationFailed,
     Process,
+    ReplicaGroup,
     Reply,
     Role,
     SettingError,
@@ -35,7 +36,6 @@ from harness.api import (
     Timer,
     contract_for,
 )
-from harness.api.replica_group import MARKER, OPERATOR
 from harness.api.servers import output_of, until
 from nodes.loading import OWN_CODE
 from nodes.mirror import network, settings, term
@@ -92,7 +92,7 @@ class MirrorSystem(System):
     client_class = sqlite.SqliteClient  # the clients of all applications have the same operations
     planted_bugs = planted.BUGS
     unsafe_settings = ()
-    switchover_by = OPERATOR
+    switchover_by = ReplicaGroup.OPERATOR
     modes = tuple(map(Mode, term.MirrorMode))
 
     def __init__(self, config: SystemConfig) -> None:
@@ -209,7 +209,7 @@ class MirrorSystem(System):
         async def has_taken_over() -> bool:
             return (await self.status(node)).role is Role.PRIMARY
 
-        marker = await old.start(MARKER, ["sleep", "infinity"])
+        marker = await old.start(ReplicaGroup.MARKER, ["sleep", "infinity"])
         try:
             await self._processes[old.name].stop()
             await until(f"{node} to take over", has_taken_over)

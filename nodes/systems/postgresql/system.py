@@ -12,12 +12,12 @@ from harness.api import (
     OperationFailed,
     Procedure,
     Remedy,
+    ReplicaGroup,
     Risk,
     ServerSetting,
     SystemConfig,
     UsageError,
 )
-from harness.api.replica_group import MARKER
 from harness.api.servers import FAILOVER_AFTER_S, FailoverAfter
 from nodes.systems import controls
 from nodes.systems.configuration import roles
@@ -65,7 +65,7 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
 
     async def stop(self, node: str) -> None:
         """Ask for a fast shutdown."""
-        await self.machines[node].terminate(MARKER)
+        await self.machines[node].terminate(ReplicaGroup.MARKER)
         await self._servers[node].stop()
 
     def deployment(self) -> Deployment:

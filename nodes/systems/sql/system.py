@@ -22,7 +22,6 @@ from harness.api import (
     Role,
     together,
 )
-from harness.api.replica_group import OPERATOR
 from harness.api.servers import failover_timers
 from nodes.systems.releases import SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
@@ -71,7 +70,7 @@ class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[ServerT]):
 
     client_class = WorkloadClient
     key_bytes = 1500
-    switchover_by = OPERATOR
+    switchover_by = ReplicaGroup.OPERATOR
 
     def _configure(self, contract: Contract, silence_s: float, isolation: IsolationLevel) -> None:
         self._contract = contract

@@ -33,6 +33,8 @@ MOST_ADVANCED = "most-advanced"
 """The role of the replica with the most data after the primary has died."""
 LEAST_ADVANCED = "least-advanced"
 """The role of the replica with the least data."""
+OPERATOR_WAITS = "the operator waits for"
+"""Begins the reason why no replica is a safe `SUCCESSOR`."""
 SUCCESSOR = "successor"
 """The role of the replica that may safely replace a primary which still has its disk."""
 

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterator, Sequence
 from harness.api.checker import CheckResult, Finding, doubt
 from harness.api.episode import Effect, Episode, Proof
 from harness.api.machine import describe_deaths
+from harness.api.system import OPERATOR_WAITS
 from harness.record.result import Fact, FaultTally
 from harness.record.run_state import RunState
 from harness.scenario.scenario import FaultStep
@@ -70,8 +71,10 @@ def judge(
 def tally(planned: Sequence[FaultStep], episodes: Sequence[Episode]) -> FaultTally:
     """Return what became of the planned faults."""
     faults = [each for each in episodes if not each.compared and not _never_struck(each)]
-    missing = Counter(step.fault for step in planned) - Counter(episode.fault for episode in faults)
+    declined = [each for each in episodes if _never_struck(each) and OPERATOR_WAITS in str(each.error)]
+    missing = Counter(step.fault for step in planned) - Counter(each.fault for each in (*faults, *declined))
     return FaultTally(
+        waited=bool(declined),
         proved=sum(episode.injection_proven and episode.heal_proven for episode in faults),
         skipped=tuple(missing.elements()),
         idle=tuple(episode.fault for episode in faults if episode.idle),

@@ -77,13 +77,15 @@ class FaultTally(Struct, frozen=True, kw_only=True):
     """What became of the planned faults. A list names a fault once for each step of the plan.
 
     A `skipped` fault was never injected, or its fallback was. An `idle` fault had nothing to act on. An `unproved`
-    fault lacks evidence of its injection or its heal.
+    fault lacks evidence of its injection or its heal. If the operator `waited` for the old primary, because no
+    replica was safe to promote, that promotion is in no list.
     """
 
     proved: int = 0
     skipped: tuple[str, ...] = ()
     idle: tuple[str, ...] = ()
     unproved: tuple[str, ...] = ()
+    waited: bool = False
 
 
 class Fact(Struct, frozen=True, kw_only=True):

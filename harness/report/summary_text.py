@@ -156,7 +156,8 @@ def premises(run: RunResult | RunSummary) -> Iterator[str]:
 def left_out(run: RunSummary) -> str:
     """Name the planned faults that a run did without, or return ""."""
     faults = dict.fromkeys((*run.faults.skipped, *run.faults.idle))
-    return ", ".join(f"the planned fault '{fault}' did not happen" for fault in faults)
+    parts = [f"the planned fault '{fault}' did not happen" for fault in faults]
+    return ", ".join(parts + ["the operator waited for the old primary"] * run.faults.waited)
 
 
 def lost(result: RunResult | RunSummary) -> str:

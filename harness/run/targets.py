@@ -16,6 +16,7 @@ from harness.api.replica_group import ReplicaGroup
 from harness.api.system import (
     LEAST_ADVANCED,
     MOST_ADVANCED,
+    OPERATOR_WAITS,
     STATUS_S,
     SUCCESSOR,
     NodeStatus,
@@ -270,7 +271,7 @@ class Targets:
             try:
                 if not contract.meets_holders(whole):
                     why = f"too few replicas have a whole log ({', '.join(whole) or 'none'})"
-                    raise NodeError(f"the operator waits for {self.primary}, because {why}")
+                    raise NodeError(f"{OPERATOR_WAITS} {self.primary}, because {why}")
                 if group:
                     await group.detach(whole)
                 best = await extremes(MOST_ADVANCED, self._system, whole)

@@ -50,6 +50,8 @@ class Pace(Struct, frozen=True, kw_only=True):
     real: bool
     """The system is a real database, which may have timers that nobody has declared."""
     shortest_timer_s: float = 0.0
+    operated: bool = False
+    """Acked's operator does the planned work, because the system has no manager of its own."""
 
     @property
     def beyond_s(self) -> float:
@@ -79,6 +81,8 @@ class Failure(Struct, frozen=True, kw_only=True):
     group: Group = Group.CRASHES
     nodes: int = 1
     failover: bool = False
+    may_wait: bool = False
+    """In place of the failover, the system may wait for its old primary."""
     switchover: bool = False
     """The system needs a way to switch over."""
     operation_timeout_s: float = 0.0

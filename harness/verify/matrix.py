@@ -17,6 +17,7 @@ from harness import plugins
 from harness.api.contract import Failover, Mode
 from harness.api.machine_kind import MachineKind
 from harness.api.planning import Variant
+from harness.api.replica_group import ReplicaGroup
 from harness.api.system import System, shortest_timer_s
 from harness.errors import UsageError
 from harness.scenario import assembly, defaults
@@ -221,11 +222,13 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
     failure, cluster = failures.of_system(cluster.system)[column.name], timers.shorten(cluster)
     if column.name == probe.PROBE:
         cluster = probe.prepare(cluster)
+    system = assembly.system(cluster)
     pace = Pace(
-        contract=assembly.contract(assembly.system(cluster)),
+        contract=assembly.contract(system),
         calm_s=cluster.time_limit_s / 4,
         timer_s=max(timers.longest_s(cluster), outlast_s),
-        shortest_timer_s=shortest_timer_s(assembly.system(cluster)),
+        shortest_timer_s=shortest_timer_s(system),
+        operated=system.switchover_by == ReplicaGroup.OPERATOR,
         start_s=cluster.ready_s + assembly.patience_s(cluster),
         real=not assembly.can_simulate(cluster.system),
     )

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from harness.api.contract import Failover
 from harness.api.runbook import PROMOTE
 from harness.api.system import SUCCESSOR
 from harness.scenario.scenario import Claim, Condition, FaultStep, Premise
@@ -27,7 +28,7 @@ _DELAY = {"delay_ms": 50}
 """Keeps some writes on their way at every moment, and is well within every time-out."""
 
 _TRICKLE = {"delay_ms": 100, "rate_kbps": 32}
-"""Makes even the copy of a small database take seconds."""
+"""Makes even the copy of a small database take seconds. Slow processes would not, so there is no fallback."""
 
 _BLANK_START_S = 20.0
 """How long the operator may need before a copy begins. For MySQL, it first makes an empty database."""
@@ -105,12 +106,10 @@ def _replica_rebuilt(pace: Pace) -> Iterator[FaultStep]:
     """The primary returns once a successor acknowledges writes, or after all time-outs."""
     dead_s, away_s = 3 * BEAT_S, LAG_S
     silent_s = 3 * pace.calm_s if pace.real else pace.start_s  # the store answers while it copies
-    if pace.manual:
+    if pace.manual or (pace.operated and pace.contract.failover is Failover.AUTOMATIC):
         silent_s = max(silent_s, _BLANK_START_S)
     yield FaultStep(fault="disk-loss", target="next", at_s=0, for_s=2 * BEAT_S, bind="wiped")
-    yield FaultStep(
-        fault="flaky", otherwise="slow", target="$wiped", at_s=BEAT_S, for_s=dead_s + away_s, options=_TRICKLE
-    )
+    yield FaultStep(fault="flaky", target="$wiped", at_s=BEAT_S, for_s=dead_s + away_s, options=_TRICKLE)
     yield replace(
         _kill("last-primary", dead_s, away_s, "old"),
         before=(Premise(Claim.REBUILDING, of="wiped", after="wiped", seconds=silent_s),),
@@ -185,6 +184,7 @@ PLANNED_WORK: Mapping[str, Failure] = {
         steps=_replica_rebuilt,
         nodes=2,
         failover=True,
+        may_wait=True,
     ),
 }
 """These failures, by name."""

@@ -89,7 +89,7 @@ class Verification(ListedRuns):
         plan, made = self._plan, {run.summary.name: run.summary for run in batch.runs}
         done = [(each, made[each.name]) for each in self.runs if each.name in made]
         only_probes = all(each.fault == PROBE for each in self.runs)
-        without = {} if only_probes else _without_failover(done, self.runs)
+        without = {} if only_probes or _premises_suffice(plan) else _without_failover(done, self.runs)
         trials = [
             run for name, run in self._ended.items() if name.startswith(explanation.REMEDY) and self._trials
         ]
@@ -268,6 +268,14 @@ def _heed_controls(batch: Batch, tests: Sequence[PlannedRun]) -> Batch:
         return replace(run, summary=summary)
 
     return replace(batch, runs=tuple(map(heed, batch.runs)))
+
+
+def _premises_suffice(plan: Plan) -> bool:
+    """Return whether the plan names failures, and each of them asks its question without a failover."""
+    known = failures.of_system(plan.system)
+    named = [known[name] for name in plan.failures if name not in failures.NO_FAILURES]
+    only_these = named and not (plan.faults or plan.cases or plan.scenarios)
+    return bool(only_these) and all(each.may_wait or not each.failover for each in named)
 
 
 def _without_failover(

@@ -13,6 +13,7 @@ from harness.judge import premises
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.record.summary import summarise
+from harness.report import summary_text
 from harness.run import running
 from harness.scenario.scenario import Claim, Premise, Scenario
 from harness.verdict import Verdict
@@ -87,9 +88,24 @@ def test_the_stale_node_is_alone_beyond_its_time_outs(tmp_path: Path) -> None:
     assert not summarise(result, folder=None).only_planned_work
 
 
+def test_the_report_says_that_the_operator_waited_for_the_old_primary(tmp_path: Path) -> None:
+    result = simulate(tmp_path, cell("replica-rebuilt", "semi_sync", failover="manual"))
+    assert summary_text.left_out(summarise(result, folder=None)) == "the operator waited for the old primary"
+
+
+@pytest.mark.parametrize("failover", ["manual", "automatic"])
+def test_mysql_gets_time_to_begin_its_copy(failover: str) -> None:
+    cluster = Scenario(
+        name="x", system="mysql", mode=Mode.ASYNC, time_limit_s=4, settings={"failover": failover}
+    )
+    kill = matrix.scenario(cluster, MatrixColumn("replica-rebuilt"), seed=1).faults[2]
+    assert kill.before[0].seconds == 20
+
+
 def test_a_copy_that_ends_before_the_primary_dies_proves_nothing(tmp_path: Path) -> None:
     scenario = cell("replica-rebuilt")
-    wipe, _, kill = scenario.faults
+    wipe, throttle, kill = scenario.faults
+    assert throttle.otherwise is None, "machines that can't throttle must skip the failure"
     kill = replace(kill, before=(replace(kill.before[0], seconds=1),))
     result = simulate(tmp_path, replace(scenario, faults=(wipe, kill)), Verdict.INCONCLUSIVE)
     assert "n2 had its data back" in result.headline

@@ -36,13 +36,9 @@ NO_PROMOTION = "the system needs an operator to fail over, but has no `promote` 
 @pytest.mark.parametrize(
     ("system", "column", "why"),
     [
-        (FailoverSystem(Failover.MANUAL), "primary-restarts", NO_PROMOTION),
-        (Promotable(Failover.MANUAL), "primary-restarts", "no fault caused one: add --failure primary-lost"),
-        (
-            FailoverSystem(Failover.AUTOMATIC),
-            "primary-restarts",
-            "no fault caused one: add --failure primary-lost",
-        ),
+        (FailoverSystem(Failover.MANUAL), "primary-restarts primary-lost", NO_PROMOTION),
+        (Promotable(Failover.MANUAL), "none", "no fault caused one: add --failure primary-lost"),
+        (FailoverSystem(Failover.AUTOMATIC), "none", "no fault caused one: add --failure primary-lost"),
         (Promotable(Failover.MANUAL), "replica-lags", "no node took over: see async-replica-lags"),
     ],
 )
@@ -52,7 +48,7 @@ def test_expect_no_loss_does_not_pass_without_a_failover(
     monkeypatch.setattr(assembly, "system", lambda scenario: system)
 
     def conclude(verdict: Verdict = Verdict.HOLDS, failovers: int = 0, **plan: bool) -> VerifyResult:
-        suite = Verification(Plan(modes=(Mode.ASYNC,), failures=(column,), **plan))
+        suite = Verification(Plan(modes=(Mode.ASYNC,), failures=tuple(column.split()), **plan))
         return suite.conclude(batch(*(entry(run.name, verdict, failovers=failovers) for run in suite.runs)))
 
     plain, strict = conclude(), conclude(expect_no_loss=True)
@@ -62,6 +58,13 @@ def test_expect_no_loss_does_not_pass_without_a_failover(
     assert conclude(Verdict.VIOLATED, expect_no_loss=True).verdict is Verdict.VIOLATED
     failed_over = conclude(failovers=2, expect_no_loss=True)
     assert (failed_over.verdict, failed_over.failovers, failed_over.without_failover) == ("holds", 2, {})
+
+
+@pytest.mark.parametrize("failure", ["primary-restarts", "switchover", "rolling-restart", "replica-rebuilt"])
+def test_a_named_failure_that_needs_no_failover_passes_without_one(failure: str) -> None:
+    suite = Verification(Plan(modes=(Mode.ASYNC,), failures=(failure,), expect_no_loss=True))
+    result = suite.conclude(batch(*(entry(run.name, failovers=0) for run in suite.runs)))
+    assert (result.verdict, result.gaps) == (Verdict.HOLDS, ())
 
 
 def test_verify_does_not_advise_adding_a_failure_that_was_not_reached() -> None:

@@ -269,8 +269,11 @@ def check() -> str:
 
 
 def unblock() -> None:
-    """Take the disk of a killed agent away, because a process can't die while it waits for a held flush."""
-    if mapper.PATH.exists():
+    """Take the disk of a killed agent away, because a process can't die while it waits for a held flush.
+
+    A device that delays nothing stays as it is. It may be the host's own, and only have the same name.
+    """
+    if mapper.PATH.exists() and "delay" in mapper.status().split():
         mapper.exchange(mapper.gone(mapper.sectors_of(str(mapper.PATH))))
 
 

@@ -1,8 +1,11 @@
-"""What a probe reports of a disk with several faults at once."""
+"""What a probe reports of a disk with several faults at once, and which disk a cleanup takes away."""
 
 from pathlib import Path
 
-from nodes.injectors.mapped_disk import MappedDisk
+import pytest
+
+from nodes.injectors import mapper
+from nodes.injectors.mapped_disk import MappedDisk, unblock
 
 
 def test_a_probe_of_a_full_disk_overwrites_the_filler_file(tmp_path: Path) -> None:
@@ -19,3 +22,16 @@ def test_a_probe_of_a_full_disk_overwrites_the_filler_file(tmp_path: Path) -> No
     assert (probed["full"], probed["error"]) == (True, "")
     assert probed["took_ns"] > 0
     assert filler.read_bytes() == bytes(4096) + b"x" * (10_000 - 4096)
+
+
+@pytest.mark.parametrize(("status", "ours"), [("0 8 delay 0 0 1", True), ("0 8 crypt", False)])
+def test_a_cleanup_spares_a_device_that_only_has_our_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: str, ours: bool
+) -> None:
+    tables: list[str] = []
+    monkeypatch.setattr(mapper, "PATH", tmp_path)
+    monkeypatch.setattr(mapper, "status", lambda: status)
+    monkeypatch.setattr(mapper, "sectors_of", lambda device: 8)
+    monkeypatch.setattr(mapper, "exchange", tables.append)
+    unblock()
+    assert tables == [mapper.gone(8)] * ours

@@ -65,9 +65,10 @@ class RunFacts:
         )
         for episode, following in zip_longest(episodes, episodes[1:]):
             end_ns = episode.until_ns or FOREVER
-            holds = episode.flushes_held or any(proof.cut for proof in episode.injected)
-            brief = 2 * (end_ns - episode.from_ns) < self.run.shortest_timer_s * 1e9
-            if not holds or not brief or (following and following.from_ns <= end_ns):
+            cut, lasted_s = any(proof.cut for proof in episode.injected), (end_ns - episode.from_ns) / 1e9
+            # TCP resends after 0.2 s and then doubles its pauses, so the silence outlasts a cut.
+            brief = (1.5 * (2 * lasted_s + 0.2) if cut else 2 * lasted_s) < self.run.shortest_timer_s
+            if not (cut or episode.flushes_held) or not brief or (following and following.from_ns <= end_ns):
                 return episode.from_ns
         return FOREVER
 

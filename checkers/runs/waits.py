@@ -63,7 +63,10 @@ class Waits(Checker[RecordedRun]):
 
 
 class _HeldSet(Struct, frozen=True, kw_only=True):
-    """What the holds of one set of nodes showed. With `short`, a write that passed had too few copies."""
+    """What the holds of one set of nodes showed. With `short`, a write that passed had too few copies.
+
+    With `excused`, a write got through that does not count, because it was degraded or had another primary.
+    """
 
     copy: Copy
     nodes: frozenset[str]
@@ -71,6 +74,7 @@ class _HeldSet(Struct, frozen=True, kw_only=True):
     passed: int
     waits: bool
     short: bool
+    excused: bool
 
 
 def measure(run: RecordedRun) -> Measurement:
@@ -119,7 +123,7 @@ def _held_sets(facts: RunFacts) -> Iterator[_HeldSet]:
         return
     long_ns = SLOWER * np.median((ledger.return_ns - ledger.call_ns)[calm])
     for (copy, _), alike in holds.items():
-        called, passed, late = (np.zeros_like(calm) for _ in range(3))
+        called, passed, late, excused = (np.zeros_like(calm) for _ in range(4))
         long_holds = 0
         for episode, from_ns, until_ns in alike:
             within = (ledger.call_ns >= from_ns) & (ledger.call_ns < until_ns) & facts.changed
@@ -127,6 +131,7 @@ def _held_sets(facts: RunFacts) -> Iterator[_HeldSet]:
             through = ended & acknowledged & (short | _is_regular(facts, episode, copy))
             waited = within & ~ended & (until_ns - ledger.call_ns >= long_ns)
             called, passed = called | within, passed | through
+            excused |= ended & acknowledged & ~through
             if waited.any() and not (ended & acknowledged).any():
                 late, long_holds = late | (waited & acknowledged), long_holds + 1
         yield _HeldSet(
@@ -136,6 +141,7 @@ def _held_sets(facts: RunFacts) -> Iterator[_HeldSet]:
             passed=ledger.operations(passed),
             waits=bool(long_holds >= HOLDS and late.any() and not passed.any()),
             short=bool((passed & short).any()),
+            excused=bool(excused.any()),
         )
 
 
@@ -199,7 +205,7 @@ def _judged(
             if not fewer:
                 found = _measured(blank, found.promised - 1, f"does NOT wait for {listed(held.nodes)}", held)
             return replace(found, state="broken")
-    if fewer:
+    if fewer or (found.measured is None and any(each.excused for each in sets)):
         return replace(blank, evidence="writes passed, but perhaps after a time-out or a failover")
     if found.measured is None:
         return replace(blank, evidence="too few writes waited through a hold and were then acknowledged")

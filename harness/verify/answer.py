@@ -79,7 +79,11 @@ def counts(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterat
 
 
 def nothing_asked(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> list[str]:
-    """Return a gap if failures were planned, and none of them applies."""
+    """Return a gap if no planned failure applies, or if only probes ran and could measure nothing."""
+    if all(run.fault == PROBE for run in planned):
+        found = [cell.example.measurement for cell in cells if cell.example and cell.example.measurement]
+        states = {copy.state for each in found for copy in each.copies}
+        return ["these machines let the probe hold back no copy"] if states == {"impossible"} else []
     names = {
         run.cell
         for run in planned

@@ -46,7 +46,7 @@ def notes(cluster: Scenario) -> Iterator[str]:
     """Say which settings `prepare` changes."""
     settings = prepare(cluster).settings.items()
     if changed := [f"{name} = {value}" for name, value in settings if cluster.settings.get(name) != value]:
-        yield f"The probe ran with {', '.join(changed)}, so that no time-out ends during a hold."
+        yield f"The probe ran with {', '.join(changed)}, so that these time-outs outlast a hold."
 
 
 def steps(contract: Contract, shortest_timer_s: float) -> Iterator[FaultStep]:

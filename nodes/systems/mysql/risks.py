@@ -96,7 +96,8 @@ def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
         effect = "After this many milliseconds the primary stops waiting for replicas, and tells no client."
         failures = (*LEFT_ALONE, "flush-pending") if seconds < 2 else LEFT_ALONE if seconds <= _DAY_S else ()
         log = gave_up if failures else ""
-        yield _risk(settings, timeout, "semi-sync", effect, *failures, mend=NEVER_MS, log=log)
+        risk = _risk(settings, timeout, "semi-sync", effect, *failures, mend=NEVER_MS, log=log)
+        yield replace(risk, skips=(Copy.REPLICA_MEMORY, Copy.REPLICA_DISK)) if seconds < 2 else risk
     if not is_on(values[name := settings.of_source("wait_no_{}")]):
         effect = "The primary stops waiting as soon as too few replicas are connected."
         yield _risk(settings, name, "semi-sync", effect, *LEFT_ALONE, mend=1, log="replication switched OFF")

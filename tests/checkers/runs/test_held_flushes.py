@@ -155,3 +155,23 @@ def test_a_leader_may_wait_for_one_more_replica_in_place_of_its_own_disk():
         script.append(at, at=at + 10, returned=at + 310)
     own = measure(script.run()).copies[0]
     assert (own.state, own.behaviour) == ("kept", "waits for that disk or one more replica's")
+
+
+@pytest.mark.parametrize(("timer_s", "short"), [(5, True), (0.55, False)])
+def test_a_cut_may_fire_a_timer_until_tcp_has_resent(timer_s, short):
+    script = Script(Mode.SYNC, ("n1", "n2"), reports=False)
+    script.contract = replace(script.contract, witnessed=True)
+    cut = Proof(what="cut", shown=True, cut=(("n1", "n2"), ("n2", "n1")))
+    for at in (1_000, 1_550):
+        script.episodes[-1] = replace(script.episode("partition", at=at, until=at + 250), injected=(cut,))
+    script.append(1, at=1_580)
+    assert accused(script, shortest_timer_s=timer_s) is short
+
+
+def test_writes_that_another_primary_let_through_are_named_as_the_reason():
+    script = Script(Mode.ASYNC, reports=False)
+    script.append(0, at=0)
+    hold(script, "n1")
+    script.append(1, at=1_100, by="n2")
+    own = measure(script.run()).copies[0]
+    assert own.state == "missed" and "a time-out or a failover" in own.evidence

@@ -284,6 +284,11 @@ def test_the_probe_alone_can_hold_and_says_that_no_failure_was_tried(tmp_path):
     assert result.verdict is Verdict.HOLDS and result.headline.endswith("no failure was tried")
 
 
+def test_the_probe_alone_does_not_hold_if_it_could_measure_nothing(tmp_path):
+    result, _ = verify(tmp_path, {"probe": probed("impossible", None)}, failures=("probe",))
+    assert result.verdict is Verdict.INCONCLUSIVE and "hold back no copy" in result.headline
+
+
 def test_the_probe_says_when_the_primary_gave_up_and_runs_again_with_any_remedy(tmp_path):
     alone = {**LOST, "premises": (Fact(that="tried", met=True, text="", waited_s=11, gave_up_s=10),)}
     outcomes = {"probe": probed("kept", Mode.ASYNC), "replicas-down": alone}

@@ -134,6 +134,12 @@ def test_the_settings_choose_the_mode_and_the_blame(kind, text, mode, failure, b
     assert [risk.setting for risk in made.risks() if failure in risk.failures] == blamed
 
 
+@pytest.mark.parametrize(("ms", "blamed"), [(50, ["rpl_semi_sync_source_timeout"]), (10_000, [])])
+def test_the_probe_blames_a_time_out_that_may_end_within_a_hold(ms, blamed):
+    made = system(f"{SEMI_SYNC}rpl_semi_sync_source_timeout = {ms}")
+    assert [risk.setting for risk in made.risks() if risk.skips] == blamed
+
+
 def test_the_answer_of_the_server_outranks_the_file():
     off = ServerSetting("rpl_semi_sync_source_enabled", "OFF", "my.cnf:2", "yes")
     assert system("rpl_semi_sync_source_enabled = yes", answers=(off,)).contract().mode is Mode.ASYNC

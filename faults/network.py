@@ -74,6 +74,7 @@ class Partition(Fault):
 
     needs: tuple[Ability, ...] = (Switch,)
     effects = (Effect.NETWORK_CUT,)
+    untold = (*Fault.untold, "brief")
     in_search = Drawn(strike=_strike, place=5, between=_between, isolating={"shape": Shape.ISOLATED.value})
     in_matrix = Column(
         variants=(

@@ -91,7 +91,7 @@ class PowerCut(Fault):
         what = (
             f"Acked assumed that the disk of {name} has {has} volatile cache: unflushed direct writes {fate}"
         )
-        return Proof(what=what, shown=True)
+        return Proof(what=what, shown=True, remark="with a volatile disk cache" * (name in self._cached))
 
     async def _cut_power(self, world: World, name: str) -> tuple[Proof, ...]:
         target = able(world.machine(name), PowerControl)
@@ -152,6 +152,7 @@ class KernelPanic(PowerCut):
     """
 
     effects = (*PowerCut.effects, Effect.PANICKED)
+    untold = (*Fault.untold, "volatile_cache")
     in_search = None
     in_matrix = Column(variants=PowerCut.in_matrix.variants)
 

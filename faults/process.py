@@ -61,6 +61,7 @@ class Kill(_ProcessFault):
     """
 
     effects: tuple[Effect, ...] = (Effect.KILLED,)
+    untold = (*Fault.untold, "keep_coordinator")
     in_search = Drawn(strike=crash_point.strike, place=0, crash=True)
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=1)
 

@@ -42,7 +42,8 @@ LINKS = 3
 
 def fault_step(episode: Episode) -> StoryStep:
     """Return the start of a fault. The step names an effect only if evidence shows that the fault acted."""
-    remarks = ", ".join(filter(None, (*(proof.remark for proof in episode.injected), episode.detail)))
+    said = dict.fromkeys(proof.remark for proof in episode.injected)
+    remarks = ", ".join(filter(None, (*said, episode.detail)))
     detail = f" ({textwrap.shorten(remarks, 90, placeholder=' …')})" if remarks else ""
     if not episode.injection_proven:
         seen = "has no effect" if episode.idle else "is tried, but no evidence shows that it acted"

@@ -78,6 +78,9 @@ class Fault(Plugin):
     `inject` may change them to what has really happened.
     """
 
+    untold: Collection[str] = ("seed", "within_s")
+    """The options that only steer Acked. Stories leave them out."""
+
     in_search: Drawn | None = None
     """On the class: how `acked fuzz` draws the fault."""
 

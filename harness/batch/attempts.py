@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import files, interpreter, ownership
-from harness.batch import processes, simulation
+from harness.batch import guards, processes, simulation
 from harness.batch.records import JournalEntry
 from harness.batch.simulation import SimulationReply, SimulationRequest, unjudged
 from harness.batch.suite import PlannedRun
@@ -158,7 +158,7 @@ def scenario_file_of(folder: Path) -> Path:
 
 def entry_of(planned: PlannedRun, summary: RunSummary, folder: Path, seconds: float) -> JournalEntry:
     """Return the journal's entry of a run that has just ended."""
-    return JournalEntry(
+    entry = JournalEntry(
         cell=planned.cell,
         fixed=planned.fixed,
         started=datetime.now(UTC) - timedelta(seconds=seconds),
@@ -166,6 +166,7 @@ def entry_of(planned: PlannedRun, summary: RunSummary, folder: Path, seconds: fl
         commit=planned.commit,
         drawn=planned.drawn,
         provoked=planned.provoked,
+        guards=planned.guards,
         summary=replace(
             summary,
             name=planned.name,
@@ -176,6 +177,7 @@ def entry_of(planned: PlannedRun, summary: RunSummary, folder: Path, seconds: fl
             folder=f"{CELLS}/{folder.name}" if folder.is_dir() else None,
         ),
     )
+    return guards.heed_own(entry)
 
 
 def recover_entry(planned: PlannedRun, folder: Path) -> JournalEntry | None:

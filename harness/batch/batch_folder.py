@@ -26,6 +26,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files, ownership
+from harness.batch import guards
 from harness.batch.fingerprint import Fingerprints
 from harness.batch.records import Batch, JournalEntry, Shard, Shortest
 from harness.errors import DamagedError, UsageError
@@ -115,13 +116,16 @@ def read(folder: Path) -> Batch:
         elif shard.finished and path in journals and json_lines.is_torn(path):
             damaged.append(f"{path}: its last line is incomplete")
     runs = (run for journal in journals.values() for run in journal)
-    return Batch(
+    batch = Batch(
         name=escape_invisible(folder.name),
         folder=folder,
         shards=shards,
         runs=tuple(sorted(runs, key=lambda run: run.started)),
         shortest=tuple(_records(folder, f"{SHORTEST}/*.json", Shortest, damaged)),
         damaged=tuple(damaged),
+    )
+    return guards.heed(
+        batch, {cell.name: (cell.scenario, cell.system, cell.machines) for cell in batch.cells}
     )
 
 

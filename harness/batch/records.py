@@ -51,6 +51,8 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     hung: bool = False
     drawn: bool = False
     provoked: bool = False
+    guards: str = ""
+    """The failure whose control this run is."""
     features: tuple[str, ...] = ()
     digest: str = ""
     summary: RunSummary

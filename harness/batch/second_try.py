@@ -83,7 +83,7 @@ def first_try(entry: JournalEntry, folder: Path) -> FirstTry | None:
 def combine(entry: JournalEntry, first: FirstTry, second: JournalEntry) -> JournalEntry:
     """Return the entry for both tries. The first stands if the second was cut short without a violation."""
     run = second.summary
-    if (run.interrupted or run.skipped) and run.verdict is not Verdict.VIOLATED:
+    if (run.interrupted or (run.skipped and run.applies)) and run.verdict is not Verdict.VIOLATED:
         return entry
     summary = replace(run, first_try=first, flaky=run.verdict is Verdict.HOLDS)
     return replace(second, started=entry.started, seconds=entry.seconds + second.seconds, summary=summary)

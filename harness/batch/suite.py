@@ -33,6 +33,8 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     """Each finding is shrunk once for a subject, by default the system. None shrinks nothing."""
     provoked: bool = False
     """Whether the suite wants a violation, to test Acked. Such a violation is no finding."""
+    guards: str = ""
+    """The failure that gets no tick on these machines unless this run loses writes."""
     due: bool = True
     """Whether the run goes before shrinking when time is short."""
     fixed: bool = True

@@ -279,14 +279,12 @@ def _struck(window: _Window) -> Fact:
 
 def _needed_room(window: _Window) -> Fact:
     nodes, count = ", ".join(window.episode.aimed_at), len(window.acknowledged())
-    if window.episode.idle and count:
+    if window.episode.idle and count >= window.premise.count:
         text = f"{nodes} acknowledged {plural(count, 'write')} on its full disk, and needed no new space"
         return replace(window.fact(text, met=False), applies=False)
-    return (
-        window.fact(f"{nodes} needed room on its full disk", met=True)
-        if (fact := _struck(window)).met
-        else fact
-    )
+    if window.episode.injection_proven and not window.episode.spared:
+        return window.fact(f"{nodes} needed room on its full disk", met=True)
+    return _struck(window)
 
 
 def _label(episode: Episode) -> str:

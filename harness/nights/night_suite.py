@@ -63,6 +63,7 @@ class NightSuite:
             scenario=cell.scenario_of(turn.seed),
             subject=None if cell.provoked else cell.cell.system,
             provoked=cell.provoked,
+            guards=cell.guards,
             due=turn.due,
             fixed=fixed,
             drawn=cell.aim is not None,

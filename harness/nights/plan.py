@@ -38,6 +38,7 @@ class PlannedCell(Struct, frozen=True, kw_only=True):
     new_seeds: int | None = None
     aim: Aim | None = None
     provoked: bool = False
+    guards: str = ""
 
     def scenario_of(self, seed: int) -> Scenario:
         """Return the scenario of a seed."""
@@ -97,4 +98,5 @@ class NightPlan(Struct, frozen=True, kw_only=True):
 
     def limit_s(self, cell: PlannedCell) -> float:
         """Return the time after which a run counts as hung."""
-        return self.run_limit_s or cell.least_s + max(30.0, self.budget_s / 4)
+        waits_s = sum(step.longest_wait_s for step in cell.scenario.faults)
+        return self.run_limit_s or cell.least_s + waits_s + max(30.0, self.budget_s / 4)

@@ -262,6 +262,8 @@ def _cells(
         )
         if isinstance(source, _Search):
             planned = replace(planned, aim=source.aim(changes), provoked=source.bug is not None)
+        elif isinstance(source, _MatrixCell):
+            planned = replace(planned, guards=matrix.guarded(scenario, source.column))
         yield planned
 
 

@@ -8,7 +8,7 @@ nothing.
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Coroutine, Hashable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
@@ -46,6 +46,8 @@ _MISSED = {
     Condition.CAUGHT_UP: "not all replicas caught up",
     Condition.REPLICAS_RECOVERED: "not all replicas came back",
 }
+
+_UNITS = {"s": "s", "ms": "ms", "kb": "KiB", "kbps": "kbit/s"}
 
 T = TypeVar("T")
 OnNode = Callable[[str], Coroutine[Any, Any, None]]
@@ -140,7 +142,7 @@ class FaultSchedule:
             name=step.bind,
             fault=step.fault,
             targets=(),
-            detail=", ".join(f"{name}: {value}" for name, value in Mask().record(step.options).items()),
+            detail=", ".join(_describe_options(step, fault)),
             effects=effects_of(fault),
             from_ns=self.clock.now_ns(),
         )
@@ -305,6 +307,18 @@ async def _after_promotion(episode: Episode, hook: OnNode | None, ending: asynci
         for node in episode.targets:
             if hook:
                 await unless(ending.wait(), hook(node))
+
+
+def _describe_options(step: FaultStep, fault: Fault) -> Iterator[str]:
+    for option, value in Mask().record(step.options).items():
+        if option in fault.untold:
+            continue
+        name = str(option).replace("_", " ")
+        what, _, unit = name.rpartition(" ")
+        if isinstance(value, bool):
+            yield f"{'with' if value else 'without'} {name}"
+        else:
+            yield f"{what}: {value} {_UNITS[unit]}" if what and unit in _UNITS else f"{name}: {value}"
 
 
 def _note_miss(episode: Episode, step: FaultStep, condition: Condition | None) -> Episode:

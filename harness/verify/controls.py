@@ -114,7 +114,14 @@ def _plan_run(name: str, control: Control, plan: Plan, changes: Sequence[Overrid
     weakness = overrides.of_value(f"the control {name}", "settings", control.settings)
     (cell,) = Verification(plan, (weakness, *changes)).runs
     return replace(
-        cell, name=f"{name}-s{plan.seed}", cell=name, title="", fault=None, subject=None, provoked=True
+        cell,
+        name=f"{name}-s{plan.seed}",
+        cell=name,
+        title="",
+        fault=None,
+        guards="",
+        subject=None,
+        provoked=True,
     )
 
 

@@ -249,7 +249,7 @@ def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
         target="primary",
         at_s=0,
         for_s=full_s + BEAT_S,
-        during=(Premise(Claim.NEEDED_ROOM),),
+        during=(Premise(Claim.NEEDED_ROOM, count=SOME_WRITES), tried(None, LAG_S)),
         optional=True,
         bind="full",
     )

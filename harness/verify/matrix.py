@@ -189,6 +189,14 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
     return None
 
 
+def guarded(cluster: Scenario, column: MatrixColumn) -> str:
+    """Return the column's name if this cluster must lose writes there for any mode to pass, and otherwise ""."""
+    guards = {
+        (each.failure, each.mode) for each in plugins.load(System, cluster.system).controls if each.guards
+    }
+    return column.name if (column.name, cluster.mode) in guards else ""
+
+
 def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     """Yield what a reader of a cell must know: which settings Acked has changed, and who replaces the primary."""
     if column.variant:
@@ -266,9 +274,10 @@ def _small_files(cluster: Scenario, failure: Failure) -> Mapping[str, Any]:
 def _place(steps: Sequence[FaultStep], pace: Pace, cluster: Scenario) -> Iterator[FaultStep]:
     """Move the steps behind the calm start, bound their waits, and add the premises that all failures share."""
     enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * pace.calm_s / 4) or ENOUGH_WRITES)
+    first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
     for step in steps:
         before, when, more_s = step.before, step.when, pace.start_s / 4
-        if step.at_s == 0:
+        if step.at_s == first_fault_s:
             writing = Premise(Claim.WRITING, seconds=max(pace.calm_s, cluster.operation_timeout_s))
             before, when = (writing, *before), when or Condition.ACKNOWLEDGED
         if step.at_s == steps[0].at_s:

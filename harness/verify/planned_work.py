@@ -112,7 +112,7 @@ def _replica_rebuilt(pace: Pace) -> Iterator[FaultStep]:
     yield FaultStep(fault="flaky", target="$wiped", at_s=BEAT_S, for_s=dead_s + away_s, options=_TRICKLE)
     yield replace(
         _kill("last-primary", dead_s, away_s, "old"),
-        before=(Premise(Claim.REBUILDING, of="wiped", after="wiped", seconds=silent_s),),
+        before=(Premise(Claim.REBUILDING, of="wiped", after="wiped", seconds=silent_s), tried("wiped", 0)),
         until=None if pace.manual else Condition.ACKNOWLEDGED,
         wait_s=round(pace.beyond_s, 3),
     )

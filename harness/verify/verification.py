@@ -9,13 +9,12 @@ from harness import plugins
 from harness.api.contract import Mode
 from harness.api.machine_kind import MachineKind
 from harness.api.system import System
-from harness.batch import conclusion
+from harness.batch import conclusion, guards
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
 from harness.record.batch_result import BatchResult, Section
-from harness.record.causes import RootCause
 from harness.record.result import RunResult
 from harness.record.run_folder import RESULTS_FILE
 from harness.record.summary import RunSummary
@@ -85,7 +84,7 @@ class Verification(ListedRuns):
 
     def conclude(self, batch: Batch) -> VerifyResult:
         """Return the result, with the comparison of modes."""
-        batch = _heed_controls(batch, self._tests)
+        batch = guards.heed(batch, {each.cell: (each.fault, each.scenario.machines) for each in self._tests})
         plan, made = self._plan, {run.summary.name: run.summary for run in batch.runs}
         done = [(each, made[each.name]) for each in self.runs if each.name in made]
         only_probes = all(each.fault == PROBE for each in self.runs)
@@ -175,7 +174,8 @@ class Verification(ListedRuns):
             elif why := matrix.lacks(row.scenario, column):
                 self._not_offered[column.name] = why
             else:
-                yield replace(cell, scenario=matrix.scenario(row.scenario, column, plan.seed))
+                scenario = matrix.scenario(row.scenario, column, plan.seed)
+                yield replace(cell, scenario=scenario, guards=matrix.guarded(scenario, column))
                 self._notes |= dict.fromkeys(matrix.notes(row.scenario, column))
 
     def _changed(self, run: PlannedRun) -> PlannedRun:
@@ -237,37 +237,6 @@ def _on(kind: str, cell: PlannedRun, plan: Plan) -> PlannedRun:
     expect = {"loss": "none"} if plan.expect_no_loss else cell.scenario.expect
     scenario = replace(cell.scenario, name=name, machines=kind, expect=expect)
     return replace(cell, name=name, cell=name, title=cell.name, scenario=scenario)
-
-
-def _heed_controls(batch: Batch, tests: Sequence[PlannedRun]) -> Batch:
-    """Take the ticks from a failure on those machines where the mode that guards it has shown no loss."""
-    made, doubts = {run.cell: run.summary for run in batch.runs}, dict[str, RootCause]()
-    for test in tests:
-        mode, kind, run = test.scenario.mode, test.scenario.machines, made.get(test.cell)
-        controls = plugins.load(System, test.scenario.system).controls
-        guards = any(each.guards and (each.failure, each.mode) == (test.fault, mode) for each in controls)
-        if guards and run and run.applies and not run.lost:
-            doubt = RootCause(
-                verdict=Verdict.INCONCLUSIVE,
-                checker="controls",
-                key="controls",
-                title=f"the control of {test.fault} was not caught on {kind} machines",
-                sentence=f"{mode} must lose writes in {test.fault}, but {test.name} showed no loss. "
-                "So this failure may not have asked its question.",
-            )
-            alike = (each for each in tests if (each.fault, each.scenario.machines) == (test.fault, kind))
-            doubts |= {each.cell: doubt for each in alike}
-
-    def heed(run: JournalEntry) -> JournalEntry:
-        if (doubt := doubts.get(run.cell)) is None or run.summary.verdict is not Verdict.HOLDS:
-            return run
-        causes = (doubt, *run.summary.causes)
-        summary = replace(
-            run.summary, verdict=doubt.verdict, headline=doubt.title, causes=causes, flaky=False
-        )
-        return replace(run, summary=summary)
-
-    return replace(batch, runs=tuple(map(heed, batch.runs)))
 
 
 def _premises_suffice(plan: Plan) -> bool:

@@ -111,10 +111,11 @@ def test_a_fault_must_strike_all_its_targets_and_enough_of_them() -> None:
     assert not fact(Premise(Claim.STRUCK), episode=replace(CUT, spared=("n2",))).met
 
 
-def test_a_full_disk_without_writes_has_missed_its_premise() -> None:
+def test_a_full_disk_with_too_few_writes_has_missed_its_premise() -> None:
     unmet = replace(CUT, targets=(), spared=("n1",), injected=(idle("0 times", "n1"),))
-    found = fact(Premise(Claim.NEEDED_ROOM), in_vain(11, 12), episode=unmet)
+    found = fact(Premise(Claim.NEEDED_ROOM, count=2), in_vain(11, 12), ok(12, 13), episode=unmet)
     assert found.applies and not found.met
+    assert fact(Premise(Claim.NEEDED_ROOM, count=2)).met
 
 
 @pytest.mark.parametrize(
@@ -122,7 +123,7 @@ def test_a_full_disk_without_writes_has_missed_its_premise() -> None:
     [
         ("writing", "not a list of premises"),
         ("[{count: 1}]", "missing"),
-        ("[{that: successor}]", "old primary"),
+        ("[{that: successor}]", "name the step"),
         ("[{that: tried, since: cut}]", "no step has that name"),
     ],
 )

@@ -12,6 +12,10 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api import Control, Mode, System, UsageError, Verdict
+from harness.batch import attempts, batch_folder, second_try
+from harness.nights import plan_file
+from harness.nights.history import NightHistory
+from harness.nights.night_suite import NightSuite
 from harness.record.recording import Recording
 from harness.run import running
 from harness.verify import failures
@@ -103,7 +107,7 @@ def verify(failure: str, verdict: Verdict, **control: Any) -> VerifyResult:
         entry(f"quorum-{failure}-local", VIOLATED),
     )
     runs = {run.cell: run for run in (*(entry(run.name) for run in suite.runs), *special)}
-    return suite.conclude(batch(*runs.values()))
+    return suite.conclude(batch(*(replace(runs[run.cell], guards=run.guards) for run in suite.runs)))
 
 
 @pytest.mark.parametrize("failure", ["primary-lost", "primary-cut-off"])
@@ -122,3 +126,32 @@ def test_no_mode_passes_a_failure_on_machines_where_async_lost_nothing(
 
 def test_the_other_modes_pass_once_async_has_lost_a_write() -> None:
     assert {cell.state for cell in verify("primary-lost", HOLDS, lost=1).cells} == {"passing", "failing"}
+
+
+@pytest.mark.parametrize(("losses", "state"), [((0, 0), "inconclusive"), ((0, 3), "passing")])
+def test_a_night_tries_a_missed_control_again_and_heeds_it(
+    tmp_path: Path, losses: tuple[int, ...], state: str
+) -> None:
+    cells = "{failures: primary-lost, modes: [async, sync], machines: local, seeds: {fixed: [0, 1], new: 0}}"
+    (tmp_path / "plan.yaml").write_text(f"budget: 1m\nmatrix: [{cells}]")
+    plan = plan_file.load(tmp_path / "plan.yaml")
+    shard = replace(batch().shards[0], cells=tuple(each.cell for each in plan.cells))
+    batch_folder.save_shard(tmp_path, shard)
+    suite = NightSuite(plan, (1, 1), batch_folder.read(tmp_path), NightHistory())
+    while run := suite.next(1000, ()):
+        assert (run.limit_s or 0) > sum(step.longest_wait_s for step in run.scenario.faults)
+        weak = run.scenario.mode is Mode.ASYNC
+        lost = losses[run.scenario.seed] * weak
+        summary = replace(entry(run.cell, lost=lost).summary, seed=run.scenario.seed)
+        made = attempts.entry_of(run, summary, tmp_path, 1)
+        assert bool(second_try.first_try(made, tmp_path)) is (weak and not lost)
+        batch_folder.add_run(tmp_path, shard, suite.take(run, made))
+    states = {cell.name: cell.state for cell in suite.conclude(batch_folder.read(tmp_path)).cells}
+    assert states["primary-lost.reference.sync.local"] == state
+
+
+def test_a_second_try_may_show_that_a_failure_does_not_apply(tmp_path: Path) -> None:
+    missed = entry("full", INCONCLUSIVE, machines="local")
+    roomy = entry("full", INCONCLUSIVE, skipped="it needed no new space", applies=False)
+    first = second_try.first_try(missed, tmp_path)
+    assert first and not second_try.combine(missed, first, roomy).summary.applies

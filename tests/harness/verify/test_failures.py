@@ -16,7 +16,7 @@ from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import running
 from harness.scenario.assembly import node_names
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import Claim, FaultStep, Scenario
 from harness.verdict import Verdict
 from harness.verify import matrix
 from harness.verify.failures import FAILURES
@@ -293,3 +293,20 @@ def test_a_promotion_during_the_recovery_counts_as_a_failover(tmp_path: Path) ->
     scenario = cell("quorum", "primary-lost", failover="manual")
     result = simulate(tmp_path, replace(scenario, faults=scenario.faults[:-1], recovery_s=2))
     assert result.episodes[-1].compared and result.failovers == 1
+
+
+@pytest.mark.parametrize("mode", ["async", "sync", "quorum"])
+def test_every_failure_needs_clients_that_write_at_its_first_fault_and_under_it(mode: str) -> None:
+    for failure in FAILURES.keys() - {"none", "probe"}:
+        plan = cell(mode, failure).faults
+        claims = [each.that for step in plan for each in (*step.before, *step.during)]
+        later = claims[claims.index(Claim.WRITING) :]
+        assert len(plan) == 1 or {Claim.TRIED, Claim.ACKNOWLEDGED, Claim.SUCCESSOR} & set(later), failure
+
+
+@pytest.mark.parametrize(
+    ("failure", "detail"),
+    [("primary-lost", "shape: primary-isolated"), ("replicas-down", ""), ("flush-pending", "delay: 300 ms")],
+)
+def test_a_fault_is_described_in_plain_words(tmp_path: Path, failure: str, detail: str) -> None:
+    assert steps(simulate(tmp_path, cell("async", failure)))[0].detail == detail

@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 from effort import LONG, sample, size
 
-from harness.verify.failures import FAILURES
+from harness.verify.failures import FAILURES, usual
 
 pytestmark = pytest.mark.needs("machines")
 
 MODES = size(
     {"async", "semi_sync", "sync"}, {"async", "semi_sync", "semi_sync_memory", "sync", "quorum", "hybrid"}
 )
-COLUMNS = size({"primary-lost"}, {*FAILURES, "partition", "kill", "pause", "power-cut", "disk-loss"})
+COLUMNS = size({"primary-lost"}, {*usual(FAILURES), "partition", "kill", "pause", "power-cut", "disk-loss"})
 LOSING = {
     "01-async-failover",
     "04-sync-degraded-loss",

@@ -224,6 +224,7 @@ def test_a_run_is_judged_by_every_installed_checker_that_accepts_and_fits_it():
     found = {each.checker for each in checking.judge_run(run, (), ())}
     classes = (plugins.lookup(checking.GROUP, name) for name in plugins.installed(checking.GROUP))
     assert found == {cls.name for cls in classes if RecordedRun in cls.accepts} - {
-        "transfers"
-    }  # only for bank
+        "transfers",  # only for bank
+        "waits",  # only for the probe
+    }
     assert found.difference(usual) == {"transactions", "integrity"}

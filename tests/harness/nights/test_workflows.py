@@ -14,7 +14,7 @@ import yaml
 
 from harness.nights import plan_file
 from harness.scenario.planned_faults import in_matrix
-from harness.verify.failures import FAILURES
+from harness.verify.failures import FAILURES, usual
 from harness.verify.matrix import Plan
 from harness.verify.verification import Verification
 
@@ -69,9 +69,9 @@ def test_a_ready_plan_is_valid(path):
 
 def test_our_plan_for_vms_has_every_mode_and_every_cell_of_the_matrix():
     cells = plan_file.load(ROOT / ".ci/nightly-vms.yaml").cells
-    every = Verification(Plan(failures=tuple(FAILURES), faults=tuple(in_matrix()))).runs
+    every = Verification(Plan(failures=usual(FAILURES), faults=tuple(in_matrix()))).runs
     assert {f"{each.scenario.mode}-{each.scenario.name}" for each in cells} == {each.name for each in every}
-    assert {each.scenario.name for each in cells if not each.cell.rotation} == set(FAILURES)
+    assert {each.scenario.name for each in cells if not each.cell.rotation} == set(usual(FAILURES))
 
 
 def test_github_shows_both_plans_in_one_site_and_compares_each_only_with_itself():

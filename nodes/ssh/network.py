@@ -91,6 +91,9 @@ class HostNetwork(KeyedSwitch):
                 await self._agents[name].firewall.cut(incoming, outgoing)
                 self._cut_at[name] = own
 
+        for counts in (self._dropped, self._dropped_before_outage):
+            for link in counts.keys() - links:
+                del counts[link]
         await together(map(apply_at, sorted(self._online)))
 
     async def _reshape(self) -> None:

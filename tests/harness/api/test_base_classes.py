@@ -69,6 +69,7 @@ def test_the_store_is_refused_if_its_timers_are_called_timeouts(build: Build) ->
         (INIT + "self.settings = config.settings", "hides the method `settings`"),
         ("def client(self, *, process, node=None): ...", "as `def client(self, node)`"),
         ("async def promote(self, node): ...", "as `async def promote(self, node, *, force=False)`"),
+        ("async def stop(self): ...", "as `async def stop(self, node)`, or use another name"),
         ("def form(self): ...", "as `async def form(self)`"),
         ("version = '1.0'", "as `async def version(self, node)`"),
         ("def timers(self): ...", "`timers` as a method"),
@@ -98,7 +99,7 @@ def test_ordinary_names_and_the_advised_underscore_are_accepted(build: Build) ->
         "failover",
         "_timeouts",
     ]
-    methods = ["restart", "connect", "reconnect", "stop", "admin", "format", "_promtoe"]
+    methods = ["restart", "connect", "reconnect", "kill", "admin", "format", "_promtoe"]
     lines = [INIT + "; ".join(f"self.{name} = 1" for name in values)]
     lines += (f"async def {name}(self): ..." for name in methods)
     system = build(SOUND + "".join(f"    {line}\n" for line in lines))

@@ -161,6 +161,7 @@ def test_machines_do_not_outlive_their_private_hypervisor() -> None:
 
 def test_without_kvm_three_modes_and_five_failures_run_by_default(monkeypatch: pytest.MonkeyPatch) -> None:
     assert VagrantMachines().default_matrix().modes == ("async", "semi_sync", "sync")
-    assert len(VagrantMachines().default_matrix().failures) == 5
+    first, *failures = VagrantMachines().default_matrix().failures
+    assert (first, len(failures)) == ("probe", 5)
     monkeypatch.setattr(kvm, "probe", lambda: kvm.Kvm(True, "usable"))
     assert VagrantMachines().default_matrix().modes == VagrantMachines().default_matrix().failures == ()

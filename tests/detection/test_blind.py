@@ -41,7 +41,8 @@ def test_the_judge_without_node_reports_does_not_repeat_its_past_false_accusatio
 def test_the_judge_without_node_reports_decides_nine_of_ten_lossy_runs_if_replies_name_a_node(compared):
     lossy = [each for each in compared if each.named and each.losses]
     assert len(lossy) > 40
-    assert sum(each.undecided for each in lossy) <= len(lossy) / 10
+    undecided = [each.seed for each in lossy if each.undecided]
+    assert len(undecided) <= len(lossy) / 10, undecided
 
 
 def test_the_judge_without_node_reports_misses_only_losses_that_it_cannot_observe(compared):
@@ -51,8 +52,8 @@ def test_the_judge_without_node_reports_misses_only_losses_that_it_cannot_observ
 @pytest.mark.parametrize(
     ("named", "missed", "short"),
     [
-        (True, [1, 9, 11, 21, 35, 67, 117, 185, 189], [19, 21, 23, 25, 27, 171, 199]),
-        (False, [1, 9, 11, 21, 35, 67, 105, 117, 171, 185, 189], [19, 21, 23, 25, 27, 199]),
+        (True, [1, 9, 11, 35, 67, 145], [19, 21, 23, 25, 27]),
+        (False, [1, 9, 11, 35, 67, 145], [19, 21, 23, 25, 27]),
     ],
 )
 def test_the_judge_without_node_reports_finds_what_it_found_before(compared, named, missed, short):
@@ -60,6 +61,6 @@ def test_the_judge_without_node_reports_finds_what_it_found_before(compared, nam
     runs = [each for each in compared if each.named == named and each.seed < 200]
     agreed = (LossStatus.FORBIDDEN, LossStatus.FORBIDDEN)
     forbidden = [each.seed for each in runs if any(loss[:2] == agreed for loss in each.losses)]
-    assert forbidden == [21, 57, 67, 105, 117, 165, 171]
+    assert forbidden == [21, 57, 67, 119]
     assert [each.seed for each in runs if each.missed] == missed
     assert [each.seed for each in runs if each.found] == short

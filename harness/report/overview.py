@@ -95,7 +95,7 @@ def waits(result: BatchResult) -> Section:
         f"{run.name}: {fact.text}"
         for run in examples(result.cells)
         for fact in run.premises
-        if (fact.waited_s or 0) >= LONG_WAIT_S
+        if (fact.gave_up_s or fact.waited_s or 0) >= LONG_WAIT_S
     )
     return Section("How long Acked waited", tuple(lines))
 

@@ -133,7 +133,7 @@ def usual_jobs(plan: Plan, cpus: int) -> int:
     """Return how many cells run at a time, unless the user chooses."""
     # A system that is small enough for the simulator waits most of the time on real machines. Others need a core.
     waits = assembly.can_simulate(plan.system) and not any(map(assembly.is_simulator, plan.machines))
-    return max(2, cpus * 3 // 2 if waits else cpus)
+    return max(2, cpus * 5 // 2 if waits else cpus)
 
 
 def refuse_changes(changes: Sequence[Override]) -> None:

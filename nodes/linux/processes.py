@@ -88,7 +88,9 @@ class Supervisor:
 
     async def alive(self) -> list[int]:
         """Return the ids of all processes except PID 1."""
-        return sorted(self._states())
+        pids = sorted(self._states())
+        await self._await_requested_exits()
+        return pids
 
     async def kill(self) -> list[int]:
         """Kill all processes at the same instant, and return their ids once their output has been read.
@@ -122,6 +124,7 @@ class Supervisor:
             await self._wait_until_gone(found)
             for process in victims:
                 await process.exited.wait()
+        await self._await_requested_exits()
         return sorted(found)
 
     async def terminate(self, name: str, number: int) -> None:
@@ -180,6 +183,12 @@ class Supervisor:
         """Return whether the machine has processes and all their threads are stopped."""
         states = self._states()
         return bool(states) and procfs.all_stopped(states)
+
+    async def _await_requested_exits(self) -> None:
+        """A process leaves /proc before its exit is reported. Until then, it could not be started again."""
+        for name, process in list(self._by_name.items()):
+            if process.expect_exit and not process.exited.is_set() and not self._named(process.boot, name):
+                await process.exited.wait()
 
     def _named(self, boot: Boot, name: str) -> dict[int, int]:
         """Return the processes that `find` describes: their ids on the machine, by those on the host."""

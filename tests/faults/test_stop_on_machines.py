@@ -1,5 +1,6 @@
 """The fault `stop` on real processes, looked at by other means than its own proofs."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,7 @@ from checkers.evidence.steps import fault_step
 from faults.process import Kill, Stop
 from harness.api import Death, Effect, Episode, Machine, System
 from harness.run.world import RunWorld
+from nodes.linux.processes import Supervisor
 from nodes.local import LocalCluster
 
 pytestmark = pytest.mark.needs("machines")
@@ -17,7 +19,7 @@ pytestmark = pytest.mark.needs("machines")
 class Shell:
     """A server that runs `on_term` at SIGTERM, with a coordinator if it names its `database_processes`."""
 
-    stop = System.stop
+    stop, upgrade = System.stop, System.upgrade
 
     def __init__(self, cluster: LocalCluster, on_term: str, *database_processes: str) -> None:
         self.machines, self.database_processes = cluster.machines, database_processes
@@ -73,3 +75,16 @@ async def has_a_coordinator(cluster: LocalCluster) -> None:
 
 def test_a_coordinator_outlives_the_fault_and_its_heal(tmp_path: Path) -> None:
     on_cluster(has_a_coordinator, tmp_path, machines=1)
+
+
+async def is_reported_late(cluster: LocalCluster) -> None:
+    on_exit = Supervisor._on_exit
+    Supervisor._on_exit = lambda *args: asyncio.get_running_loop().call_later(0.5, on_exit, *args)
+    for names in ((), ("server",)):
+        world, system = await started(cluster, "exit 7", *names)
+        await Stop({}).inject(world, ("n1",))
+        assert system.server.returncode == 7
+
+
+def test_a_stop_ends_only_when_the_exit_is_known(tmp_path: Path) -> None:
+    on_cluster(is_reported_late, tmp_path, machines=1)

@@ -87,6 +87,7 @@ class Failure(Struct, frozen=True, kw_only=True):
     """The system needs a way to switch over."""
     operation_timeout_s: float = 0.0
     """Clients wait at least this long for an answer."""
+    most_clients: int | None = None
     small_files: bool = False
     """The system runs with its `crash_settings` and `key_bytes`, so that it soon needs more room."""
     ruled_out: Callable[[Contract], str] = lambda contract: ""

@@ -58,6 +58,9 @@ FILLING_S = 20
 PENDING_MS = 1000
 """How long a flush is held back, so that the power fails while it is pending."""
 
+PENDING_CLIENTS = 4
+"""So many clients write meanwhile. A server may flush for each in turn, and the last must get its answer."""
+
 _ISOLATED = {"shape": "isolated"}
 
 
@@ -308,7 +311,8 @@ FAILURES: Mapping[str, Failure] = {
         "the primary is lost, and they return",
         asks="was their copy on disk, and does it survive their restart?",
         steps=_flush_pending,
-        operation_timeout_s=3 * PENDING_MS / 1000,  # a write must outlast one slow flush to be acknowledged
+        operation_timeout_s=(PENDING_CLIENTS + 1) * PENDING_MS / 1000,
+        most_clients=PENDING_CLIENTS,
         nodes=2,
         failover=True,
     ),

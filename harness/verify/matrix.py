@@ -253,6 +253,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         workload_options={**cluster.workload_options, **_large_writes(cluster, failure)},
         recovery_s=max(cluster.recovery_s, 1.5 * (pace.contract.reconnect_s or 0)),
         operation_timeout_s=max(cluster.operation_timeout_s, failure.operation_timeout_s),
+        clients=min(cluster.clients, failure.most_clients or cluster.clients),
     )
 
 

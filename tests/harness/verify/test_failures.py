@@ -181,6 +181,13 @@ def test_the_replica_loses_power_just_after_an_acknowledgement_even_if_writes_ar
     assert any(0 <= cut.from_ns - op.return_ns < SECOND // 100 for op in written)
 
 
+def test_no_client_gives_up_on_a_server_that_flushes_for_each_in_turn() -> None:
+    cluster = Scenario(name="x", system="mirror", mode=Mode.SYNC, clients=8)
+    pending = matrix.scenario(cluster, MatrixColumn("flush-pending"), seed=1)
+    (delay_ms,) = (step.options["delay_ms"] for step in pending.faults if step.fault == "slow-disk")
+    assert pending.clients * delay_ms < pending.operation_timeout_s * 1000
+
+
 def test_the_replicas_of_async_lose_power_too(tmp_path: Path) -> None:
     _, cut, *_ = steps(simulate(tmp_path, cell("async", "flush-pending")))
     assert (cut.fault, cut.targets) == ("power-cut", ("n2", "n3"))

@@ -35,19 +35,8 @@ CACHED_OPERATIONS = 2**15
 CACHED_CELLS = 2**20
 """A history within both limits keeps its records, because the checkers of a run iterate over it many times."""
 
-_COLUMNS = (
-    "id",
-    "process",
-    "f",
-    "call_ns",
-    "return_ns",
-    "outcome",
-    "args",
-    "arity",
-    "value",
-    "node",
-    "error",
-)
+_CALL_COLUMNS = ("id", "process", "f", "call_ns", "args", "arity")
+_COLUMNS = (*_CALL_COLUMNS, "return_ns", "outcome", "value", "node", "error")
 
 
 class LogPositions(Struct, frozen=True):
@@ -173,17 +162,6 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
 
     def at(self, rows: "Ints") -> list[Operation]:
         """Return the given rows as records. Each takes a few microseconds."""
-        return [
-            Operation(
-                id=id_, process=process, f=f, args=args, node=node, call_ns=call, return_ns=end, outcome=outcome,
-                value=value, epoch=epoch, offset=offset, degraded=degraded, error=error, final=final,
-            )
-            for id_, process, f, args, node, call, end, outcome, value, epoch, offset, degraded, error, final
-            in zip(*self._fields(rows).values(), strict=True)
-        ]  # fmt: skip
-
-    def _fields(self, rows: "Ints") -> dict[str, list[Any]]:
-        """Return the given rows as one list for each field of `Operation`, in the order of those fields."""
         names, texts, logged = self.names, self.values.texts, self.logged
 
         def numbers(column: "Ints") -> list[int | None]:
@@ -192,22 +170,30 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
         def strings(column: "NDArray[np.int32]") -> list[str | None]:
             return [None if index < 0 else texts[index] for index in column[rows].tolist()]
 
-        return {
-            "id": self.id[rows].tolist(),
-            "process": self.process[rows].tolist(),
-            "f": [names[code] for code in self.f[rows].tolist()],
-            "args": list(map(tuple, self.values.lists(self.args[rows], self.arity[rows]))),
-            "node": strings(self.node),
-            "call_ns": self.call_ns[rows].tolist(),
-            "return_ns": numbers(self.return_ns),
-            "outcome": [OUTCOMES[code] for code in self.outcome[rows].tolist()],
-            "value": self.values.objects(self.value[rows]),
-            "epoch": numbers(logged.epoch) if logged else [None] * len(rows),
-            "offset": numbers(logged.offset) if logged else [None] * len(rows),
-            "degraded": logged.degraded[rows].tolist() if logged else [False] * len(rows),
-            "error": strings(self.error),
-            "final": [False] * len(rows) if self.final is None else self.final[rows].tolist(),
-        }
+        fields = (
+            self.id[rows].tolist(),
+            self.process[rows].tolist(),
+            [names[code] for code in self.f[rows].tolist()],
+            map(tuple, self.values.lists(self.args[rows], self.arity[rows])),
+            strings(self.node),
+            self.call_ns[rows].tolist(),
+            numbers(self.return_ns),
+            [OUTCOMES[code] for code in self.outcome[rows].tolist()],
+            self.values.objects(self.value[rows]),
+            numbers(logged.epoch) if logged else [None] * len(rows),
+            numbers(logged.offset) if logged else [None] * len(rows),
+            logged.degraded[rows].tolist() if logged else [False] * len(rows),
+            strings(self.error),
+            [False] * len(rows) if self.final is None else self.final[rows].tolist(),
+        )
+        return [
+            Operation(
+                id=id_, process=process, f=f, args=args, node=node, call_ns=call, return_ns=end, outcome=outcome,
+                value=value, epoch=epoch, offset=offset, degraded=degraded, error=error, final=final,
+            )
+            for id_, process, f, args, node, call, end, outcome, value, epoch, offset, degraded, error, final
+            in zip(*fields, strict=True)
+        ]  # fmt: skip
 
     def called(self, *names: str) -> "Mask":
         """Return for each row whether the operation has one of these names."""
@@ -230,10 +216,8 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
     def take(self, rows: "Ints") -> "History":
         """Return a history of the given rows, in the given order. It shares `names` and `values`."""
         columns = {name: getattr(self, name)[rows] for name in _COLUMNS}
-        logged, final = (
-            self.logged and self.logged.take(rows),
-            None if self.final is None else self.final[rows],
-        )
+        logged = self.logged and self.logged.take(rows)
+        final = None if self.final is None else self.final[rows]
         return replace(self, **columns, logged=logged, final=final, return_order=None)
 
     def until(self, time_ns: int) -> "History":

@@ -13,7 +13,8 @@ from harness.errors import DamagedError
 
 T = TypeVar("T", bound=Struct)
 
-_DAMAGE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+DAMAGE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+"""What a JSON decoder raises for a damaged text."""
 
 
 def read_record(path: Path, kind: type[T]) -> T:
@@ -24,7 +25,7 @@ def read_record(path: Path, kind: type[T]) -> T:
         return msgspec.json.decode(path.read_bytes(), type=kind)
     except OSError as error:
         raise DamagedError(f"{path}: can't be read: {error.strerror or error}") from error
-    except _DAMAGE as error:
+    except DAMAGE as error:
         raise DamagedError(f"{path}: damaged: {error}") from error
 
 
@@ -43,7 +44,7 @@ def read(
                 try:
                     if line.endswith(b"\n"):
                         yield number, decode(line)
-                except _DAMAGE as error:
+                except DAMAGE as error:
                     message = f"{path}:{number}: damaged line: {error}"
                     if on_damage is None:
                         raise DamagedError(message) from error

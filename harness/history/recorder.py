@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from harness.errors import DamagedError, HarnessError
 from harness.history.clock import Origin
+from harness.history.json_lines import DAMAGE
 from harness.history.operation import Invocation, Outcome, Reply
 from harness.history.spool import LineFile
 
@@ -34,7 +35,7 @@ def read_header(first: bytes, path: str) -> Header:
         raise DamagedError(f"{path}:1: nothing was recorded: the header is missing or incomplete")
     try:
         header = msgspec.json.decode(first, type=Header)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+    except DAMAGE as error:
         raise DamagedError(f"{path}:1: this is not a history: {error}") from error
     if (header.format, header.version) != (FORMAT, VERSION):
         raise DamagedError(

@@ -41,13 +41,8 @@ class _Level:
 
     def __init__(self, base: int) -> None:
         self._base = base
-        self._widths: set[int] = set()
+        self.widths: set[int] = set()
         self.lists: list[Sequence[Any]] = []
-
-    @property
-    def width(self) -> int | None:
-        """The number of children if all containers have the same number, otherwise None."""
-        return next(iter(self._widths)) if len(self._widths) == 1 else None
 
     def take(self, lists: Sequence[Sequence[Any]]) -> tuple[Ints, Ints]:
         """Reserve cells for the contents of containers. Return the first cell and the size of each."""
@@ -55,7 +50,7 @@ class _Level:
         sizes = np.array(widths, np.int64)
         firsts = self._base + np.cumsum(sizes) - sizes
         self._base += int(sizes.sum())
-        self._widths.update(widths)
+        self.widths.update(widths)
         self.lists.extend(lists)
         return firsts, sizes
 
@@ -111,8 +106,8 @@ class ValuesBuilder:
 
     def _add_level(self, inner: _Level) -> None:
         """Add one level of children. Lists of equal length go by columns, which usually have one type each."""
-        width = inner.width
-        if width is None or width < 2:
+        width = min(inner.widths, default=0)
+        if len(inner.widths) > 1 or width < 2:
             self.add(list(chain.from_iterable(inner.lists)))
             return
         self._length += width * len(inner.lists)
@@ -171,7 +166,7 @@ class ValuesBuilder:
         found = list(map(texts.get, column))
         if None in found:
             for text in dict.fromkeys(column):
-                texts.setdefault(str(text), len(texts))
+                self.text(text)
             found = list(map(texts.get, column))
         return np.array(found, np.int64)
 

@@ -4,8 +4,11 @@ Equality is that of EDN, so `1` differs from `1.0`. The one exception is that a 
 same characters, because JSON has no keywords.
 """
 
+from itertools import pairwise
+
 import numpy as np
 from msgspec import Struct
+from numpy.typing import NDArray
 
 from harness.history.columns.values import Ints, Kind, Members, Values
 
@@ -56,9 +59,17 @@ def identified(values: Values, cells: Ints) -> Ranked:
 
 def paired(left: Ints, right: Ints) -> Ranked:
     """Return equal codes for equal pairs of codes."""
-    if not len(left):
-        return ranked(left)
-    return ranked(left * (int(right.max()) + 1) + right)
+    return ranked(left * (int(right.max(initial=0)) + 1) + right)
+
+
+def by_code(codes: Ints | NDArray[np.int32]) -> list[tuple[int, Ints]]:
+    """Return each code that occurs with its positions, both in ascending order. O(n) for sorted codes."""
+    places = np.arange(len(codes))
+    if (codes[1:] < codes[:-1]).any():
+        places = np.argsort(codes, kind="stable")
+        codes = codes[places]
+    bounds = [0, *(np.flatnonzero(codes[1:] != codes[:-1]) + 1).tolist(), len(codes)]
+    return [(int(codes[first]), places[first:last]) for first, last in pairwise(bounds) if first < last]
 
 
 def _by_content(values: Values, cells: Ints) -> Ints:

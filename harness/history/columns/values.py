@@ -23,6 +23,9 @@ Mask = NDArray[np.bool_]
 NONE = -1
 """Stands for None in a column of cells, indices, times or log positions."""
 
+NEVER = 2**63 - 1
+"""Later than every time."""
+
 
 class Kind(enum.IntEnum):
     """The type of a cell."""
@@ -45,6 +48,9 @@ class Kind(enum.IntEnum):
     """The children alternate between keys and values. The size counts both."""
     TAGGED = 11
     """Two children: the tag as text, and the value."""
+
+
+COLLECTIONS = (Kind.LIST, Kind.SET)
 
 
 class Keyword(str):
@@ -103,6 +109,22 @@ class Values(Struct, frozen=True):
         if not len(self.kind):
             return np.zeros(len(cells), np.uint8)
         return np.where(cells < 0, np.uint8(Kind.NIL), self.kind[cells])
+
+    def are_texts(self, cells: Ints) -> Mask:
+        """Return which cells are strings or keywords."""
+        kinds = self.kinds_at(cells)
+        texts: Mask = (kinds == Kind.TEXT) | (kinds == Kind.KEYWORD)
+        return texts
+
+    def are_pairs(self, cells: Ints) -> Mask:
+        """Return which cells are lists of two values."""
+        pairs: Mask = self.kinds_at(cells) == Kind.LIST
+        pairs[pairs] = self.size[cells[pairs]] == 2
+        return pairs
+
+    def members(self, containers: Ints) -> Ints:
+        """Return the children of all these cells."""
+        return spanned(self.payload[containers], self.size[containers].astype(np.int64))
 
     def _of_kind(self, kind: Kind, cells: Ints) -> list[Any]:
         if kind in (Kind.NIL, Kind.FALSE, Kind.TRUE):

@@ -15,6 +15,8 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
+from msgspec import Struct
+
 from harness.history.columns.values import Keyword, Members, Tagged, frozen
 from harness.history.reading.edn_atoms import CONSTANTS, Unreadable, atom
 
@@ -148,7 +150,8 @@ def write(value: Any) -> str:
     if isinstance(value, Keyword):
         return f":{value}"
     if isinstance(value, str):
-        return _quoted(value)
+        escaped = value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n").replace("\r", "\\r")
+        return f'"{escaped}"'
     if isinstance(value, float):
         return {"nan": "##NaN", "inf": "##Inf", "-inf": "##-Inf"}.get(repr(value), repr(value))
     if isinstance(value, dict):
@@ -210,13 +213,10 @@ def _forms(tokens: Iterator[str]) -> list[Any]:
     return items
 
 
-class _Prefix:
+class _Prefix(Struct, frozen=True):
     """A tag or `#_` that is waiting for its value. The class itself is the marker for a discarded value."""
 
-    __slots__ = ("text",)
-
-    def __init__(self, text: str) -> None:
-        self.text = text
+    text: str
 
     def before(self, value: Any) -> Any:
         """Apply the prefix to its value."""
@@ -263,8 +263,3 @@ def _collection(opener: str, items: list[Any]) -> Any:
         except TypeError:  # a collection is a key
             return dict(zip(map(frozen, items[::2]), items[1::2], strict=True))
     return Members(items) if opener == "#{" else items
-
-
-def _quoted(text: str) -> str:
-    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n").replace("\r", "\\r")
-    return f'"{escaped}"'

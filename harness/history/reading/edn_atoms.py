@@ -45,7 +45,7 @@ def atom(text: str) -> Any:
     """Return the value of a token that is neither a bracket nor a prefix."""
     first = text[0]
     if first == '"':
-        return _string(text[1:-1])
+        return _paired(_ESCAPE.sub(_unescaped, text[1:-1])) if "\\" in text else text[1:-1]
     if first == ":" and len(text) > 1:
         return Keyword(text[1:])
     if first in "0123456789" or (first in "+-" and text[1:2].isdigit()):
@@ -79,10 +79,6 @@ def _whole(found: re.Match[str]) -> int:
     if radix:
         return int(sign + digits, int(radix))
     return int(sign + (hexadecimal or octal or decimal), 16 if hexadecimal else 8 if octal else 10)
-
-
-def _string(inner: str) -> str:
-    return inner if "\\" not in inner else _paired(_ESCAPE.sub(_unescaped, inner))
 
 
 def _paired(text: str) -> str:

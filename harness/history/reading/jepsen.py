@@ -149,17 +149,15 @@ class MapCollector:
 
 def _shallow(value: Any, depth: int = 8) -> Any:
     """Drop what is nested too deeply to be sent between processes, or to be shown."""
+    if not isinstance(value, dict | list | tuple | Unreadable):
+        return value
+    if not depth or isinstance(value, Unreadable):
+        return "…"
     if isinstance(value, dict):
-        return (
-            {_shallow(key, depth - 1): _shallow(each, depth - 1) for key, each in value.items()}
-            if depth
-            else "…"
-        )
-    if isinstance(value, Tagged | Unreadable):
-        return _shallow(value.value, depth - 1) if depth and isinstance(value, Tagged) else "…"
-    if isinstance(value, list | tuple):
-        return type(value)(_shallow(each, depth - 1) for each in value) if depth else "…"
-    return value
+        return {_shallow(key, depth - 1): _shallow(each, depth - 1) for key, each in value.items()}
+    if isinstance(value, Tagged):
+        return _shallow(value.value, depth - 1)
+    return type(value)(_shallow(each, depth - 1) for each in value)
 
 
 def _shown(value: Any) -> str:

@@ -46,16 +46,16 @@ def parse(pattern: re.Pattern[str], piece: bytes) -> Events:
     """Parse a piece in which the lines that match `pattern` are operations. Raises MalformedError."""
     lines = list(map(_plain, piece.decode("utf-8", "replace").split("\n")))
     try:
-        return _events(pattern, lines, lambda value: value)
+        return _events(pattern, lines, checked=False)
     except TypeError:  # some value is unreadable: check each one to find its line
-        return _events(pattern, lines, _readable)
+        return _events(pattern, lines, checked=True)
 
 
-def _events(pattern: re.Pattern[str], lines: Sequence[str], checked: Callable[[Any], Any]) -> Events:
+def _events(pattern: re.Pattern[str], lines: Sequence[str], *, checked: bool) -> Events:
     collector, forms = MapCollector(), functools.cache(edn.forms)  # most lines repeat an earlier value
     for number, found, more in _entries(pattern, lines):
         try:
-            left = more if found is None else more[_take(collector, found, more, checked, forms) :]
+            left = more if found is None else more[_take(collector, found, more, forms, checked=checked) :]
         except ValueError as error:
             cut_off = (
                 isinstance(error, EdnError) and error.incomplete and number + len(more) + 1 == len(lines)
@@ -102,18 +102,8 @@ def _plain(line: str) -> str:
     return _COLOUR.sub("", line).rstrip("\r")
 
 
-def _readable(value: Any) -> Any:
-    if unreadable := edn.unreadable(value):
-        raise ValueError(unreadable.why)
-    return value
-
-
 def _take(
-    collector: MapCollector,
-    found: re.Match[str],
-    more: Sequence[str],
-    checked: Callable[[Any], Any],
-    forms: _Forms,
+    collector: MapCollector, found: re.Match[str], more: Sequence[str], forms: _Forms, *, checked: bool
 ) -> int:
     """Add an operation, and return the number of continuation lines that its value takes."""
     f, rest = found["f"], found["rest"] or "nil"
@@ -128,10 +118,12 @@ def _take(
         value, error, wrapped = None, rest, 0
     if unsuccessful and not error and isinstance(value, str):
         error = value  # in `:info :write :timed-out` the error replaces the value
+    if checked and not unsuccessful and (unreadable := edn.unreadable(value)):
+        raise ValueError(unreadable.why)
     op = {
         "type": found["type"],
         "f": None if f == "nil" else f.strip(':"'),
-        "value": None if unsuccessful else checked(value),
+        "value": None if unsuccessful else value,
         "error": error.strip().removeprefix(":") or None,
     }
     collector.event(op, int(found["process"]))

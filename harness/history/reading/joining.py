@@ -9,12 +9,10 @@ from numpy.typing import NDArray
 
 from harness.errors import DamagedError
 from harness.history.clock import Origin
-from harness.history.columns.values import NONE, Ints
+from harness.history.columns.values import NEVER, NONE, Ints
 from harness.history.history import INFO, History, LogPositions
 from harness.history.reading.events import WIDE, CallEvents, Events, ReturnEvents
 from harness.history.reading.jepsen import is_fault
-
-NEVER = int(np.iinfo(np.int64).max)
 
 
 def join_processes(events: Events) -> tuple[History, int]:

@@ -12,13 +12,13 @@ from typing import Any
 
 import msgspec
 
+from harness.history.json_lines import DAMAGE
 from harness.history.reading import edn
 from harness.history.reading.edn import EdnError
 from harness.history.reading.events import Events, MalformedError, ParsedEvent, events_of
 from harness.history.reading.jepsen import InvalidMapError, MapCollector, events_in
 
 _OWN = msgspec.json.Decoder(ParsedEvent)
-_DAMAGE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
 _INTEGER = "0|[1-9][0-9]*"
 
@@ -36,7 +36,7 @@ _BLANKS = " \t\r\n,"
 
 _BOUNDARY = re.compile(rb"\}[ \t\r\n]*(,?)[ \t\r\n]*\{")
 
-_NOT_BLANK = re.compile(rf"[^{_BLANKS}]|\Z")
+_NOT_BLANK = re.compile(f"[^{_BLANKS}]")
 
 _LONE_SURROGATE = re.compile(r"(\\[^u]|\\u[dD][89abAB]..\\u[dD][c-fC-F]..)|\\u[dD][89a-fA-F]..")
 """Matches a lone surrogate. Group 1 consumes other escapes and valid pairs first."""
@@ -46,7 +46,7 @@ def parse_own(piece: bytes) -> Events:
     """Parse the lines that `harness.history.recorder` writes after the header."""
     try:
         events = _OWN.decode_lines(piece)
-    except _DAMAGE:
+    except DAMAGE:
         lines = enumerate(piece.split(b"\n"))
         events = [_own_line(line, number) for number, line in lines if line.strip(b" \t\r")]
     for number, event in enumerate(events):
@@ -58,14 +58,21 @@ def parse_own(piece: bytes) -> Events:
 def _own_line(line: bytes, number: int) -> ParsedEvent:
     try:
         return _OWN.decode(line)
-    except _DAMAGE as error:
+    except DAMAGE as error:
         raise MalformedError(str(error), number) from error
 
 
 def parse_edn(piece: bytes) -> Events:
     """Parse Jepsen's operation maps in EDN."""
     text = _decode(piece)
-    return _edn_by_line(text) or _edn_by_form(text)
+    try:
+        return _edn_by_line(text) or events_in(edn.forms(text))
+    except EdnError as error:
+        line = text.count("\n", 0, error.at)
+        raise MalformedError(str(error), line, incomplete=error.incomplete) from error
+    except InvalidMapError as error:
+        begin, _ = next(islice(edn.spans(text), error.number, None))
+        raise MalformedError(str(error), text.count("\n", 0, begin)) from error
 
 
 def _edn_by_line(text: str) -> Events | None:
@@ -108,22 +115,11 @@ def _line_matcher(forms: list[Any]) -> Any:
     return re.compile(rf"[\s,]*(?:#[\w.]+)?\{{{inner}\}}[\s,]*\Z").match
 
 
-def _edn_by_form(text: str) -> Events:
-    try:
-        return events_in(edn.forms(text))
-    except EdnError as error:
-        line = text.count("\n", 0, error.at)
-        raise MalformedError(str(error), line, incomplete=error.incomplete) from error
-    except InvalidMapError as error:
-        begin, _ = next(islice(edn.spans(text), error.number, None))
-        raise MalformedError(str(error), text.count("\n", 0, begin)) from error
-
-
 def parse_json(piece: bytes) -> Events:
     """Parse Jepsen's operation maps in JSON, as elle-cli writes them."""
     try:
         objects = _json_at_once(piece)
-    except _DAMAGE:
+    except DAMAGE:
         objects = [each for _, each in _json_one_by_one(piece)]
     try:
         return events_in(objects)
@@ -146,8 +142,9 @@ def _json_one_by_one(piece: bytes) -> list[tuple[int, Any]]:
     """Return the offset and value of each object. Unlike msgspec, this accepts `NaN` and lone surrogates."""
     text = _LONE_SURROGATE.sub(lambda found: found[1] or r"\ufffd", _decode(piece))
     decode = json.JSONDecoder(strict=False).raw_decode
-    found, at = [], _skip_blanks(text, 0)
-    while at < len(text):
+    found, end = [], 0
+    while begin := _NOT_BLANK.search(text, end):
+        at = begin.start()
         try:
             each, end = decode(text, at)
         except json.JSONDecodeError as error:
@@ -157,13 +154,7 @@ def _json_one_by_one(piece: bytes) -> list[tuple[int, Any]]:
         except (ValueError, RecursionError) as error:  # thousands of digits, or of brackets
             raise MalformedError(str(error), text.count("\n", 0, at)) from error
         found.append((at, each))
-        at = _skip_blanks(text, end)
     return found
-
-
-def _skip_blanks(text: str, at: int) -> int:
-    found = _NOT_BLANK.search(text, at)
-    return found.start() if found else len(text)
 
 
 def _decode(piece: bytes) -> str:

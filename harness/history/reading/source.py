@@ -112,7 +112,8 @@ class HistorySource:
             if (len(kept) >= BLOCK_BYTES or not by_line) and (at := last_boundary(kept, by_line=by_line)):
                 data, kept = kept[:at], kept[at:]
                 yield Piece(data=data, line=line, last=False)
-                line += _count_lines(data)
+                # `bytes.count` takes five times as long for short lines.
+                line += int(np.count_nonzero(np.frombuffer(data, np.uint8) == ord("\n")))
         yield Piece(data=kept, line=line, last=True)
 
     def _read(self, size: int) -> bytes:
@@ -132,11 +133,6 @@ class HistorySource:
                 "decompress it yourself"
             )
         return block
-
-
-def _count_lines(text: bytes) -> int:
-    """Count the newlines in a text. `bytes.count` takes five times as long for short lines."""
-    return int(np.count_nonzero(np.frombuffer(text, np.uint8) == ord("\n")))
 
 
 def last_boundary(text: bytes, *, by_line: bool) -> int:

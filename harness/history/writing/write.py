@@ -10,7 +10,6 @@ import numpy as np
 
 from harness import files
 from harness.history.clock import Origin
-from harness.history.columns.values import Tagged
 from harness.history.history import CHUNK, History
 from harness.history.operation import Operation, Outcome
 from harness.history.reading import edn
@@ -44,16 +43,12 @@ def export(history: History, path: Path, target: str) -> None:
 def plain(value: Any) -> Any:
     """Convert a value to JSON's types. Keywords and keys become strings, sets lists, and tagged values pairs."""
     match value:
-        case Tagged(tag, inner):
-            return [tag, plain(inner)]
         case list() | tuple():
             return [plain(each) for each in value]
         case dict():
             return {key if type(key) is str else _key(key): plain(each) for key, each in value.items()}
-        case bool() | None | float():
-            return value
-        case int():
-            return value if -(2**63) <= value < 2**63 else msgspec.Raw(str(value).encode())
+        case int() if not -(2**63) <= value < 2**63:
+            return msgspec.Raw(str(value).encode())
         case str():
             return str(value)
     return value

@@ -95,8 +95,5 @@ class Availability(Checker[BareHistory]):
                 StoryStep(since_ns + gap_ns, "the time without acknowledgements ends"),
             )
             sentence = f"That is the longest such gap in the history, and {limit}."
-            yield violation(
-                title,
-                limit,
-                diagnosis=Diagnosis(clause="longest-gap", title=title, sentence=sentence, steps=steps),
-            )
+            diagnosis = Diagnosis(clause="longest-gap", title=title, sentence=sentence, steps=steps)
+            yield violation(title, limit, diagnosis=diagnosis)

@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from typing import Annotated, Any
 
 import numpy as np
-from msgspec import Meta, Struct
+from msgspec import Meta
 from numpy.typing import NDArray
 
-from checkers.arrays import Ints, Mask
-from checkers.histories.text import describe, first_case, with_examples
-from harness.api import BareHistory, Checker, CheckResult, Options, Verdict, doubt, result_of
+from checkers.arrays import Ints
+from checkers.histories.text import describe, with_story
+from harness.api import BareHistory, Checker, CheckResult, Options, doubt, result_of
 from harness.history.columns.identity import identified, ranked
 from harness.history.columns.values import Kind, children
 from harness.history.history import OK, History
@@ -24,16 +24,6 @@ from harness.text import plural, share_of
 
 TRANSFERS = ("transfer",)
 READS = ("read",)
-
-
-class Balances(Struct, frozen=True, kw_only=True):
-    """The answered reads, with the sum and the defects of each."""
-
-    rows: Ints
-    sums: Ints
-    negative: Mask
-    missing: Mask
-    """The read shows other accounts than most reads, or a balance that is no integer."""
 
 
 class _Options(Options, frozen=True):
@@ -62,7 +52,7 @@ class Bank(Checker[BareHistory]):
 
     def check(self, evidence: BareHistory) -> CheckResult:
         history = evidence.history
-        balances = _balances(history)
+        balances = _Balances(history)
         whole = balances.sums[~balances.missing]
         total = self._total if self._total is not None else _most_common(whole)
         defects = {
@@ -73,17 +63,14 @@ class Bank(Checker[BareHistory]):
         findings, counts = [], {}
         for anomaly, (mask, what) in defects.items():
             count = counts[anomaly] = int(mask.sum())
-            reads = zip(balances.rows[mask], balances.sums[mask], strict=True)
-            examples = (f"{describe(history, row)}: total {found}" for row, found in reads)
-            rows, title = balances.rows[mask], f"{share_of(count, len(mask), 'read')} showed the bank {what}"
+            rows, told = balances.rows[mask], f"showed the bank {what}"
             cases = (
-                (f"showed the bank {what}; the balances added up to {found}", [row])
-                for row, found in zip(rows, balances.sums[mask], strict=True)
+                (f"{describe(history, row)}: total {sum_}", f"{told}; the balances added up to {sum_}", [row])
+                for row, sum_ in zip(rows, balances.sums[mask], strict=True)
             )
-            diagnosis = first_case(history, anomaly, title, cases, rows)
-            findings += with_examples(
-                Verdict.VIOLATED, f"{plural(count, 'read')} {what}", examples, count, diagnosis
-            )
+            title = f"{plural(count, 'read')} {what}"
+            headline = f"{share_of(count, len(mask), 'read')} {told}"
+            findings += with_story(history, anomaly, title, cases, count, headline=headline, wrong=rows)
         if self._total is None and len(whole) < 2 and not findings:
             findings = [doubt("fewer than two reads to compare, and no total is given")]
         wrong = np.any([mask for mask, _ in defects.values()], axis=0).sum()
@@ -96,28 +83,26 @@ class Bank(Checker[BareHistory]):
         )
 
 
-def _balances(history: History) -> Balances:
-    rows = history.rows(*READS)
-    rows = rows[history.outcome[rows] == OK]
-    values = history.values
-    cells = history.value[rows]
-    shown = values.kinds_at(cells) == Kind.MAP
-    starts = np.where(shown, values.payload[cells], 0)
-    counts = np.where(shown, values.size[cells].astype(np.int64) // 2, 0)
-    inside = children(starts, 2 * counts)
-    kinds, payloads = values.kind[inside][1::2], values.payload[inside][1::2]
-    whole = kinds == Kind.INT
-    amounts = payloads if whole.all() else np.where(whole, payloads, 0)
-    accounts = np.arange(len(values))[inside][::2]
-    sound = _by_read(np.logical_and, whole, counts, empty=True)
-    hashes = _hashes(identified(values, accounts).codes)
-    fingerprints = _by_read(np.add, hashes, counts, empty=0)
-    return Balances(
-        rows=rows,
-        sums=_by_read(np.add, amounts, counts, empty=0),
-        negative=_by_read(np.minimum, amounts, counts, empty=0) < 0,
-        missing=~sound | ~shown | (fingerprints != _most_common(fingerprints)),
-    )
+class _Balances:
+    """The answered reads, with the sum and the defects of each."""
+
+    def __init__(self, history: History) -> None:
+        values, rows = history.values, history.rows(*READS)
+        self.rows = rows[history.outcome[rows] == OK]
+        cells = history.value[self.rows]
+        shown = values.kinds_at(cells) == Kind.MAP
+        starts = np.where(shown, values.payload[cells], 0)
+        counts = np.where(shown, values.size[cells].astype(np.int64) // 2, 0)
+        inside = children(starts, 2 * counts)
+        whole, payloads = values.kind[inside][1::2] == Kind.INT, values.payload[inside][1::2]
+        amounts = payloads if whole.all() else np.where(whole, payloads, 0)
+        accounts = np.arange(len(values))[inside][::2]
+        sound = _by_read(np.logical_and, whole, counts, empty=True)
+        fingerprints = _by_read(np.add, _hashes(identified(values, accounts).codes), counts, empty=0)
+        self.sums = _by_read(np.add, amounts, counts, empty=0)
+        self.negative = _by_read(np.minimum, amounts, counts, empty=0) < 0
+        self.missing = ~sound | ~shown | (fingerprints != _most_common(fingerprints))
+        """The read shows other accounts than most reads, or a balance that is no integer."""
 
 
 def _by_read(ufunc: np.ufunc, column: NDArray[Any], counts: Ints, *, empty: Any) -> NDArray[Any]:
@@ -131,8 +116,7 @@ def _by_read(ufunc: np.ufunc, column: NDArray[Any], counts: Ints, *, empty: Any)
 
 def _hashes(accounts: Ints) -> Ints:
     """Return a random number for each account. Their sum is a fingerprint of a set of accounts."""
-    known = int(accounts.max()) + 1 if len(accounts) else 0
-    return np.random.default_rng(0).integers(2**32, size=known)[accounts]
+    return np.random.default_rng(0).integers(2**32, size=int(accounts.max(initial=-1)) + 1)[accounts]
 
 
 def _most_common(numbers: Ints) -> int:

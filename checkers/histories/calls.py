@@ -13,10 +13,11 @@ import numpy as np
 
 from checkers.arrays import Ints, Mask
 from checkers.evidence.keys import add_call
+from checkers.histories.locks import ambiguous, owned_calls
 from checkers.histories.objects import NO_CELL, Objects, objects
 from checkers.histories.text import describe
-from checkers.linearizability.columns import ABSENT, NEVER, CallsBuilder, CallTable, unique
-from checkers.linearizability.models.formatting import described
+from checkers.linearizability.columns import ABSENT, NEVER, CallsBuilder, CallTable
+from checkers.linearizability.models.formatting import QUERIES, described
 from checkers.linearizability.models.registers import accesses
 from harness.api import Outcome
 from harness.history.columns.identity import identified
@@ -45,9 +46,6 @@ OPERATION_NAMES: Mapping[str, Mapping[str, str]] = {
 }
 """For each model: the names of operations in histories, and the model's name for each."""
 
-_ANSWERS = frozenset({"read", "get", "dequeue", "contains"})
-"""The kinds of call that have a result."""
-
 _NUMBERS = (Kind.NIL, Kind.INT, Kind.WIDE, Kind.FLOAT)
 """The values that can be added to a counter. Nil adds one."""
 
@@ -56,33 +54,41 @@ class MalformedOperationError(ValueError):
     """An operation's arguments don't fit the model."""
 
 
-def keyed_calls(history: History, model: str, *, failed_cas: bool = False) -> CallTable:
+def calls_for(history: History, model: str, *, failed_cas: bool = False) -> CallTable:
     """Return the operations that a model knows; `failed_cas` keeps failed compare-and-sets as observations.
 
     Raises MalformedOperationError for arguments that don't fit the model. O(n log n), or O(n) if keys and
     values are dense integers.
     """
     aliases = OPERATION_NAMES[model]
+    if model == "multi-register":
+        return _whole_calls(history.take(history.rows(*aliases)))
+    if "acquire" in aliases and ambiguous(history):
+        raise MalformedOperationError("an argument may be a lock, its holder, or a number of permits")
+    if model == "reentrant-mutex":
+        return owned_calls(history)
     kinds = tuple(dict.fromkeys(aliases.values()))
     kind_of = np.array(
         [kinds.index(aliases[name]) if name in aliases else len(kinds) for name in history.names], np.int64
     )
-    kind = kind_of[history.f] if len(history) else np.zeros(0, np.int64)
+    kind = kind_of[history.f]
     is_cas = kind == (kinds.index("cas") if "cas" in kinds else -1)
     observed = is_cas & (history.error < 0) if failed_cas else np.zeros(len(history), np.bool_)
     rows = np.flatnonzero((kind < len(kinds)) & ((history.outcome != FAIL) | observed))
     found, kind, is_cas = objects(history, rows), kind[rows], is_cas[rows]
     first, second = _arguments(history, found, is_cas)
-    answers = np.array([name in _ANSWERS for name in kinds], np.bool_)[kind]
+    answers = np.array([name in QUERIES for name in kinds], np.bool_)[kind]
     cells = np.concatenate((first, second, np.where(answers, found.result, NO_CELL)))
     codes, values = _coded(history, cells)
     first_code, second_code, answer = codes.reshape(3, len(rows))
     known = history.outcome[rows] != INFO
     result = np.where(answers, answer, NIL)
-    result[is_cas] = _applied(history, found, rows)[is_cas]
+    refused = history.values.kinds_at(found.result) == Kind.FALSE
+    # Our compare-and-sets answer true or false, and Jepsen's fail if they don't apply.
+    result[is_cas] = np.where(refused | (history.outcome[rows] == FAIL), FALSE, TRUE)[is_cas]
     if model == "mutex":
-        result = np.where(history.values.kinds_at(found.result) == Kind.FALSE, FALSE, NIL)
-    no_argument = _without_argument(kinds)[kind]
+        result = np.where(refused, FALSE, NIL)
+    no_argument = np.isin(kinds, ("read", "get", "dequeue", "acquire", "release"))[kind]
     if model == "counter":
         added = history.values.kinds_at(np.where(no_argument, NO_CELL, first))
         _refuse(history, rows, ~np.isin(added, _NUMBERS), "a number")
@@ -104,25 +110,15 @@ def keyed_calls(history: History, model: str, *, failed_cas: bool = False) -> Ca
     )
 
 
-def whole_calls(history: History) -> CallTable:
-    """Return the calls on a multi-register: one object whose registers are named in the arguments.
-
-    Raises MalformedOperationError for other arguments or answers. Takes a few microseconds per operation.
-    """
-    calls = plain_calls(history.take(history.rows(*OPERATION_NAMES["multi-register"])))
-    for row in range(len(calls)):
-        called = calls.call(row)
-        if accesses(called) is None:
+def _whole_calls(history: History) -> CallTable:
+    """Return the calls on a multi-register: one object whose registers are named in the arguments."""
+    calls = plain_calls(history)
+    for id_, call in zip(calls.id, calls, strict=True):
+        if accesses(call) is None:
             raise MalformedOperationError(
-                f"operation {calls.id[row]}, {described(called)}, does not fit a multi-register"
+                f"operation {id_}, {described(call)}, does not fit a multi-register"
             )
     return calls
-
-
-def registers(calls: CallTable) -> tuple[Any, ...]:
-    """Return the distinct register names of a multi-register."""
-    done = (accesses(calls.call(row)) or () for row in range(len(calls)))
-    return unique(name for each in done for _, name, _ in each)
 
 
 def plain_calls(history: History) -> CallTable:
@@ -134,15 +130,10 @@ def plain_calls(history: History) -> CallTable:
     return builder.build()
 
 
-def _without_argument(kinds: tuple[str, ...]) -> Mask:
-    return np.array([name in ("read", "get", "dequeue", "acquire", "release") for name in kinds], np.bool_)
-
-
 def _arguments(history: History, found: Objects, is_cas: Mask) -> tuple[Ints, Ints]:
     """Return the cells of both arguments. A compare-and-set's pair of values is split."""
     alone = is_cas & (found.second == NO_CELL)
-    paired = alone & (history.values.kinds_at(found.first) == Kind.LIST)
-    paired[paired] = history.values.size[found.first[paired]] == 2
+    paired = alone & history.values.are_pairs(found.first)
     _refuse(history, found.rows, alone & ~paired, "two values")
     if not paired.any():
         return found.first, found.second
@@ -155,12 +146,6 @@ def _refuse(history: History, rows: Ints, wrong: Mask, expected: str) -> None:
     if wrong.any():
         row = int(rows[np.flatnonzero(wrong)[0]])
         raise MalformedOperationError(f"{expected} was expected as arguments of {describe(history, row)}")
-
-
-def _applied(history: History, found: Objects, rows: Ints) -> Ints:
-    """Return whether each compare-and-set applied. Ours answer true or false, and Jepsen's fail if they don't."""
-    refused = (history.values.kinds_at(found.result) == Kind.FALSE) | (history.outcome[rows] == FAIL)
-    return np.where(refused, FALSE, TRUE)
 
 
 def _coded(history: History, cells: Ints) -> tuple[Ints, list[Any]]:

@@ -7,17 +7,16 @@ For each read it is enough to look at the shown write that was called last: the 
 completed before that call. So a read costs O(its length), and many small reads are judged in one batch.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 import numpy as np
-from msgspec import UNSET, Struct
-from msgspec.structs import replace
+from msgspec import Struct
 
 from checkers.arrays import Ints
-from checkers.histories.elements import ReadBatch, SetIndex, distinct, index_sets
-from checkers.histories.recognized import access
-from checkers.histories.text import describe, first_case, shown, with_examples
-from harness.api import BareHistory, Checker, CheckResult, Verdict, doubt, result_of
+from checkers.histories.elements import ReadBatch, SetIndex, distinct
+from checkers.histories.recognized import AccessPattern
+from checkers.histories.text import Case, describe, shown, with_story
+from harness.api import BareHistory, Checker, CheckResult, doubt, result_of
 from harness.text import plural
 
 BATCH = 1 << 22
@@ -43,29 +42,28 @@ class CausalReverse(Checker[BareHistory]):
 
     def fits(self, evidence: BareHistory) -> bool:
         history = evidence.history
-        return (
-            bool(history.called(*WRITES).any() and history.called(*READS).any()) and access(history).shows_all
-        )
+        both = history.called(*WRITES).any() and history.called(*READS).any()
+        return bool(both) and AccessPattern(history).shows_all
 
     def knows(self, evidence: BareHistory) -> tuple[str, ...]:
         return (*WRITES, *READS)
 
     def check(self, evidence: BareHistory) -> CheckResult:
-        index = index_sets(evidence.history, WRITES, READS)
+        history = evidence.history
+        index = SetIndex(history, WRITES, READS)
         found = list(_reversals(index))
         title = f"{plural(len(found), 'read')} showed a write but missed an earlier one"
-        diagnosis = first_case(
-            evidence.history,
+        cases, rows = (_case(index, each) for each in found), [each.row for each in found]
+        missed = [history.id[index.elements.add[each.missing[:1]]].tolist() for each in found]
+        findings = with_story(
+            history,
             "write-order",
             title,
-            (_case(index, each) for each in found),
-            [each.row for each in found],
-        )
-        if diagnosis is not UNSET:
-            missed = [evidence.history.id[index.elements.add[each.missing[:1]]].tolist() for each in found]
-            diagnosis = replace(diagnosis, follows=("set-full",), through=missed)
-        findings = with_examples(
-            Verdict.VIOLATED, title, (_example(index, each) for each in found), len(found), diagnosis
+            cases,
+            len(found),
+            wrong=rows,
+            follows=("set-full",),
+            through=missed,
         )
         if not len(index.rows):
             findings = [doubt("nothing was read")]
@@ -117,19 +115,13 @@ def _known(batch: ReadBatch) -> tuple[Ints, Ints]:
     return of[once], shown[once]
 
 
-def _case(index: SetIndex, reversal: Reversal) -> tuple[str, Sequence[int]]:
-    numbers = [int(reversal.missing[0]), reversal.later]
-    first, later = (shown(index.value(each)) for each in numbers)
-    what = f"showed {later} but not {first}, which had been acknowledged before {later} was written"
-    return what, [*index.elements.add[numbers], reversal.row]
-
-
-def _example(index: SetIndex, reversal: Reversal) -> str:
-    history, elements = index.history, index.elements
-    missing = ", ".join(shown(index.value(each)) for each in reversal.missing[:3])
+def _case(index: SetIndex, reversal: Reversal) -> Case:
+    rows = [*index.elements.add[[reversal.missing[0], reversal.later]].tolist(), reversal.row]
+    earlier_write, later_write, read = (describe(index.history, row) for row in rows)
+    later, *missing = (shown(index.value(each)) for each in (reversal.later, *reversal.missing[:3]))
     more = f" and {len(reversal.missing) - 3} more" if len(reversal.missing) > 3 else ""
-    first = int(reversal.missing[0])
     return (
-        f"{describe(history, reversal.row)}; shows {describe(history, int(elements.add[reversal.later]))}, "
-        f"but not {missing}{more}; acknowledged before: {describe(history, int(elements.add[first]))}"
+        f"{read}; shows {later_write}, but not {', '.join(missing)}{more}; acknowledged before: {earlier_write}",
+        f"showed {later} but not {missing[0]}, which had been acknowledged before {later} was written",
+        rows,
     )

@@ -24,9 +24,9 @@ from msgspec.structs import replace
 from checkers.arrays import Ints, Mask
 from checkers.histories.calls import MalformedOperationError
 from checkers.histories.initial import InitialValues, StartOptions
-from checkers.histories.objects import by_object, objects
-from checkers.histories.recognized import access
-from checkers.histories.text import EXAMPLES, describe, first_case, shown, with_examples
+from checkers.histories.objects import objects
+from checkers.histories.recognized import AccessPattern
+from checkers.histories.text import EXAMPLES, Case, describe, shown, with_story
 from checkers.linearizability.columns import identity
 from harness.api import (
     BareHistory,
@@ -34,12 +34,12 @@ from harness.api import (
     CheckResult,
     Finding,
     Operation,
-    Verdict,
     doubt,
     result_of,
     undecided,
 )
 from harness.api.checker import LINEARIZABLE
+from harness.history.columns.identity import by_code
 from harness.history.columns.values import Kind, frozen
 from harness.history.history import FAIL, OK, History
 from harness.text import plural
@@ -91,7 +91,7 @@ class CounterBounds(Checker[BareHistory]):
         history = evidence.history
         if not history.called(*UP, *DOWN).any():
             return False
-        kinds = access(history).shown
+        kinds = AccessPattern(history).shown
         return bool(kinds) and kinds <= {Kind.INT, Kind.MAP}
 
     def knows(self, evidence: BareHistory) -> tuple[str, ...]:
@@ -137,13 +137,12 @@ class CounterBounds(Checker[BareHistory]):
     def _bounds(self, history: History) -> list[_Bounds]:
         found = _amounts(history)
         self._start.refuse_others(found.names)
-        return list(self._by_counter(history, found))
-
-    def _by_counter(self, history: History, found: _Amounts) -> Iterator[_Bounds]:
+        bounds = []
         sure = ~found.is_read & (history.outcome[found.rows] == OK)
         call, returned = history.call_ns[found.rows], history.return_ns[found.rows]
-        for code, places in by_object(found.counter, len(found.names)):
-            start = self._began(found.names[code])
+        used = dict(by_code(found.counter))
+        for code, name in enumerate(found.names):
+            start, places = self._began(name), used.get(code, np.arange(0))
             reads, changes = places[found.is_read[places]], places[~found.is_read[places]]
             done = places[sure[places]]
             must, may = _Sums(returned[done], found.number[done]), _Sums(call[changes], found.number[changes])
@@ -156,7 +155,8 @@ class CounterBounds(Checker[BareHistory]):
             wrong = (read < least) | (read > most)
             if history.final is not None:
                 wrong |= _no_sum(history, found.rows[changes], found.number[changes], rows, read - least)
-            yield _Bounds(found.names[code], rows, read, least, most, current, wrong)
+            bounds.append(_Bounds(name, rows, read, least, most, current, wrong))
+        return bounds
 
     def _began(self, name: Any) -> int:
         start = self._start.of(name)
@@ -217,43 +217,26 @@ def _impossible(found: list[_Bounds]) -> set[int]:
 
 
 def _findings(history: History, found: list[_Bounds], by_failed: set[int]) -> list[Finding]:
-    wrong = [
-        each
-        for bounds in found
-        for each in zip(
-            *(
-                column[bounds.wrong].tolist()
-                for column in (bounds.rows, bounds.read, bounds.least, bounds.most)
-            ),
-            strict=True,
-        )
-    ]
-    no_sum = "no choice of the changes until then adds up to that"
-    examples = (
-        f"{describe(history, row)}; "
-        + (no_sum if least <= read <= most else f"expected {least} to {most}")
-        + ", unless failed operations took effect" * (row in by_failed)
-        for row, read, least, most in wrong
-    )
+    rows = [row for bounds in found for row in bounds.rows[bounds.wrong].tolist()]
     cases = (
-        (
-            f"read {read}, although {no_sum}"
-            if least <= read <= most
-            else f"read {read}, although the changes until then allowed only {least}"
-            + f" to {most}" * (most > least),
-            [row],
-        )
-        for row, read, least, most in wrong
+        _case(history, bounds, at, by_failed)
+        for bounds in found
+        for at in np.flatnonzero(bounds.wrong).tolist()
     )
-    reads = plural(len(wrong), "read")
-    diagnosis = first_case(
-        history,
-        "impossible-read",
-        f"{reads} showed an impossible value of a counter",
-        cases,
-        [row for row, *_ in wrong],
-    )
-    return with_examples(Verdict.VIOLATED, f"{reads} impossible", examples, len(wrong), diagnosis)
+    reads = plural(len(rows), "read")
+    title, headline = f"{reads} impossible", f"{reads} showed an impossible value of a counter"
+    return with_story(history, "impossible-read", title, cases, len(rows), headline=headline, wrong=rows)
+
+
+def _case(history: History, bounds: _Bounds, at: int, by_failed: set[int]) -> Case:
+    row, read, least, most = (int(each[at]) for each in (bounds.rows, bounds.read, bounds.least, bounds.most))
+    if least <= read <= most:
+        expected = why = "no choice of the changes until then adds up to that"
+    else:
+        expected = f"expected {least} to {most}"
+        why = f"the changes until then allowed only {least}" + f" to {most}" * (most > least)
+    unless = ", unless failed operations took effect" * (row in by_failed)
+    return f"{describe(history, row)}; {expected}{unless}", f"read {read}, although {why}", [row]
 
 
 def _amounts(history: History) -> _Amounts:

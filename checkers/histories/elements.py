@@ -12,19 +12,15 @@ from msgspec import Struct
 
 from checkers.arrays import Ints, Mask
 from checkers.histories.objects import Objects, objects
-from harness.history.columns.identity import SPARE, Ranked, identified, paired, ranked
-from harness.history.columns.values import Kind, spanned
+from harness.history.columns.identity import SPARE, by_code, identified, paired, ranked
+from harness.history.columns.values import COLLECTIONS, NEVER, Kind, spanned
 from harness.history.history import FAIL, OK, History
-
-NEVER = int(np.iinfo(np.int64).max)
 
 _NOTHING = int(np.iinfo(np.int64).min)
 """The identity of a cell that can't be an element."""
 
-_COLLECTIONS = (Kind.LIST, Kind.SET)
 
-
-class Elements(Struct, frozen=True, kw_only=True):
+class Elements:
     """The elements of all sets. Set k has the numbers `bounds[k]` to `bounds[k + 1]`, and is named `names[k]`.
 
     `cell` is the element's value, and `identity` matches it with the members of reads. `add` is the row of its
@@ -32,14 +28,32 @@ class Elements(Struct, frozen=True, kw_only=True):
     counts its adds that may have happened. A failed add counts as the first add only if there is no other.
     """
 
-    cell: Ints
-    add: Ints
-    call_ns: Ints
-    acknowledged_ns: Ints
-    tried: Ints
-    identity: Ints
-    bounds: Ints
-    names: Ints
+    def __init__(self, history: History, found: Objects, is_add: Mask, identity: Ints) -> None:
+        rows, sets, cells = found.rows[is_add], found.key[is_add], found.first[is_add]
+        possible = history.outcome[rows] != FAIL
+        if not possible.all():
+            element = paired(sets, ranked(identity).codes).codes
+            kept = possible | (np.bincount(element, possible)[element] == 0)
+            rows, sets, cells, identity = rows[kept], sets[kept], cells[kept], identity[kept]
+        calls = history.call_ns[rows]
+        if (sets[1:] < sets[:-1]).any() or (calls[1:] < calls[:-1]).any():
+            order = np.lexsort((calls, sets))
+            rows, sets, cells, identity = rows[order], sets[order], cells[order], identity[order]
+        outcomes = history.outcome[rows]
+        self.acknowledged_ns = np.where(outcomes == OK, history.return_ns[rows], NEVER)
+        self.tried: Ints = (outcomes != FAIL).astype(np.int64)
+        if len(found.names) > 1 or not distinct(identity):
+            pairs = paired(sets, ranked(identity).codes)
+            if len(pairs) < len(rows):
+                first = np.sort(pairs.first)
+                number = np.searchsorted(first, pairs.first)[pairs.codes]
+                each_ns, self.acknowledged_ns = self.acknowledged_ns, np.full(len(first), NEVER)
+                np.minimum.at(self.acknowledged_ns, number, each_ns)
+                self.tried = np.bincount(number, self.tried, len(first)).astype(np.int64)
+                rows, sets, cells, identity = rows[first], sets[first], cells[first], identity[first]
+        self.cell, self.identity, self.names = cells, identity, found.names
+        self.add, self.call_ns = rows, history.call_ns[rows]
+        self.bounds = np.concatenate(([0], np.cumsum(np.bincount(sets, minlength=len(found.names)))))
 
     def __len__(self) -> int:
         return len(self.cell)
@@ -64,17 +78,27 @@ class ReadBatch(Struct, frozen=True):
     shown: Ints
 
 
-class SetIndex(Struct, frozen=True, kw_only=True):
-    """The elements of a history's sets, and the cells that hold the members of each answered read."""
+class SetIndex:
+    """The elements of the sets that the operations `adds` and `reads` use. O(n log n), or O(n) for integers.
 
-    history: History
-    elements: Elements
-    rows: Ints
-    sets: Ints
-    starts: Ints
-    sizes: Ints
-    identities: Ints
-    """The identity of each cell."""
+    `rows` are the answered reads, and `sets` has the set of each.
+    """
+
+    def __init__(self, history: History, adds: tuple[str, ...], reads: tuple[str, ...]) -> None:
+        rows, values = history.rows(*adds, *reads), history.values
+        found, is_add = objects(history, rows), history.called(*adds)[rows]
+        kinds = values.kinds_at(found.result)
+        answered = ~is_add & (history.outcome[rows] == OK)
+        is_read = answered & np.isin(kinds, COLLECTIONS)
+        if is_read.any():  # among collections, nil is the empty one
+            is_read |= answered & (kinds == Kind.NIL)
+        answers, added = found.result[is_read], found.first[is_add]
+        self.history, self.rows = history, rows[is_read]
+        self.sets: Ints = found.key[is_read]
+        self._sizes = np.where(kinds[is_read] == Kind.NIL, 0, values.size[answers].astype(np.int64))
+        self._starts = np.where(self._sizes > 0, values.payload[answers], 0)
+        self._identities = _identities(history, added, self._starts, self._sizes)
+        self.elements = Elements(history, found, is_add, self._identities[added])
 
     def value(self, number: int) -> Any:
         """Return the value of an element."""
@@ -82,59 +106,28 @@ class SetIndex(Struct, frozen=True, kw_only=True):
 
     def batches(self, most: int) -> Iterator[ReadBatch]:
         """Yield the answered reads set by set, in batches of about `most` elements and at least one read."""
-        order = np.lexsort((self.history.call_ns[self.rows], self.sets))
-        sets, sizes = self.sets[order], self.sizes[order]
-        ends = np.cumsum(sizes)
-        changes = np.flatnonzero(np.diff(sets)) + 1
-        for start, last in zip([0, *changes.tolist()], [*changes.tolist(), len(order)], strict=True):
-            first = start
-            find = _Finder(self.elements, int(sets[start])) if start < last else None
-            while find is not None and first < last:
-                upto = int(np.searchsorted(ends[first:last], ends[first] - sizes[first] + most, "right"))
-                some = order[first : first + max(1, upto)]
-                cells = spanned(self.starts[some], self.sizes[some])
-                yield ReadBatch(
-                    int(sets[first]), self.rows[some], self.sizes[some], find(self.identities[cells])
-                )
-                first += len(some)
+        for set_, reads, find in self._by_set():
+            sizes = self._sizes[reads]
+            ends, first = np.cumsum(sizes), 0
+            while first < len(reads):
+                last = max(first + 1, int(np.searchsorted(ends, ends[first] - sizes[first] + most, "right")))
+                some, first = reads[first:last], last
+                cells = spanned(self._starts[some], self._sizes[some])
+                yield ReadBatch(set_, self.rows[some], self._sizes[some], find(self._identities[cells]))
 
     def reads(self) -> Iterator[SetRead]:
         """Yield the answered reads, set by set, in the order of their calls."""
-        history, current, find = self.history, -1, None
-        for at in np.lexsort((history.call_ns[self.rows], self.sets)).tolist():
-            set_, row = int(self.sets[at]), int(self.rows[at])
-            if set_ != current or find is None:
-                current, find = set_, _Finder(self.elements, set_)
-            start = int(self.starts[at])
-            shown = find(self.identities[start : start + int(self.sizes[at])])
-            yield SetRead(row, set_, int(history.call_ns[row]), int(history.return_ns[row]), shown)
+        history = self.history
+        for set_, reads, find in self._by_set():
+            for at in reads.tolist():
+                row, start = int(self.rows[at]), int(self._starts[at])
+                shown = find(self._identities[start : start + int(self._sizes[at])])
+                yield SetRead(row, set_, int(history.call_ns[row]), int(history.return_ns[row]), shown)
 
-
-def index_sets(history: History, adds: tuple[str, ...], reads: tuple[str, ...]) -> SetIndex:
-    """Index the sets that the operations `adds` and `reads` use. O(n log n), or O(n) for integers."""
-    rows = history.rows(*adds, *reads)
-    found = objects(history, rows)
-    is_add = history.called(*adds)[rows]
-    kinds = history.values.kinds_at(found.result)
-    answered = ~is_add & (history.outcome[rows] == OK)
-    is_read = answered & np.isin(kinds, _COLLECTIONS)
-    if is_read.any():  # among collections, nil is the empty one
-        is_read |= answered & (kinds == Kind.NIL)
-    starts = history.values.payload[found.result[is_read]] if is_read.any() else np.zeros(0, np.int64)
-    sizes = history.values.size[found.result[is_read]].astype(np.int64) if is_read.any() else starts
-    sizes[kinds[is_read] == Kind.NIL] = 0
-    starts = np.where(sizes > 0, starts, 0)
-    added = found.first[is_add]
-    identities = _identities(history, added, starts, sizes)
-    return SetIndex(
-        history=history,
-        elements=_elements(history, found, is_add, identities[added]),
-        rows=rows[is_read],
-        sets=found.key[is_read],
-        starts=starts,
-        sizes=sizes,
-        identities=identities,
-    )
+    def _by_set(self) -> Iterator[tuple[int, Ints, "_Finder"]]:
+        by_call = np.argsort(self.history.call_ns[self.rows], kind="stable")
+        for set_, reads in by_code(self.sets[by_call]):
+            yield set_, by_call[reads], _Finder(self.elements, set_)
 
 
 def _identities(history: History, added: Ints, starts: Ints, sizes: Ints) -> Ints:
@@ -151,52 +144,6 @@ def _identities(history: History, added: Ints, starts: Ints, sizes: Ints) -> Int
     return codes
 
 
-def _elements(history: History, found: Objects, is_add: Mask, identity: Ints) -> Elements:
-    rows, sets, cells = found.rows[is_add], found.key[is_add], found.first[is_add]
-    if (history.outcome[rows] == FAIL).any():
-        kept = _tried(history.outcome[rows] != FAIL, paired(sets, ranked(identity).codes))
-        rows, sets, cells, identity = rows[kept], sets[kept], cells[kept], identity[kept]
-    calls, returns, outcomes = history.call_ns[rows], history.return_ns[rows], history.outcome[rows]
-    order = _order(calls, sets)
-    if order is not None:
-        rows, sets, cells, identity = rows[order], sets[order], cells[order], identity[order]
-        calls, returns, outcomes = calls[order], returns[order], outcomes[order]
-    acknowledged, tried = np.where(outcomes == OK, returns, NEVER), (outcomes != FAIL).astype(np.int64)
-    if len(found.names) > 1 or not distinct(identity):
-        pairs = paired(sets, ranked(identity).codes)
-        if len(pairs) < len(rows):
-            first = np.sort(pairs.first)
-            number = np.searchsorted(first, pairs.first)[pairs.codes]
-            acknowledged = _least(acknowledged, number, len(first))
-            tried = np.bincount(number, tried, len(first)).astype(np.int64)
-            rows, sets, cells, identity = rows[first], sets[first], cells[first], identity[first]
-            calls = calls[first]
-    counts = np.bincount(sets, minlength=len(found.names))
-    return Elements(
-        cell=cells,
-        add=rows,
-        call_ns=calls,
-        acknowledged_ns=acknowledged,
-        tried=tried,
-        identity=identity,
-        bounds=np.concatenate(([0], np.cumsum(counts))),
-        names=found.names,
-    )
-
-
-def _tried(tried: Mask, elements: Ranked) -> Mask:
-    """Select the adds that may have happened, and the failed adds of elements that have no other."""
-    kept: Mask = tried | (np.bincount(elements.codes, tried)[elements.codes] == 0)
-    return kept
-
-
-def _order(calls: Ints, sets: Ints) -> Ints | None:
-    """Return the order of the adds by set and call, or None if they are already sorted."""
-    if len(calls) < 2 or ((sets[1:] >= sets[:-1]).all() and (calls[1:] >= calls[:-1]).all()):
-        return None
-    return np.lexsort((calls, sets))
-
-
 def distinct(numbers: Ints) -> bool:
     """Return whether all numbers differ. O(n) if they are dense."""
     least = int(numbers.min()) if len(numbers) else 0
@@ -207,12 +154,6 @@ def distinct(numbers: Ints) -> bool:
     seen = np.zeros(span, np.bool_)
     seen[numbers - least] = True
     return int(np.count_nonzero(seen)) == len(numbers)
-
-
-def _least(numbers: Ints, group: Ints, groups: int) -> Ints:
-    found = np.full(groups, NEVER, np.int64)
-    np.minimum.at(found, group, numbers)
-    return found
 
 
 class _Finder:

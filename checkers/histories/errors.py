@@ -5,27 +5,17 @@ verdict.
 """
 
 import re
+from collections import Counter
 
 import numpy as np
-from msgspec import Struct
 
-from checkers.histories.text import EXAMPLES, describe, shortened, with_examples
+from checkers.histories.text import EXAMPLES, LONG, describe, with_examples
 from harness.api import BareHistory, Checker, CheckResult, Verdict, result_of
 from harness.history.columns.identity import paired
 from harness.history.history import OUTCOMES, History
-from harness.text import plural
+from harness.text import plural, shorten
 
 _DIGITS = re.compile(r"\d+")
-
-
-class _Group(Struct, kw_only=True):
-    """Errors of one kind."""
-
-    f: str
-    outcome: str
-    error: str
-    count: int
-    row: int
 
 
 class Errors(Checker[BareHistory]):
@@ -42,38 +32,27 @@ class Errors(Checker[BareHistory]):
         history = evidence.history
         groups = _grouped(history)
         examples = (
-            f"{group.count} × {group.f}, {group.outcome}: {shortened(group.error)}" for group in groups
+            f"{count} × {f}, {outcome}: {shorten(text, LONG)}" for count, f, outcome, text, _ in groups
         )
-        total = sum(group.count for group in groups)
+        total = sum(count for count, *_ in groups)
         findings = with_examples(Verdict.HOLDS, plural(total, "error"), examples, len(groups))
         kinds = [
-            {
-                "f": g.f,
-                "outcome": g.outcome,
-                "error": g.error,
-                "count": g.count,
-                "example": describe(history, g.row),
-            }
-            for g in groups[: 4 * EXAMPLES]
+            {"f": f, "outcome": outcome, "error": text, "count": count, "example": describe(history, row)}
+            for count, f, outcome, text, row in groups[: 4 * EXAMPLES]
         ]
         summary = f"{plural(total, 'error')} of {plural(len(groups), 'kind')}"
         return result_of(self.name, summary, findings, figures={"errors": total, "kinds": kinds})
 
 
-def _grouped(history: History) -> list[_Group]:
-    """Return the kinds of errors, the most frequent first."""
+def _grouped(history: History) -> list[tuple[int, str, str, str, int]]:
+    """Return the count, operation, outcome, one message and its row for each kind, the most frequent first."""
     rows = np.flatnonzero(history.error >= 0)
     kind = history.f[rows].astype(np.int64) * len(OUTCOMES) + history.outcome[rows]
     found = paired(kind, history.error[rows].astype(np.int64))
-    counts = np.bincount(found.codes, minlength=len(found)).tolist() if len(rows) else []
-    groups: dict[tuple[str, str, str], _Group] = {}
-    for place, count in zip(found.first.tolist(), counts, strict=True):
-        row = int(rows[place])
+    first: dict[tuple[str, str, str], tuple[str, str, str, int]] = {}
+    counts = Counter[tuple[str, str, str, int]]()
+    for row, count in zip(rows[found.first].tolist(), np.bincount(found.codes).tolist(), strict=True):
         text = history.values.texts[int(history.error[row])]
         f, outcome = history.names[int(history.f[row])], str(OUTCOMES[int(history.outcome[row])])
-        key = (f, outcome, _DIGITS.sub("#", text))
-        if key in groups:
-            groups[key].count += count
-        else:
-            groups[key] = _Group(f=f, outcome=outcome, error=text, count=count, row=row)
-    return sorted(groups.values(), key=lambda group: (-group.count, group.f, group.outcome, group.error))
+        counts[first.setdefault((f, outcome, _DIGITS.sub("#", text)), (f, outcome, text, row))] += count
+    return [(counts[each], *each) for each in sorted(counts, key=lambda each: (-counts[each], each))]

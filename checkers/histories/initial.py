@@ -6,7 +6,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 from msgspec.structs import replace
 
-from checkers.histories.objects import NO_CELL, Keyed, keyed, objects
+from checkers.histories.objects import Keyed, keyed, objects
 from checkers.linearizability.columns import freeze
 from checkers.linearizability.models.formatting import option_key, spelled
 from harness.api import Operation, Options, Outcome, SettingError
@@ -58,8 +58,7 @@ class InitialValues:
         if self.given is None:
             return history
         rows = history.rows(*names)
-        way, cells = keyed(history, rows), objects(history, rows).names
-        keys = [None if cell == NO_CELL else history.values.get(cell) for cell in cells.tolist()]
+        way, keys = keyed(history, rows), history.values.objects(objects(history, rows).names)
         self.refuse_others(keys)
         before = Operation(
             id=BEFORE, process=BEFORE, f=f, call_ns=BEFORE, return_ns=BEFORE, outcome=Outcome.OK

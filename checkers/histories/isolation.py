@@ -6,10 +6,11 @@ for that package, and turns its answer into a `CheckResult`.
 
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
+from itertools import chain
 from typing import Annotated, Any, ClassVar
 
 import numpy as np
-from msgspec import Meta, Struct
+from msgspec import Meta
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
@@ -21,23 +22,12 @@ from checkers.evidence.keys import list_transactions, unknown_operations, why_no
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY
 from checkers.histories.initial import StartOptions
 from checkers.histories.micro import APPEND, READ, WRITE
-from checkers.histories.text import first_case, with_examples
+from checkers.histories.text import Case, with_story
 from checkers.histories.transactions import MicroOps, has_micro_ops, micro_ops
-from checkers.transactions import (
-    NAMES,
-    NEVER,
-    NIL,
-    STRICTEST,
-    Inferences,
-    IsolationResult,
-    Transactions,
-    check,
-)
-from checkers.transactions import READ as READS
-from checkers.transactions import WRITE as WRITES
+from checkers.transactions import NAMES, STRICTEST, Inferences, Transactions, check, columns
 from checkers.transactions.components import available
-from checkers.transactions.findings import findings, summary, to_draw
-from checkers.transactions.models import canonical, without_time
+from checkers.transactions.findings import check_result
+from checkers.transactions.models import CANONICAL, without_time
 from harness.api import (
     BareHistory,
     Checker,
@@ -51,12 +41,12 @@ from harness.api import (
 )
 from harness.api.checker import LINEARIZABLE
 from harness.history.columns.identity import identified
-from harness.history.columns.values import Kind, Values, frozen, spanned
+from harness.history.columns.values import Kind, Values, frozen
 from harness.history.history import INFO, OK, History
-from harness.text import plural
+from harness.text import first_few, plural
 
 _CHUNK = 1 << 14
-"""The number of spans examined at once."""
+"""The number of lists examined at once."""
 
 
 class _Isolation(Checker[BareHistory]):
@@ -74,19 +64,13 @@ class _Isolation(Checker[BareHistory]):
         return has_micro_ops(evidence.history, READ, self.writes)
 
     def check(self, evidence: BareHistory) -> CheckResult:
-        asked = (
-            STRICTEST
-            if evidence.request.consistency in (None, *LINEARIZABLE)
-            else evidence.request.consistency
-        )
+        asked = evidence.request.consistency
+        if asked is None or asked in LINEARIZABLE:
+            asked = STRICTEST
         txns, unknown = transactions(evidence.history, self.writes, start=self.start)
         result = check(txns, self.name, consistency=asked, infer=self.infer, unknown=unknown)
-        figures = {
-            "acknowledged": result.acknowledged,
-            "violated": result.violated,
-            "may_hold": result.may_hold,
-        }
-        return _result(self.name, result, figures)
+        figures = {name: getattr(result, name) for name in ("acknowledged", "violated", "may_hold")}
+        return check_result(self.name, result, figures)
 
 
 class ListAppendIsolation(_Isolation):
@@ -138,8 +122,8 @@ class ModelOptions(Options, frozen=True):
     def model(self, run: RecordedRun) -> str:
         """Return the model. The system's own covers no order in time if the run's reads may be stale."""
         if self.consistency:
-            return canonical(self.consistency)
-        promised = canonical(run.contract.isolation)
+            return CANONICAL[self.consistency]
+        promised = CANONICAL[run.contract.isolation]
         return without_time(promised) if RunFacts(run).why_not_linearizable() else promised
 
 
@@ -169,13 +153,13 @@ class RunTransactions(Checker[RecordedRun]):
                 return not_judged(self.name, NO_FINAL_STATE)
             lost = lost_branches(run)
         txns, orphans = list_transactions(run, lost.ids), _orphans(run, lost)
-        if not (txns.f[txns.outcome[txns.owner] == OK] == READS).any() and not orphans:
+        if not (txns.f[txns.outcome[txns.owner] == OK] == columns.READ).any() and not orphans:
             return not_judged(self.name, "no list was read" + " in the surviving history" * bool(lost.ids))
         result = check(txns, ListAppendIsolation.name, consistency=self._options.model(run))
         if result.verdict is Verdict.INCONCLUSIVE and not available() and not orphans:
             return not_judged(self.name, result.reason)
         figures = {"consistency": result.consistency, "left_out": len(lost.ids)}
-        found = _result(self.name, result, figures)
+        found = check_result(self.name, result, figures)
         words = f"held to {result.consistency}: {found.summary}"
         if lost.ids:
             words += f"; the answers to {len(lost.ids)} of them belong to a lost branch, and are left out"
@@ -188,28 +172,14 @@ class RunTransactions(Checker[RecordedRun]):
 def _orphans(run: RecordedRun, lost: LostBranches) -> list[Finding]:
     """Report the transactions that outlived a write which they had read. Even read committed forbids that."""
     title = f"{plural(len(lost.orphans), 'transaction')} survived, but had read a write that was lost"
-    cases = [
-        (f"survived, but had read {write.element}, which was lost", [write.id, reader.id])
-        for reader, write in lost.orphans
-    ]
-    rows = ((what, [int(np.flatnonzero(run.history.id == each)[0]) for each in ids]) for what, ids in cases)
-    examples = (f"operation {reader} {what}" for what, (_, reader) in cases)
-    return with_examples(
-        Verdict.VIOLATED, title, examples, len(cases), first_case(run.history, "read-lost-write", title, rows)
-    )
 
+    def cases() -> Iterator[Case]:
+        for reader, write in lost.orphans:
+            what = f"survived, but had read {write.element}, which was lost"
+            rows = [int(np.flatnonzero(run.history.id == each)[0]) for each in (write.id, reader.id)]
+            yield f"operation {reader.id} {what}", what, rows
 
-def _result(checker: str, result: IsolationResult, figures: Mapping[str, Any]) -> CheckResult:
-    anomalies = {str(each.anomaly): each.count for each in result.found}
-    return CheckResult(
-        checker=checker,
-        verdict=result.verdict,
-        summary=summary(result),
-        findings=findings(result),
-        figures={"transactions": result.transactions, "anomalies": anomalies, **figures},
-        anomalies=result.anomalies,
-        pictures=to_draw(result),
-    )
+    return with_story(run.history, "read-lost-write", title, cases(), len(lost.orphans))
 
 
 def transactions(history: History, writes: int, *, start: Any = None) -> tuple[Transactions, str]:
@@ -227,7 +197,7 @@ def transactions(history: History, writes: int, *, start: Any = None) -> tuple[T
     parts = np.bincount(micro.of[kept], minlength=len(micro.rows))
     rows = micro.rows[parts > 0]
     f, cell = micro.f[kept], micro.value[kept]
-    encoded = _encode(values, f, cell, lists=lists, numbers=start is None)
+    encoded = _Encoded(values, f, cell, lists=lists, numbers=start is None)
     keys, elements, held = _Names(values, micro.keys), encoded.elements, None
     if encoded.names is not None and start is not None:
         elements, held = _held(start, keys, encoded.names, elements, lists=lists)
@@ -236,10 +206,10 @@ def transactions(history: History, writes: int, *, start: Any = None) -> tuple[T
         id=history.id[rows],
         process=history.process[rows].astype(np.int64),
         call_ns=history.call_ns[rows],
-        return_ns=np.where(known, history.return_ns[rows], NEVER),
+        return_ns=np.where(known, history.return_ns[rows], columns.NEVER),
         outcome=history.outcome[rows],
         bounds=np.concatenate(([0], np.cumsum(parts[parts > 0]))),
-        f=np.where(f == READ, READS, WRITES).astype(np.uint8),
+        f=np.where(f == READ, columns.READ, columns.WRITE).astype(np.uint8),
         key=micro.key[kept],
         value=encoded.value,
         start=encoded.start,
@@ -249,44 +219,36 @@ def transactions(history: History, writes: int, *, start: Any = None) -> tuple[T
         values=encoded.names,
         held=held,
     )
-    return txns, "; ".join(_not_understood(name, operations) for name, operations in unknown.items())
+    named = (f"{name} (operation {first_few(operations, 1)})" for name, operations in unknown.items())
+    return txns, "; ".join(f"{each} is not understood, so its keys are not judged" for each in named)
 
 
-class _Encoded(Struct, frozen=True, kw_only=True):
-    """The written and read values as codes. `names` is None if the values are integers and their own codes."""
+class _Encoded:
+    """The written and read values as codes, in the columns of `Transactions`.
 
-    value: Ints
-    start: Ints
-    size: Ints
-    elements: Ints
-    names: "_Names | None"
+    With `numbers`, integers may be their own codes, which avoids a copy. Then `names` is None.
+    """
 
-
-def _encode(values: Values, f: NDArray[np.uint8], cell: Ints, *, lists: bool, numbers: bool) -> _Encoded:
-    """Encode the values. With `numbers`, integers may be their own codes, which avoids a copy."""
-    shown = np.flatnonzero((f == READ) & (cell >= 0)) if lists else np.zeros(0, np.int64)
-    alone = f != READ if lists else cell >= 0  # nil can be an element of a list
-    value, start, size = np.full(len(cell), NIL, np.int64), *np.zeros((2, len(cell)), np.int64)
-    start[shown], size[shown] = values.payload[cell[shown]], values.size[cell[shown]]
-    if (
-        numbers
-        and _whole(values, cell[alone], np.ones(1, np.int64))
-        and _whole(values, start[shown], size[shown])
-    ):
-        value[alone] = values.payload[cell[alone]]
-        return _Encoded(value=value, start=start, size=size, elements=values.payload, names=None)
-    cells = np.concatenate((cell[alone], spanned(start[shown], size[shown])))
-    found = identified(values, cells)
-    value[alone], elements = np.split(found.codes, [int(np.count_nonzero(alone))])
-    names = _Names(values, cells[found.first])
-    return _Encoded(value=value, start=np.cumsum(size) - size, size=size, elements=elements, names=names)
+    def __init__(self, values: Values, f: NDArray[np.uint8], cell: Ints, *, lists: bool, numbers: bool):
+        shown = np.flatnonzero((f == READ) & (cell >= 0)) if lists else np.zeros(0, np.int64)
+        alone = f != READ if lists else cell >= 0  # nil can be an element of a list
+        self.value = np.full(len(cell), columns.NIL, np.int64)
+        self.start, self.size = np.zeros((2, len(cell)), np.int64)
+        self.start[shown], self.size[shown] = values.payload[cell[shown]], values.size[cell[shown]]
+        self.names: _Names | None = None
+        if numbers and _whole(values, cell[alone], cell[shown]):
+            self.value[alone], self.elements = values.payload[cell[alone]], values.payload
+        else:
+            cells = np.concatenate((cell[alone], values.members(cell[shown])))
+            found = identified(values, cells)
+            self.value[alone], self.elements = np.split(found.codes, [int(np.count_nonzero(alone))])
+            self.start, self.names = np.cumsum(self.size) - self.size, _Names(values, cells[found.first])
 
 
-def _whole(values: Values, first: Ints, size: Ints) -> bool:
-    """Return whether all cells of the spans are integers."""
-    size = np.broadcast_to(size, len(first))
-    chunks = (slice(index, index + _CHUNK) for index in range(0, len(first), _CHUNK))
-    return all((values.kinds_at(spanned(first[chunk], size[chunk])) == Kind.INT).all() for chunk in chunks)
+def _whole(values: Values, cells: Ints, lists: Ints) -> bool:
+    """Return whether all these cells, and all members of these lists, are integers."""
+    members = (values.members(lists[first : first + _CHUNK]) for first in range(0, len(lists), _CHUNK))
+    return all((values.kinds_at(each) == Kind.INT).all() for each in chain([cells], members))
 
 
 class _Names(Sequence[Any]):
@@ -343,9 +305,7 @@ def _own(micro: MicroOps, writes: int, values: Values) -> tuple[Mask, Ints]:
     A key that is never written belongs to the workload whose type of value it shows.
     """
     is_list = np.isin(values.kinds_at(micro.value), (Kind.LIST, Kind.NIL))
-    other = (
-        (micro.f == READ) & ~is_list if writes == APPEND else (micro.f == READ) & is_list & (micro.value >= 0)
-    )
+    other = (micro.f == READ) & (~is_list if writes == APPEND else is_list & (micro.value >= 0))
     other |= (micro.f != READ) & (micro.f != writes)
     written, mixed = np.zeros((2, len(micro.keys)), np.bool_)
     written[micro.key[micro.f == writes]] = True
@@ -354,8 +314,3 @@ def _own(micro: MicroOps, writes: int, values: Values) -> tuple[Mask, Ints]:
     mixed[micro.key[other]] = True
     misusing = np.unique(micro.of[other & written[micro.key]])
     return ~mixed[micro.key], misusing
-
-
-def _not_understood(name: str, operations: Sequence[int]) -> str:
-    more = f" and {len(operations) - 1} more" if len(operations) > 1 else ""
-    return f"{name} (operation {operations[0]}{more}) is not understood, so its keys are not judged"

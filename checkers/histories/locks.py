@@ -40,11 +40,7 @@ def ambiguous(history: History) -> bool:
     """Return whether an argument could be the lock, its holder, or a number of permits. O(n)."""
     found = _locks(history)
     rows, named = found.rows, history.args[found.rows]
-    if (
-        not len(rows)
-        or not (history.arity[rows] == 1).all()
-        or (history.values.kind[named] >= Kind.LIST).any()
-    ):
+    if (history.arity[rows] != 1).any() or (history.values.kind[named] >= Kind.LIST).any():
         return False
     if (history.values.kind[named] == Kind.INT).any():
         return True

@@ -13,9 +13,9 @@ import numpy as np
 
 from checkers.arrays import Ints, Mask
 from checkers.histories.micro import READ, WRITE
-from checkers.histories.text import describe, first_case, with_examples
+from checkers.histories.text import Case, describe, with_story
 from checkers.histories.transactions import MicroOps, has_micro_ops, micro_ops
-from harness.api import BareHistory, Checker, CheckResult, Verdict, doubt, result_of
+from harness.api import BareHistory, Checker, CheckResult, doubt, result_of
 from harness.history.columns.identity import Ranked, paired, ranked
 from harness.history.history import FAIL, OK, History
 from harness.text import plural
@@ -45,18 +45,11 @@ class LongFork(Checker[BareHistory]):
         reads = _reads(history, micro)
         once = _written_once(history, micro)
         forks = _forks(micro, reads) if once else []
-        examples = (f"{describe(history, one)}; {describe(history, other)}" for one, other in forks)
-        title = f"{plural(len(forks), 'group')} of keys with two reads that saw writes in opposite orders"
-        cases = (
-            (
-                f"saw a write that operation {history.id[one]} missed, and missed a write that it saw",
-                (one, other),
-            )
-            for one, other in forks
-        )
-        headline = f"reads saw writes in opposite orders in {plural(len(forks), 'group')} of keys"
-        diagnosis = first_case(history, "one-order", headline, cases, [row for fork in forks for row in fork])
-        findings = with_examples(Verdict.VIOLATED, title, examples, len(forks), diagnosis)
+        groups = f"{plural(len(forks), 'group')} of keys"
+        title = f"{groups} with two reads that saw writes in opposite orders"
+        headline = f"reads saw writes in opposite orders in {groups}"
+        cases, rows = (_case(history, *fork) for fork in forks), [row for fork in forks for row in fork]
+        findings = with_story(history, "one-order", title, cases, len(forks), headline=headline, wrong=rows)
         if not once:
             findings = [doubt("a key is written more than once: reads can't be ordered")]
         elif not len(reads):
@@ -68,6 +61,11 @@ class LongFork(Checker[BareHistory]):
             figures={"reads": len(reads), "forks": len(forks)},
             anomalies=("long-fork",) if forks else (),
         )
+
+
+def _case(history: History, one: int, other: int) -> Case:
+    what = f"saw a write that operation {history.id[one]} missed, and missed a write that it saw"
+    return f"{describe(history, one)}; {describe(history, other)}", what, (one, other)
 
 
 def _written_once(history: History, micro: MicroOps) -> bool:

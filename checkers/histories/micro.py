@@ -10,21 +10,14 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
+from checkers.transactions.columns import READS, WRITES
 from harness.history.columns.values import Kind, frozen
 from harness.history.history import FAIL, OK, History
 
 READ, WRITE, APPEND, OTHER = range(4)
 """The codes of micro-operations."""
 
-CODES: Mapping[str, int] = {
-    "r": READ,
-    "read": READ,
-    "get": READ,
-    "w": WRITE,
-    "write": WRITE,
-    "put": WRITE,
-    "append": APPEND,
-}
+CODES = dict.fromkeys(READS, READ) | dict.fromkeys(WRITES, WRITE) | {"append": APPEND}
 
 ONE_KEY = frozenset(
     {"add", "at_least", "cas", "del", "delete", "rem", "remove"}
@@ -94,7 +87,7 @@ class IrregularParser:
             members = self._children(first)
             answer = self._children(answer)[-1] if answer >= 0 and values.size[answer] == 2 else -1
         part = _Part(name=history.names[history.f[row]], members=members)
-        if part.name in CODES and CODES[part.name] == READ and not members:
+        if part.name in READS and not members:
             self._note(row, part.name)
         else:
             self._add_part(row, part, _Part(name=part.name, members=(*members[:1], answer)))

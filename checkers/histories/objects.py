@@ -6,7 +6,6 @@ applies to a whole history, so that a compare-and-set's two values are never mis
 """
 
 import enum
-from collections.abc import Iterator
 
 import numpy as np
 from msgspec import Struct
@@ -68,11 +67,8 @@ def objects(history: History, rows: Ints) -> Objects:
     else:
         inner = values.payload[first]
         key, first, second = inner, _unless_nil(history, inner + 1), np.full(len(rows), NO_CELL)
-        pair = history.values.kinds_at(result) == Kind.LIST
-        pair[pair] = values.size[result[pair]] == 2
-        result = np.where(
-            pair, _unless_nil(history, np.where(pair, values.payload[result] + 1, NO_CELL)), result
-        )
+        pair = values.are_pairs(result)
+        result[pair] = _unless_nil(history, values.payload[result[pair]] + 1)
     found = identified(values, key)
     return Objects(
         rows=rows, key=found.codes, names=key[found.first], first=first, second=second, result=result
@@ -102,10 +98,8 @@ def _shared(history: History, rows: Ints) -> bool:
 
 def _pairs(history: History, rows: Ints) -> bool:
     """Return whether every argument is a pair, and every compare-and-set is `[key [old new]]`."""
-    if not (history.arity[rows] == 1).all():
-        return False
     values, cells = history.values, history.args[rows]
-    if not ((values.kind[cells] == Kind.LIST) & (values.size[cells] == 2)).all():
+    if not (history.arity[rows] == 1).all() or not values.are_pairs(cells).all():
         return False
     sets = values.payload[cells[history.called("cas")[rows]]]
     return bool((values.kind[sets + 1] == Kind.LIST).all())
@@ -113,27 +107,10 @@ def _pairs(history: History, rows: Ints) -> bool:
 
 def _answers(history: History, reads: Ints) -> bool:
     """Return whether every read was called with `[key nil]` and answered with a pair."""
-    if not len(reads):
-        return True
-    answered = history.value[reads[history.outcome[reads] == OK]]
-    values = history.values
-    kinds = values.kinds_at(answered)
-    if not (kinds == Kind.LIST).all() or not (values.size[answered] == 2).all():
-        return False
+    values, answers = history.values, history.value[reads[history.outcome[reads] == OK]]
     asked = values.payload[history.args[reads]] + 1
-    return bool((values.kind[asked] == Kind.NIL).all())
+    return bool(values.are_pairs(answers).all() and (values.kind[asked] == Kind.NIL).all())
 
 
 def _unless_nil(history: History, cells: Ints) -> Ints:
     return np.where(history.values.kinds_at(cells) == Kind.NIL, NO_CELL, cells)
-
-
-def by_object(key: Ints, count: int) -> Iterator[tuple[int, Ints]]:
-    """Yield the code of each of `count` objects with the indexes of its operations, in order."""
-    if count == 1:
-        yield 0, np.arange(len(key))
-        return
-    order = np.argsort(key, kind="stable")
-    bounds = np.searchsorted(key[order], np.arange(count + 1))
-    for code in range(count):
-        yield code, order[bounds[code] : bounds[code + 1]]

@@ -32,7 +32,8 @@ def origins(history: History, calls: CallTable, window: Window) -> Iterator[str]
     here = calls.key == next((code for code, key in enumerate(calls.keys) if key == window.key), ABSENT)
     failed = np.isin(calls.id, history.id[history.outcome == FAIL])
     answers = (Call(f=each.f, args=each.args, result=each.result) for each in window.required if each.known)
-    for held, value in {held: value for call in answers for held, value in _seen(call)}.items():
+    seen = ((name, value) for call in answers for name, value in _seen(call) if value is not None)
+    for held, value in {(identity(value), name): value for name, value in seen}.items():
         alike = here if held[1] is not None else here & _named(calls, value)
         if next(_writers(calls, alike & ~failed, held), None) is not None:
             continue
@@ -55,23 +56,19 @@ def _named(calls: CallTable, value: Hashable) -> Mask:
 
 def _writers(calls: CallTable, rows: Mask, held: Held) -> Iterator[int]:
     """Yield the rows in the mask that write the value."""
-    return (row for row in np.flatnonzero(rows).tolist() if held in dict(_written(calls.call(row))))
+    return (row for row in np.flatnonzero(rows).tolist() if held in _written(calls.call(row)))
 
 
-def _written(call: Call) -> list[tuple[Held, Hashable]]:
+def _written(call: Call) -> list[Held]:
     if several := accesses(call):
-        return [((identity(value), name), value) for f, name, value in several if f == "write"]
-    return [((identity(value), None), value) for value in call.args[-1:] if call.f in WRITES]
+        return [(identity(value), name) for f, name, value in several if f == "write"]
+    return [(identity(value), None) for value in call.args[-1:] if call.f in WRITES]
 
 
-def _seen(call: Call) -> list[tuple[Held, Hashable]]:
-    """Return the values that an answer shows. A collection shows its elements."""
+def _seen(call: Call) -> list[tuple[Hashable, Hashable]]:
+    """Return the values that an answer shows, each after its register's name. A collection shows its elements."""
     if several := accesses(call):
-        return [
-            ((identity(value), name), value)
-            for f, name, value in several
-            if f == "read" and value is not None
-        ]
+        return [(name, value) for f, name, value in several if f == "read"]
     elements = call.result if isinstance(call.result, tuple | frozenset) else (call.result,)
     values = elements if call.f != "cas" else call.args[:1] if call.result is True else ()
-    return [((identity(value), None), value) for value in values if value is not None]
+    return [(None, value) for value in values]

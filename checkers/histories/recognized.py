@@ -1,45 +1,40 @@
 """Recognizes a history's workload from the names of its operations, the written values and the answers."""
 
 import numpy as np
-from msgspec import Struct
 
 from checkers.arrays import Ints
 from checkers.histories.locks import lock_model
 from checkers.histories.objects import objects
 from harness.history.columns.identity import identified
-from harness.history.columns.values import Kind, Values, distinct, spanned
+from harness.history.columns.values import COLLECTIONS, Kind, distinct
 from harness.history.history import OK, History
 
 READS = ("read", "get")
 WRITES = ("write", "put", "insert", "append", "add", "broadcast")
 
-_COLLECTIONS = (Kind.LIST, Kind.SET)
 
+class AccessPattern:
+    """The cells of the written values and of the reads' answers. Nil answers are left out. O(n)."""
 
-class AccessPattern(Struct, frozen=True, kw_only=True):
-    """The cells of the written values and of the reads' answers. Nil answers are left out."""
-
-    values: Values
-    written: Ints
-    answers: Ints
-    by_name: bool
-    """Reads have an argument besides the key."""
-
-    @property
-    def shown(self) -> set[int]:
+    def __init__(self, history: History) -> None:
+        found = objects(history, history.rows(*READS, *WRITES))
+        reads = history.called(*READS)[found.rows]
+        answers = found.result[reads & (history.outcome[found.rows] == OK)]
+        self.values, self.written = history.values, found.first[~reads]
+        self.answers = answers[self.values.kinds_at(answers) != Kind.NIL]
+        self.shown = set(self.values.kinds_at(self.answers).tolist())
         """The kinds of the answers."""
-        return set(self.values.kinds_at(self.answers).tolist())
+        self.by_name = bool((self.values.kinds_at(found.first[reads]) != Kind.NIL).any())
+        """Reads have an argument besides the key."""
 
     @property
     def shows_members(self) -> bool:
         """Whether reads return collections of written values, rather than single written values."""
-        if not self.shown or not self.shown <= set(_COLLECTIONS):
+        if not self.shown or not self.shown <= set(COLLECTIONS):
             return False
         if not (self.values.kinds_at(self.written) >= Kind.LIST).any():
             return True
-        sizes = self.values.size[self.answers].astype(np.int64)
-        members = spanned(self.values.payload[self.answers], sizes)
-        cells = (self.written, self.answers, members)
+        cells = (self.written, self.answers, self.values.members(self.answers))
         codes = identified(self.values, np.concatenate(cells)).codes
         written, answers, inside = np.split(codes, np.cumsum(list(map(len, cells)))[:2])
         return not np.isin(answers, written).any() and bool(np.isin(inside, written).any())
@@ -67,23 +62,8 @@ class AccessPattern(Struct, frozen=True, kw_only=True):
             return True
         if not (kinds == Kind.LIST).all():
             return False
-        pairs = spanned(self.values.payload[cells], self.values.size[cells].astype(np.int64))
-        if not ((self.values.kind[pairs] == Kind.LIST) & (self.values.size[pairs] == 2)).all():
-            return False
-        return bool(np.isin(self.values.kind[self.values.payload[pairs]], (Kind.TEXT, Kind.KEYWORD)).all())
-
-
-def access(history: History) -> AccessPattern:
-    """Return what is written and read in a history. O(n)."""
-    found = objects(history, history.rows(*READS, *WRITES))
-    reads = history.called(*READS)[found.rows]
-    answers = found.result[reads & (history.outcome[found.rows] == OK)]
-    return AccessPattern(
-        values=history.values,
-        written=found.first[~reads],
-        answers=answers[history.values.kinds_at(answers) != Kind.NIL],
-        by_name=bool((history.values.kinds_at(found.first[reads]) != Kind.NIL).any()),
-    )
+        values, pairs = self.values, self.values.members(cells)
+        return bool(values.are_pairs(pairs).all() and values.are_texts(values.payload[pairs]).all())
 
 
 def model_for(history: History) -> str | None:
@@ -97,8 +77,8 @@ def model_for(history: History) -> str | None:
         return lock_model(history)
     if "txn" in called or called.isdisjoint({*READS, "cas", "contains"}):
         return None
-    seen, cas = access(history), "cas" in called
-    collections = seen.shown <= set(_COLLECTIONS)
+    seen, cas = AccessPattern(history), "cas" in called
+    collections = seen.shown <= set(COLLECTIONS)
     if "append" in called:
         texts = {*seen.values.kinds_at(seen.written).tolist(), *seen.shown} == {Kind.TEXT}
         return "kv-append" if texts else "list-append" if collections else None

@@ -24,15 +24,16 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Any
 
 import numpy as np
-from msgspec import Meta, Struct
+from msgspec import Meta
 
 from checkers.arrays import Ints, Mask
-from checkers.histories.elements import NEVER, Elements, SetIndex, SetRead, index_sets
+from checkers.histories.elements import Elements, SetIndex, SetRead
 from checkers.histories.initial import InitialValues, StartOptions
-from checkers.histories.recognized import access
-from checkers.histories.text import describe, first_case, moment, quantiles_s, shown, with_examples
+from checkers.histories.recognized import AccessPattern
+from checkers.histories.text import Case, describe, moment, quantiles_s, shown, with_examples, with_story
 from harness.api import BareHistory, Checker, CheckResult, Finding, Verdict, doubt, result_of
 from harness.api.checker import LINEARIZABLE
+from harness.history.columns.values import NEVER
 from harness.text import plural, share_of
 
 ADDS = ("add", "insert", "write", "broadcast")
@@ -43,41 +44,6 @@ _ANOMALIES = ("lost", "duplicated", "unexpected", "disagreeing", "stale")
 
 NOT_YET = -1
 """Earlier than every time in the history."""
-
-
-class _Observed(Struct, frozen=True, kw_only=True):
-    """What the reads showed of each element.
-
-    For reads that show the element: the latest call, the latest return and the earliest return. For reads that
-    miss it: the latest call and its row. `repeated` maps an element that a read shows twice to (row, count). If
-    the element was also added that often, it is in `again` instead. `unexpected` holds (row, count, reason).
-    `behind` maps the row of each last or final read that misses a known element to one such element.
-    """
-
-    shown_call_ns: Ints
-    shown_return_ns: Ints
-    first_shown_ns: Ints
-    missed_call_ns: Ints
-    missed_row: Ints
-    repeated: dict[int, tuple[int, int]]
-    again: dict[int, tuple[int, int]]
-    unexpected: list[tuple[int, int, str]]
-    behind: dict[int, int]
-    reads: int
-
-
-class _Fates(Struct, frozen=True, kw_only=True):
-    """The fate of each element as masks. A duration is 0 where its mask is False."""
-
-    known_ns: Ints
-    stable: Mask
-    lost: Mask
-    stale: Mask
-    never_read: Mask
-    until_stable_ns: Ints
-    until_lost_ns: Ints
-    disagreeing: list[int]
-    """The rows of a set's last reads, if each misses an element and no element is lost for certain."""
 
 
 class _Options(StartOptions, frozen=True):
@@ -100,7 +66,7 @@ class SetFull(Checker[BareHistory]):
         history = evidence.history
         if not history.called(*ADDS).any() or not history.called(*READS).any():
             return False
-        seen = access(history)
+        seen = AccessPattern(history)
         if history.called("write").any():
             return seen.shows_all
         return seen.shows_members or not len(seen.answers)
@@ -111,31 +77,103 @@ class SetFull(Checker[BareHistory]):
     def check(self, evidence: BareHistory) -> CheckResult:
         history = evidence.history
         linearizable = self._linearizable or evidence.request.consistency in LINEARIZABLE
-        index = index_sets(self._start.prepend(history, "add", (*ADDS, *READS)), ADDS, READS)
-        latest_ns, final = _latest_calls(index), _final_reads(index)
-        last = index.history.return_ns[index.rows] >= latest_ns
-        due_ns = dict(zip(index.rows[last].tolist(), latest_ns[last].tolist(), strict=True))
-        seen = _observe(index, due_ns | {row: int(index.history.call_ns[row]) for row in final})
-        fates = _fates(index, seen, last)
-        findings = tuple(_findings(index, seen, fates, linearizable=linearizable))
-        if not findings and (late := [row for row in final if row in seen.behind]):
+        index = SetIndex(self._start.prepend(history, "add", (*ADDS, *READS)), ADDS, READS)
+        final = _final_reads(index)
+        fates = _Fates(index, final)
+        findings = list(_findings(index, fates, linearizable=linearizable))
+        if not findings and (late := [row for row in final if row in fates.behind]):
             title = f"{plural(len(late), 'final read')} missed an element that another read shows"
-            examples = (_example(index, fates, seen.behind[row], row) for row in late)
-            findings = tuple(with_examples(Verdict.INCONCLUSIVE, title, examples, len(late)))
+            cases = (_missed(index, fates, fates.behind[row], row) for row in late)
+            findings = with_examples(Verdict.INCONCLUSIVE, title, (line for line, _, _ in cases), len(late))
         if not findings and not fates.stable.any():
-            findings = (doubt("no acknowledged element was read later"),)
+            findings = [doubt("no acknowledged element was read later")]
         if not findings and history.final is not None:
-            findings = tuple(_without_final_read(index, final))
-        figures = _figures(index.elements, seen, fates)
-        return result_of(
-            self.name,
-            _summary(figures),
-            findings,
-            figures=figures,
-            anomalies=tuple(
-                name for name in _ANOMALIES if figures[name] and (name != "stale" or linearizable)
-            ),
-        )
+            findings = list(_without_final_read(index, final))
+        figures = _figures(index, fates)
+        anomalies = tuple(name for name in _ANOMALIES if figures[name] and (name != "stale" or linearizable))
+        return result_of(self.name, _summary(figures), findings, figures=figures, anomalies=anomalies)
+
+
+class _Fates:
+    """What the reads showed of each element, and the element's fate as masks.
+
+    For reads that show the element: the latest call, the latest return and the earliest return. For reads that
+    miss it: the latest call and its row. `repeated` maps an element that a read shows twice to (row, count). If
+    the element was also added that often, it is in `again` instead. `unexpected` holds (row, count, reason).
+    `behind` maps the row of each last or `final` read that misses a known element to one such element.
+    """
+
+    def __init__(self, index: SetIndex, final: Sequence[int]) -> None:
+        history, elements, count = index.history, index.elements, len(index.elements)
+        self.shown_call_ns, self.shown_return_ns = np.full(count, NOT_YET), np.full(count, NOT_YET)
+        self.first_shown_ns = np.full(count, NEVER)
+        self.missed_call_ns, self.missed_row = np.full(count, NOT_YET), np.full(count, NOT_YET)
+        self.repeated: dict[int, tuple[int, int]] = {}
+        self.again: dict[int, tuple[int, int]] = {}
+        self.unexpected: list[tuple[int, int, str]] = []
+        self.behind: dict[int, int] = {}
+        latest_ns = _latest_calls(index)
+        last = history.return_ns[index.rows] >= latest_ns
+        due_ns = dict(zip(index.rows[last].tolist(), latest_ns[last].tolist(), strict=True))
+        self._observe(index, due_ns | {row: int(history.call_ns[row]) for row in final})
+        self.known_ns = np.minimum(elements.acknowledged_ns, self.first_shown_ns)
+        missed = self.missed_call_ns > self.known_ns  # the read began after the element was known
+        self.lost = missed & (self.missed_call_ns > self.shown_return_ns)
+        self.stable = (self.shown_call_ns > NOT_YET) & ~self.lost
+        self.stale = self.stable & missed
+        complete = index.sets[last & ~np.isin(index.rows, list(self.behind))]
+        losing = np.searchsorted(elements.bounds, np.flatnonzero(self.lost), "right") - 1
+        self.disagreeing = index.rows[last & ~np.isin(index.sets, np.append(complete, losing))].tolist()
+        """The rows of a set's last reads, if each misses an element and no element is lost for certain."""
+
+    def _observe(self, index: SetIndex, due_ns: Mapping[int, int]) -> None:
+        """Go through all reads. The last and the final ones must show what was known before their `due_ns`."""
+        elements = index.elements
+        present = np.zeros(len(elements), np.bool_)
+        for read in index.reads():
+            self._observe_read(elements, read, present)
+            if read.row in due_ns:
+                first, last = elements.bounds[read.set : read.set + 2].tolist()
+                known_ns = np.minimum(elements.acknowledged_ns[first:last], self.first_shown_ns[first:last])
+                missed = (self.missed_row[first:last] == read.row) & (known_ns < due_ns[read.row])
+                if missed.any():
+                    self.behind[read.row] = first + int(missed.argmax())
+
+    def _observe_read(self, elements: Elements, read: SetRead, present: Mask) -> None:
+        """Record what a read shows and misses. `present` is scratch space, all False before and after."""
+        first, last = int(elements.bounds[read.set]), int(elements.bounds[read.set + 1])
+        begun = first + int(np.searchsorted(elements.call_ns[first:last], read.return_ns, "right"))
+        shown = self._possible(read, begun)
+        present[shown] = True
+        candidates = slice(first, begun)
+        here = present[candidates].copy()
+        present[candidates] = False
+        if int(np.count_nonzero(here)) < len(shown):
+            numbers, times = np.unique(shown, return_counts=True)
+            for number, often in zip(numbers[times > 1].tolist(), times[times > 1].tolist(), strict=True):
+                where = self.again if often <= elements.tried[number] else self.repeated
+                where.setdefault(number, (read.row, often))
+        undone = here & (elements.tried[candidates] == 0)
+        if undone.any():
+            self.unexpected.append((read.row, int(undone.sum()), "whose adds surely failed"))
+        # Masks over all candidates access memory in order, which is faster than indexing by `shown`.
+        np.copyto(self.shown_call_ns[candidates], read.call_ns, where=here)
+        for column, extreme in ((self.shown_return_ns, np.maximum), (self.first_shown_ns, np.minimum)):
+            extreme(column[candidates], read.return_ns, out=column[candidates], where=here)
+        missing = ~here
+        np.copyto(self.missed_call_ns[candidates], read.call_ns, where=missing)
+        np.copyto(self.missed_row[candidates], read.row, where=missing)
+
+    def _possible(self, read: SetRead, begun: int) -> Ints:
+        """Return the shown elements whose adds had been called (numbers below `begun`), and record the others."""
+        possible = (read.shown >= 0) & (read.shown < begun)
+        if possible.all():
+            return read.shown
+        nobody, early = int((read.shown < 0).sum()), int((read.shown >= begun).sum())
+        for count, why in ((nobody, "that nobody added"), (early, "that nobody had begun to add")):
+            if count:
+                self.unexpected.append((read.row, count, why))
+        return read.shown[possible]
 
 
 def _latest_calls(index: SetIndex) -> Ints:
@@ -165,118 +203,65 @@ def _without_final_read(index: SetIndex, final: Sequence[int]) -> Iterator[Findi
         yield doubt(f"no final read of {plural(count, 'set')} was answered")
 
 
-def _fates(index: SetIndex, seen: _Observed, last: Mask) -> _Fates:
-    elements = index.elements
-    known = np.minimum(elements.acknowledged_ns, seen.first_shown_ns)
-    shown = seen.shown_call_ns > NOT_YET
-    missed = seen.missed_call_ns > known  # the read began after the element was known
-    lost = missed & (seen.missed_call_ns > seen.shown_return_ns)
-    stable = shown & ~lost
-    stale = stable & missed
-    # `known` is NEVER where neither mask holds; those entries are unused.
-    until_stable = np.where(stale, seen.missed_call_ns, known) - known
-    until_lost = np.where(lost & shown, np.maximum(seen.shown_call_ns, known), known) - known
-    complete = index.sets[last & ~np.isin(index.rows, list(seen.behind))]
-    losing = np.searchsorted(elements.bounds, np.flatnonzero(lost), "right") - 1
-    return _Fates(
-        known_ns=known,
-        stable=stable,
-        lost=lost,
-        stale=stale,
-        never_read=(known < NEVER) & ~lost & ~stable,
-        until_stable_ns=until_stable,
-        until_lost_ns=until_lost,
-        disagreeing=index.rows[last & ~np.isin(index.sets, np.concatenate((complete, losing)))].tolist(),
-    )
-
-
-def _findings(index: SetIndex, seen: _Observed, fates: _Fates, *, linearizable: bool) -> Iterator[Finding]:
-    history = index.history
-    adds = index.elements.add
+def _findings(index: SetIndex, fates: _Fates, *, linearizable: bool) -> Iterator[Finding]:
+    history, adds = index.history, index.elements.add
     for mask, clause, what in (
         (fates.lost, "lost", "lost"),
         (fates.stale & linearizable, "stale", "missing in a later read"),
     ):
-        numbers = np.flatnonzero(mask).tolist()
-        examples = (_example(index, fates, number, int(seen.missed_row[number])) for number in numbers)
-        title = f"{plural(len(numbers), 'element')} {what}"
-        headline = (
-            f"{share_of(len(numbers), len(adds), 'element')} {'was' if len(numbers) == 1 else 'were'} {what}"
-        )
-        cases = (_case(index, fates, number, int(seen.missed_row[number])) for number in numbers)
-        diagnosis = first_case(history, clause, headline, cases, adds[mask])
-        yield from with_examples(Verdict.VIOLATED, title, examples, len(numbers), diagnosis)
+        count = int(mask.sum())
+        title = f"{plural(count, 'element')} {what}"
+        headline = f"{share_of(count, len(adds), 'element')} {'was' if count == 1 else 'were'} {what}"
+        cases = (_missed(index, fates, number, int(fates.missed_row[number])) for number in mask.nonzero()[0])
+        yield from with_story(history, clause, title, cases, count, headline=headline, wrong=adds[mask])
     rows = fates.disagreeing
     title = f"an element was lost, whichever of {plural(len(rows), 'overlapping read')} was the last"
-    examples = (_example(index, fates, seen.behind[row], row) for row in rows)
-    cases = (_case(index, fates, seen.behind[row], row) for row in rows)
-    diagnosis = first_case(history, "disagreeing", title, cases, rows)
-    yield from with_examples(Verdict.VIOLATED, title, examples, len(rows), diagnosis)
+    cases = (_missed(index, fates, fates.behind[row], row) for row in rows)
+    yield from with_story(history, "disagreeing", title, cases, len(rows), wrong=rows)
     for verdict, repeats, what in (
-        (Verdict.VIOLATED, seen.repeated, "duplicated"),
-        (Verdict.INCONCLUSIVE, seen.again, "shown as often as added: wrong for a set, right for a list"),
+        (Verdict.VIOLATED, fates.repeated, "duplicated"),
+        (Verdict.INCONCLUSIVE, fates.again, "shown as often as added: wrong for a set, right for a list"),
     ):
-        examples = (
-            f"{describe(history, row)}: shows {shown(index.value(number))} {times} times"
-            for number, (row, times) in repeats.items()
-        )
-        count = plural(len(repeats), "element")
-        cases = (
-            (
-                f"showed {times} copies of {shown(index.value(number))}, more than were added",
-                (adds[number], row),
-            )
-            for number, (row, times) in repeats.items()
-        )
-        diagnosis = first_case(history, "duplicated", f"reads showed {count} more than once", cases)
-        yield from with_examples(verdict, f"{count} {what}", examples, len(repeats), diagnosis)
-    examples = (
-        f"{describe(history, row)}: {plural(count, 'element')} {why}" for row, count, why in seen.unexpected
-    )
-    title = f"{plural(len(seen.unexpected), 'read')} with elements that nobody can have added"
-    cases = ((f"showed {plural(count, 'element')} {why}", [row]) for row, count, why in seen.unexpected)
-    headline = f"{plural(len(seen.unexpected), 'read')} showed elements that nobody can have added"
-    yield from with_examples(
-        Verdict.VIOLATED,
-        title,
-        examples,
-        len(seen.unexpected),
-        first_case(history, "unexpected", headline, cases),
-    )
+        count, elements = len(repeats), plural(len(repeats), "element")
+        title, headline = f"{elements} {what}", f"reads showed {elements} more than once"
+        cases = (_repeated(index, number, row, times) for number, (row, times) in repeats.items())
+        yield from with_story(history, "duplicated", title, cases, count, headline=headline, verdict=verdict)
+    odd = ((row, f"{plural(count, 'element')} {why}") for row, count, why in fates.unexpected)
+    cases = ((f"{describe(history, row)}: {what}", f"showed {what}", [row]) for row, what in odd)
+    reads, what = plural(len(fates.unexpected), "read"), "elements that nobody can have added"
+    title, headline = f"{reads} with {what}", f"{reads} showed {what}"
+    yield from with_story(history, "unexpected", title, cases, len(fates.unexpected), headline=headline)
 
 
-def _case(index: SetIndex, fates: _Fates, number: int, row: int) -> tuple[str, Sequence[int]]:
-    known = moment(index.history, int(fates.known_ns[number]))
-    return f"read the set without {shown(index.value(number))}, which had been in it at {known}", (
-        index.elements.add[number],
-        row,
-    )
+def _missed(index: SetIndex, fates: _Fates, number: int, row: int) -> Case:
+    history, add = index.history, int(index.elements.add[number])
+    element, known = shown(index.value(number)), moment(history, int(fates.known_ns[number]))
+    example = f"{element}: there at {known}, by {describe(history, add)}; missing in {describe(history, row)}"
+    return example, f"read the set without {element}, which had been in it at {known}", (add, row)
 
 
-def _example(index: SetIndex, fates: _Fates, number: int, row: int) -> str:
-    history, elements = index.history, index.elements
-    element = shown(index.value(number))
-    known = moment(history, int(fates.known_ns[number]))
-    by = describe(history, int(elements.add[number]))
-    return f"{element}: there at {known}, by {by}; missing in {describe(history, row)}"
+def _repeated(index: SetIndex, number: int, row: int, times: int) -> Case:
+    element, add = shown(index.value(number)), int(index.elements.add[number])
+    example = f"{describe(index.history, row)}: shows {element} {times} times"
+    return example, f"showed {times} copies of {element}, more than were added", (add, row)
 
 
-def _figures(elements: Elements, seen: _Observed, fates: _Fates) -> Mapping[str, Any]:
-    acknowledged = elements.acknowledged_ns < NEVER
+def _figures(index: SetIndex, fates: _Fates) -> Mapping[str, Any]:
+    acknowledged = index.elements.acknowledged_ns < NEVER
     return {
-        "added": len(elements),
+        "added": len(index.elements),
         "acknowledged": int(acknowledged.sum()),
-        "reads": seen.reads,
+        "reads": len(index.rows),
         "stable": int(fates.stable.sum()),
         "lost": int(fates.lost.sum()),
         "stale": int(fates.stale.sum()),
-        "never_read": int(fates.never_read.sum()),
+        "never_read": int(((fates.known_ns < NEVER) & ~fates.lost & ~fates.stable).sum()),
         "recovered": int((fates.stable & ~acknowledged).sum()),
-        "duplicated": len(seen.repeated),
-        "unexpected": sum(count for _, count, _ in seen.unexpected),
+        "duplicated": len(fates.repeated),
+        "unexpected": sum(count for _, count, _ in fates.unexpected),
         "disagreeing": len(fates.disagreeing),
-        "stable_s": quantiles_s(fates.until_stable_ns[fates.stable]),
-        "lost_s": quantiles_s(fates.until_lost_ns[fates.lost]),
+        "stable_s": quantiles_s(np.maximum(0, (fates.missed_call_ns - fates.known_ns)[fates.stable])),
+        "lost_s": quantiles_s(np.maximum(0, (fates.shown_call_ns - fates.known_ns)[fates.lost])),
     }
 
 
@@ -291,69 +276,3 @@ def _summary(figures: Mapping[str, Any]) -> str:
             f"{figures['acknowledged']} acknowledged, and {figures['disagreeing']} last reads each miss some"
         )
     return f"{plural(figures['added'], 'element')}, {plural(figures['reads'], 'read')}: {counts}"
-
-
-def _observe(index: SetIndex, due_ns: Mapping[int, int]) -> _Observed:
-    """Go through all reads. The last and the final ones must show what was known before their `due_ns`."""
-    elements = index.elements
-    count = len(elements)
-    found = _Observed(
-        shown_call_ns=np.full(count, NOT_YET, np.int64),
-        shown_return_ns=np.full(count, NOT_YET, np.int64),
-        first_shown_ns=np.full(count, NEVER, np.int64),
-        missed_call_ns=np.full(count, NOT_YET, np.int64),
-        missed_row=np.full(count, NOT_YET, np.int64),
-        repeated={},
-        again={},
-        unexpected=[],
-        behind={},
-        reads=len(index.rows),
-    )
-    present = np.zeros(count, np.bool_)
-    for read in index.reads():
-        _observe_read(found, elements, read, present)
-        if read.row in due_ns:
-            first, last = elements.bounds[read.set : read.set + 2].tolist()
-            known_ns = np.minimum(elements.acknowledged_ns[first:last], found.first_shown_ns[first:last])
-            missed = (found.missed_row[first:last] == read.row) & (known_ns < due_ns[read.row])
-            if missed.any():
-                found.behind[read.row] = first + int(missed.argmax())
-    return found
-
-
-def _observe_read(found: _Observed, elements: Elements, read: SetRead, present: Mask) -> None:
-    """Record what a read shows and misses. `present` is scratch space, all False before and after."""
-    first, last = int(elements.bounds[read.set]), int(elements.bounds[read.set + 1])
-    begun = first + int(np.searchsorted(elements.call_ns[first:last], read.return_ns, "right"))
-    shown = _possible(found, read, begun)
-    present[shown] = True
-    candidates = slice(first, begun)
-    here = present[candidates].copy()
-    present[candidates] = False
-    if int(np.count_nonzero(here)) < len(shown):
-        numbers, times = np.unique(shown, return_counts=True)
-        for number, often in zip(numbers[times > 1].tolist(), times[times > 1].tolist(), strict=True):
-            where = found.again if often <= elements.tried[number] else found.repeated
-            where.setdefault(number, (read.row, often))
-    undone = here & (elements.tried[candidates] == 0)
-    if undone.any():
-        found.unexpected.append((read.row, int(undone.sum()), "whose adds surely failed"))
-    # Masks over all candidates access memory in order, which is faster than indexing by `shown`.
-    np.copyto(found.shown_call_ns[candidates], read.call_ns, where=here)
-    for column, extreme in ((found.shown_return_ns, np.maximum), (found.first_shown_ns, np.minimum)):
-        extreme(column[candidates], read.return_ns, out=column[candidates], where=here)
-    missing = ~here
-    np.copyto(found.missed_call_ns[candidates], read.call_ns, where=missing)
-    np.copyto(found.missed_row[candidates], read.row, where=missing)
-
-
-def _possible(found: _Observed, read: SetRead, begun: int) -> Ints:
-    """Return the shown elements whose adds had been called (numbers below `begun`), and record the others."""
-    possible = (read.shown >= 0) & (read.shown < begun)
-    if possible.all():
-        return read.shown
-    nobody, early = int((read.shown < 0).sum()), int((read.shown >= begun).sum())
-    for count, why in ((nobody, "that nobody added"), (early, "that nobody had begun to add")):
-        if count:
-            found.unexpected.append((read.row, count, why))
-    return read.shown[possible]

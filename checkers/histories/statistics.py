@@ -4,7 +4,6 @@ A history without an acknowledged operation is inconclusive. The checker also na
 never acknowledged, because checks of that kind prove nothing.
 """
 
-from collections.abc import Iterator, Mapping
 from typing import Any
 
 import numpy as np
@@ -34,8 +33,12 @@ class Statistics(Checker[BareHistory]):
             for place in distinct(history.node).tolist()
             if place >= 0
         }
-        nothing = not total["ok"]
-        findings = tuple(_findings(by_f, nothing=nothing))
+        unproved = (
+            f"no {f} of {each['count']} was acknowledged" for f, each in by_f.items() if not each["ok"]
+        )
+        findings = [Finding(verdict=Verdict.HOLDS, title=title) for title in unproved]
+        if not total["ok"]:
+            findings = [doubt("no operation was acknowledged")]
         return result_of(
             self.name,
             f"{plural(len(history), 'operation')}: {total['ok']} acknowledged, {total['fail']} failed, "
@@ -51,12 +54,3 @@ def _counted(history: History, mask: Mask) -> dict[str, Any]:
     counts = {str(OUTCOMES[code]): int((outcome == code).sum()) for code in (OK, FAIL, INFO)}
     took = quantiles_s(history.return_ns[ok] - history.call_ns[ok]) if history.timed else {}
     return {"count": len(outcome), **counts, "latency_s": took}
-
-
-def _findings(by_f: Mapping[str, Mapping[str, Any]], *, nothing: bool) -> Iterator[Finding]:
-    if nothing:
-        yield doubt("no operation was acknowledged")
-        return
-    for name, counts in by_f.items():
-        if not counts["ok"]:
-            yield Finding(verdict=Verdict.HOLDS, title=f"no {name} of {counts['count']} was acknowledged")

@@ -19,33 +19,28 @@ EXAMPLES = 5
 
 QUANTILES = (0.0, 0.5, 0.95, 0.99, 1.0)
 
+Case = tuple[str, str, Sequence[int]]
+"""An example, the rest of a sentence about an operation, and the rows of a story that ends with that operation."""
 
-_LONG = 120
+LONG = 120
+"""A longer value or message loses its end."""
+
 _MANY = 64
 
 
 def shown(value: Any) -> str:
     """Return a value as text, shortened if it is long."""
-    return shortened(quoted(value) if isinstance(value, str) else repr(value))
-
-
-def shortened(text: str) -> str:
-    """Return a text, without its end if it is long."""
-    return shorten(text, _LONG)
+    return shorten(quoted(value) if isinstance(value, str) else repr(value), LONG)
 
 
 def describe(history: History, row: int) -> str:
     """Describe an operation: who did what, when, and with which outcome. A negative id marks initial contents."""
-    what = _call(history, row)
     if history.id[row] < 0:
-        return f"{what}, before the test"
+        return f"{_call(history, row)}, before the test"
     place, returned = int(history.node[row]), int(history.return_ns[row])
     node = f" on {history.values.texts[place]}" if place >= 0 else ""
-    answer = f" {_cell(history, int(history.value[row]))}" if history.value[row] >= 0 else ""
     until = "never" if returned < 0 else moment(history, returned)
-    who = f"operation {history.id[row]} of process {history.process[row]}{node}"
-    span = f"{moment(history, int(history.call_ns[row]))} to {until}"
-    return f"{who}, {span}: {what}: {OUTCOMES[int(history.outcome[row])]}{answer}"
+    return _told(history, row, f"{node}, {moment(history, int(history.call_ns[row]))} to {until}:")
 
 
 def moment(history: History, time_ns: int) -> str:
@@ -70,50 +65,55 @@ def with_examples(
     return [Finding(verdict=verdict, title=title, lines=tuple(lines), diagnosis=explained)] if total else []
 
 
-def first_case(
+def with_story(
     history: History,
     clause: str,
     title: str,
-    cases: Iterable[tuple[str, Sequence[int]]],
+    cases: Iterable[Case],
+    total: int,
+    *,
+    headline: str = "",
     wrong: Sequence[int] | Ints = (),
-) -> Diagnosis | UnsetType:
-    """Return a diagnosis that tells the first of the cases, if there is one.
+    verdict: Verdict = Verdict.VIOLATED,
+    **links: Any,
+) -> list[Finding]:
+    """Do what `with_examples` does, with a diagnosis that tells the first case under `headline` or `title`.
 
-    A case is the rest of a sentence about an operation, and the rows of the story, which end with that operation.
     `wrong` has the rows of all operations that went wrong. With the clause "lost", these are the lost writes.
+    `links` are the fields of the diagnosis that connect it with other causes.
     """
-    for what, (*before, row) in islice(cases, 1):
-        answered_ns, who = int(history.return_ns[row]), f"operation {history.id[row]}"
-        steps = [_step(history, each) for each in before if each >= 0]
-        return Diagnosis(
-            clause=clause,
-            title=title,
-            sentence=f"At {moment(history, answered_ns)} {who} {what}.",
-            steps=in_order(
-                (
-                    *steps,
-                    StoryStep(
-                        max(0, int(history.call_ns[row])),
-                        f"process {history.process[row]} calls {who}: {_call(history, row)}",
-                    ),
-                    decisive(max(0, answered_ns), f"{who} {what}"),
-                )
-            ),
-            operations=history.id[[*wrong] if clause == "lost" else [row, *wrong]].tolist(),
-            lost=clause == "lost",
-        )
-    return UNSET
+    first = list(islice(cases, EXAMPLES))
+    if not first:
+        return []
+    _, what, (*before, row) = first[0]
+    answered_ns, who = int(history.return_ns[row]), f"operation {history.id[row]}"
+    call = f"process {history.process[row]} calls {who}: {_call(history, row)}"
+    steps = [_step(history, each) for each in before if each >= 0]
+    steps.append(StoryStep(max(0, int(history.call_ns[row])), call))
+    steps.append(decisive(max(0, answered_ns), f"{who} {what}"))
+    diagnosis = Diagnosis(
+        clause=clause,
+        title=headline or title,
+        sentence=f"At {moment(history, answered_ns)} {who} {what}.",
+        steps=in_order(steps),
+        operations=history.id[[*wrong] if clause == "lost" else [row, *wrong]].tolist(),
+        lost=clause == "lost",
+        **links,
+    )
+    return with_examples(verdict, title, (example for example, _, _ in first), total, diagnosis)
 
 
 def _step(history: History, row: int) -> StoryStep:
     if history.id[row] < 0:
         return StoryStep(0, describe(history, row))
+    return StoryStep(int(max(history.call_ns[row], history.return_ns[row])), _told(history, row, ","))
+
+
+def _told(history: History, row: int, between: str) -> str:
+    """Return who called an operation, then `between`, then the call and its outcome."""
     answer = f" {_cell(history, int(history.value[row]))}" if history.value[row] >= 0 else ""
-    what = f"{_call(history, row)}: {OUTCOMES[int(history.outcome[row])]}{answer}"
-    return StoryStep(
-        int(max(history.call_ns[row], history.return_ns[row])),
-        f"operation {history.id[row]} of process {history.process[row]}, {what}",
-    )
+    who = f"operation {history.id[row]} of process {history.process[row]}"
+    return f"{who}{between} {_call(history, row)}: {OUTCOMES[int(history.outcome[row])]}{answer}"
 
 
 def _call(history: History, row: int) -> str:

@@ -10,21 +10,20 @@ Each dequeue with an unknown outcome may explain one loss, which is then inconcl
 client emptied are inconclusive, too. Jepsen's total-queue checker calls both lost, and lets duplicates pass.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Annotated, Any
 
 import numpy as np
-from msgspec import Meta, Struct
+from msgspec import Meta
 from msgspec.structs import replace
 
 from checkers.arrays import Ints, Mask
-from checkers.histories.elements import NEVER
 from checkers.histories.initial import InitialValues, StartOptions
 from checkers.histories.objects import NO_CELL, Objects, objects
-from checkers.histories.text import describe, first_case, shown, with_examples
+from checkers.histories.text import Case, describe, shown, with_story
 from harness.api import BareHistory, Checker, CheckResult, Finding, Verdict, doubt, result_of
 from harness.history.columns.identity import identified, paired
-from harness.history.columns.values import Kind, spanned
+from harness.history.columns.values import COLLECTIONS, NEVER, Kind
 from harness.history.history import FAIL, INFO, OK, History
 from harness.text import plural
 
@@ -41,24 +40,6 @@ _FATES = {
     "duplicated": "came out more often than it went in",
     "unexpected": "nobody can have enqueued",
 }
-
-
-class Flow(Struct, frozen=True, kw_only=True):
-    """The enqueues and dequeues of each element of each queue. `row` is the element's first enqueue."""
-
-    cell: Ints
-    queue: Ints
-    row: Ints
-    first_ns: Ints
-    """The first call of an enqueue that may have happened; NEVER where there was none."""
-    tried: Ints
-    """Enqueues that may have happened."""
-    acknowledged: Ints
-    acknowledged_ns: Ints
-    """The last return of an acknowledged enqueue; -1 where there was none."""
-    taken: Ints
-    taken_by: Ints
-    """The row of the first dequeue, or -1."""
 
 
 class _Options(StartOptions, frozen=True):
@@ -86,20 +67,28 @@ class TotalQueue(Checker[BareHistory]):
         return KNOWN
 
     def check(self, evidence: BareHistory) -> CheckResult:
-        history = evidence.history
-        history = self._start.prepend(history, ENQUEUES[0], KNOWN)
+        history = self._start.prepend(evidence.history, ENQUEUES[0], KNOWN)
         found = _with_empty(history, objects(history, history.rows(*KNOWN)))
-        flow = _flow(history, found)
+        flow = _Flow(history, found)
         emptied_ns, doubtful = _emptied_ns(history, found)[flow.queue], _unknown_takers(history)
         missing = flow.taken < flow.acknowledged
         gone = missing & (flow.acknowledged_ns < emptied_ns)
         excess = (flow.tried > 0) & (flow.taken > flow.tried)
         odd = (flow.taken > 0) & (history.return_ns[flow.taken_by] < flow.first_ns)
-        lost = _lacking(flow, gone) > doubtful
+        lost = (flow.acknowledged - flow.taken)[gone].sum() > doubtful
         stuck = missing & ~gone
-        findings = self._findings(
-            history, flow, gone=gone, stuck=stuck, excess=excess, odd=odd, doubtful=doubtful
+        maybe = f"; {plural(doubtful, 'dequeue')} of unknown outcome may have taken them" if doubtful else ""
+        lacking = Verdict.VIOLATED if lost else Verdict.INCONCLUSIVE
+        twice = Verdict.HOLDS if self._at_least_once else Verdict.VIOLATED
+        fates = (
+            ("lost", gone, lacking, f"dequeued less often than enqueued{maybe}", flow.row),
+            ("left", stuck, Verdict.INCONCLUSIVE, "left in a queue that nobody emptied", flow.row),
+            ("duplicated", excess, twice, "dequeued more often than enqueued", flow.taken_by),
+            ("unexpected", odd, Verdict.VIOLATED, "dequeued but never enqueued", flow.taken_by),
         )
+        findings = [finding for fate in fates for finding in flow.findings(*fate)]
+        if not flow.acknowledged.any():
+            findings.append(doubt("nothing was enqueued"))
         figures = {
             "enqueued": int(flow.acknowledged.sum()),
             "dequeued": int(flow.taken.sum()),
@@ -110,12 +99,9 @@ class TotalQueue(Checker[BareHistory]):
             "unexpected": int(odd.sum()),
             "recovered": int(((flow.acknowledged == 0) & (flow.tried > 0) & (flow.taken > 0)).sum()),
         }
-        kinds = {
-            "lost": lost,
-            "duplicated": excess.any() and not self._at_least_once,
-            "unexpected": odd.any(),
-        }
-        anomalies = tuple(name for name in kinds if kinds[name])
+        anomalies = tuple(
+            name for name, mask, verdict, *_ in fates if verdict is Verdict.VIOLATED and mask.any()
+        )
         return result_of(
             self.name,
             f"{plural(figures['enqueued'], 'element')} in, {figures['dequeued']} out: "
@@ -125,53 +111,52 @@ class TotalQueue(Checker[BareHistory]):
             anomalies=anomalies,
         )
 
-    def _findings(
-        self,
-        history: History,
-        flow: Flow,
-        *,
-        gone: Mask,
-        stuck: Mask,
-        excess: Mask,
-        odd: Mask,
-        doubtful: int,
-    ) -> Iterator[Finding]:
-        lost = Verdict.VIOLATED if _lacking(flow, gone) > doubtful else Verdict.INCONCLUSIVE
-        maybe = f"; {plural(doubtful, 'dequeue')} of unknown outcome may have taken them" if doubtful else ""
-        failed = (flow.tried == 0) & (flow.row >= 0)
-        twice = Verdict.HOLDS if self._at_least_once else Verdict.VIOLATED
-        for clause, mask, verdict, what, row in (
-            ("lost", gone, lost, f"dequeued less often than enqueued{maybe}", flow.row),
-            ("left", stuck, Verdict.INCONCLUSIVE, "left in a queue that nobody emptied", flow.row),
-            ("duplicated", excess, twice, "dequeued more often than enqueued", flow.taken_by),
-            (
-                "unexpected",
-                odd,
-                Verdict.VIOLATED,
-                "dequeued but never enqueued",
-                flow.taken_by,
-            ),
-        ):
-            codes = np.flatnonzero(mask)
-            if len(codes):
-                examples = (
-                    f"{shown(history.values.get(int(flow.cell[code])))}: {describe(history, int(row[code]))}"
-                    + (
-                        f"; its enqueue failed: {describe(history, int(flow.row[code]))}"
-                        if failed[code]
-                        else ""
-                    )
-                    for code in codes.tolist()
-                )
-                count, first = plural(len(codes), "element"), codes[0]
-                did = "enqueued" if row is flow.row else "dequeued"
-                sentence = f"{did} {shown(history.values.get(int(flow.cell[first])))}, which {_FATES[clause]}"
-                case = sentence, list(dict.fromkeys((flow.row[first], row[first])))
-                headline = f"{count} {'was' if len(codes) == 1 else 'were'} {what}"
-                diagnosis = first_case(history, clause, headline, [case], row[codes])
-                yield from with_examples(verdict, f"{count} {what}", examples, len(codes), diagnosis)
-        if not flow.acknowledged.any():
-            yield doubt("nothing was enqueued")
+
+class _Flow:
+    """The enqueues and dequeues of each element of each queue.
+
+    `row` is the element's first enqueue, `taken_by` its first dequeue, and `acknowledged_ns` the last return of an
+    acknowledged enqueue. Each is -1 if there was none. `tried` counts the enqueues that may have happened, and
+    `first_ns` is the first call of those, or NEVER.
+    """
+
+    def __init__(self, history: History, found: Objects) -> None:
+        into = history.called(*ENQUEUES)[found.rows] & (found.first != NO_CELL)
+        takers, taken, of = _taken(history, found)
+        enqueues, cells = found.rows[into], np.concatenate((found.first[into], taken))
+        queues = np.concatenate((found.key[into], of))
+        known = paired(queues, identified(history.values, cells).codes)
+        went, came = known.codes[: len(enqueues)], known.codes[len(enqueues) :]
+        may, sure = history.outcome[enqueues] != FAIL, history.outcome[enqueues] == OK
+        self._history, self._cell, self.queue = history, cells[known.first], queues[known.first]
+        self.acknowledged_ns, self.row, self.taken_by = (np.full(len(known), -1) for _ in range(3))
+        self.first_ns = np.full(len(known), NEVER)
+        np.minimum.at(self.first_ns, went[may], history.call_ns[enqueues[may]])
+        np.maximum.at(self.acknowledged_ns, went[sure], history.return_ns[enqueues[sure]])
+        self.row[went[::-1]] = enqueues[::-1]
+        order = np.argsort(-history.return_ns[takers], kind="stable")
+        self.taken_by[came[order]] = takers[order]
+        self.tried = np.bincount(went[may], minlength=len(known))
+        self.acknowledged = np.bincount(went[sure], minlength=len(known))
+        self.taken = np.bincount(came, minlength=len(known))
+
+    def findings(self, clause: str, mask: Mask, verdict: Verdict, what: str, rows: Ints) -> list[Finding]:
+        """Report the selected elements, each by its operation in `rows`."""
+        history, count = self._history, int(mask.sum())
+
+        def case(code: int) -> Case:
+            element, enqueue = shown(history.values.get(int(self._cell[code]))), int(self.row[code])
+            example = f"{element}: {describe(history, int(rows[code]))}"
+            if enqueue >= 0 and not self.tried[code]:
+                example += f"; its enqueue failed: {describe(history, enqueue)}"
+            did = f"{'enqueued' if rows is self.row else 'dequeued'} {element}, which {_FATES[clause]}"
+            return example, did, list(dict.fromkeys((enqueue, int(rows[code]))))
+
+        cases, elements = map(case, np.flatnonzero(mask).tolist()), plural(count, "element")
+        title, headline = f"{elements} {what}", f"{elements} {'was' if count == 1 else 'were'} {what}"
+        return with_story(
+            history, clause, title, cases, count, headline=headline, wrong=rows[mask], verdict=verdict
+        )
 
 
 def _with_empty(history: History, found: Objects) -> Objects:
@@ -180,7 +165,7 @@ def _with_empty(history: History, found: Objects) -> Objects:
     markers = [place for place, text in enumerate(values.texts) if text in EMPTY]
 
     def says(cells: Ints) -> Mask:
-        textual = np.isin(values.kinds_at(cells), (Kind.TEXT, Kind.KEYWORD))
+        textual = values.are_texts(cells)
         textual[textual] = np.isin(values.payload[cells[textual]], markers)
         return textual
 
@@ -189,54 +174,18 @@ def _with_empty(history: History, found: Objects) -> Objects:
     return replace(found, result=np.where(says(found.result), NO_CELL, found.result))
 
 
-def _lacking(flow: Flow, some: Mask) -> int:
-    """Return the number of missing dequeues of the selected elements."""
-    return int((flow.acknowledged - flow.taken)[some].sum())
-
-
-def _flow(history: History, found: Objects) -> Flow:
-    into = history.called(*ENQUEUES)[found.rows] & (found.first != NO_CELL)
-    takers, taken, of = _taken(history, found)
-    enqueues, cells = found.rows[into], np.concatenate((found.first[into], taken))
-    queues = np.concatenate((found.key[into], of))
-    known = paired(queues, identified(history.values, cells).codes)
-    count = len(known)
-    went, came = known.codes[: len(enqueues)], known.codes[len(enqueues) :]
-    outcome = history.outcome[enqueues]
-    may = outcome != FAIL
-    acknowledged_ns, row, taken_by = (np.full(count, -1, np.int64) for _ in range(3))
-    first_ns = np.full(count, NEVER)
-    np.minimum.at(first_ns, went[may], history.call_ns[enqueues[may]])
-    np.maximum.at(acknowledged_ns, went[outcome == OK], history.return_ns[enqueues[outcome == OK]])
-    row[went[::-1]] = enqueues[::-1]
-    order = np.argsort(-history.return_ns[takers], kind="stable")
-    taken_by[came[order]] = takers[order]
-    return Flow(
-        cell=cells[known.first] if count else cells,
-        queue=queues[known.first] if count else queues,
-        row=row,
-        first_ns=first_ns,
-        tried=np.bincount(went[may], minlength=count),
-        acknowledged=np.bincount(went[outcome == OK], minlength=count),
-        acknowledged_ns=acknowledged_ns,
-        taken=np.bincount(came, minlength=count),
-        taken_by=taken_by,
-    )
-
-
 def _taken(history: History, found: Objects) -> tuple[Ints, Ints, Ints]:
     """Return the row, the cell and the queue of each dequeued element."""
     values, kinds = history.values, history.values.kinds_at(found.result)
     answered, drained = history.outcome[found.rows] == OK, history.called(*DRAINS)[found.rows]
     single = answered & history.called(*DEQUEUES)[found.rows] & (kinds != Kind.NIL)
-    several = answered & drained & np.isin(kinds, (Kind.LIST, Kind.SET))
+    several = answered & drained & np.isin(kinds, COLLECTIONS)
     for drain in found.rows[several][values.size[found.result[several]] > 0].tolist():
         single &= ~_within(history, found.rows, drain)
     sizes = values.size[found.result[several]].astype(np.int64)
-    starts = values.payload[found.result[several]]
     return (
         np.concatenate((found.rows[single], np.repeat(found.rows[several], sizes))),
-        np.concatenate((found.result[single], spanned(starts, sizes))),
+        np.concatenate((found.result[single], values.members(found.result[several]))),
         np.concatenate((found.key[single], np.repeat(found.key[several], sizes))),
     )
 

@@ -61,8 +61,8 @@ def has_micro_ops(history: History, *wanted: int) -> bool:
         some = rows[first : first + _CHUNK]
         for cells in (history.args[some[history.arity[some] == 1]], history.value[some]):
             lists = cells[values.kinds_at(cells) == Kind.LIST]
-            name = _first(values, spanned(values.payload[lists], values.size[lists].astype(np.int64)))
-            found |= {*text_codes[values.payload[name[_textual(values, name)]]].tolist()}
+            name = _first(values, values.members(lists))
+            found |= {*text_codes[values.payload[name[values.are_texts(name)]]].tolist()}
         if found >= {*wanted}:
             return True
     return False
@@ -103,7 +103,7 @@ def _transactions(history: History, text_codes: Bytes) -> Mask:
         np.where(history.outcome == OK, history.value, -1),
     ):
         name = _first(values, _first(values, cells))
-        textual = np.flatnonzero(_textual(values, name))
+        textual = np.flatnonzero(values.are_texts(name))
         named[history.f[textual[text_codes[values.payload[name[textual]]] != OTHER]]] = True
     return named
 
@@ -115,12 +115,6 @@ def _first(values: Values, cells: Ints) -> Ints:
     first = np.full(len(cells), -1, np.int64)
     first[lists] = values.payload[cells[lists]]
     return first
-
-
-def _textual(values: Values, cells: Ints) -> Mask:
-    kinds = values.kinds_at(cells)
-    textual: Mask = (kinds == Kind.TEXT) | (kinds == Kind.KEYWORD)
-    return textual
 
 
 def _regular(history: History, text_codes: Bytes, rows: Ints) -> tuple[Ints, Mask]:
@@ -140,9 +134,8 @@ def _regular(history: History, text_codes: Bytes, rows: Ints) -> tuple[Ints, Mas
     part = spanned(values.payload[asked[kept]], sizes)
     width = np.where(values.kind[part] == Kind.LIST, values.size[part], 0)
     name = np.where(width > 1, values.payload[part], 0)
-    f = np.where(
-        _textual(values, name), text_codes[np.where(_textual(values, name), values.payload[name], 0)], OTHER
-    )
+    textual = values.are_texts(name)
+    f = np.where(textual, text_codes[np.where(textual, values.payload[name], 0)], OTHER)
     usual = ((width == 3) | ((width == 2) & (f == READ))) & (f != OTHER) & (values.kind[name + 1] < Kind.LIST)
     value = np.where(width == 3, name + 2, -1)
     known = answered[kept][of]

@@ -6,8 +6,8 @@ left out.
 
 import numpy as np
 
-from checkers.histories.text import describe, first_case, shown, with_examples
-from harness.api import BareHistory, Checker, CheckResult, Verdict, doubt, result_of
+from checkers.histories.text import Case, describe, shown, with_story
+from harness.api import BareHistory, Checker, CheckResult, doubt, result_of
 from harness.history.columns.identity import identified
 from harness.history.history import OK
 from harness.text import plural
@@ -33,24 +33,19 @@ class UniqueIds(Checker[BareHistory]):
         rows = rows[(history.outcome[rows] == OK) & (history.value[rows] >= 0)]
         cells = history.value[rows]
         found = identified(history.values, cells)
-        times = np.bincount(found.codes, minlength=len(found)) if len(rows) else np.zeros(0, np.int64)
+        times = np.bincount(found.codes)
         again = np.flatnonzero(times > 1)
 
-        def example(code: int) -> str:
-            first_two = rows[found.codes == code][:2].tolist()
+        def case(code: int) -> Case:
+            one, other = rows[found.codes == code][:2].tolist()
             identifier = shown(history.values.get(int(cells[found.first[code]])))
-            return (
-                f"{identifier}, {times[code]} times: {'; '.join(describe(history, row) for row in first_two)}"
-            )
+            line = f"{identifier}, {times[code]} times: {describe(history, one)}; {describe(history, other)}"
+            return line, f"got the same identifier as operation {history.id[one]}", (one, other)
 
         title = f"{plural(len(again), 'identifier')} handed out more than once"
-        pairs = (rows[found.codes == code][:2] for code in again)
-        cases = (
-            (f"got the same identifier as operation {history.id[one]}", (one, other)) for one, other in pairs
-        )
         headline = f"the system handed out {plural(len(again), 'identifier')} more than once"
-        diagnosis = first_case(history, "duplicated", headline, cases, rows[np.isin(found.codes, again)])
-        findings = with_examples(Verdict.VIOLATED, title, map(example, again.tolist()), len(again), diagnosis)
+        cases, wrong = map(case, again.tolist()), rows[np.isin(found.codes, again)]
+        findings = with_story(history, "duplicated", title, cases, len(again), headline=headline, wrong=wrong)
         if not len(rows):
             findings = [doubt("no identifier was handed out")]
         return result_of(

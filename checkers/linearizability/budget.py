@@ -18,11 +18,10 @@ RESERVE_MB = 4
 
 
 class OverBudget(Exception):
-    """A search reached a `limit`. `reason` is the message for the user."""
+    """A search reached a `limit`. The message is for the user."""
 
     def __init__(self, reason: str, limit: Limit) -> None:
         super().__init__(reason)
-        self.reason = reason
         self.limit = limit
 
 

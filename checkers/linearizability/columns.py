@@ -5,7 +5,7 @@ million operations fit into memory (46 bytes a row, plus the values).
 """
 
 from array import array
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import Any
 
 import numpy as np
@@ -59,6 +59,9 @@ class CallTable(Struct, frozen=True, kw_only=True):
     def __len__(self) -> int:
         return len(self.key)
 
+    def __iter__(self) -> Iterator[Call]:
+        return map(self.call, range(len(self)))
+
     def call(self, row: int) -> Call:
         """Return a row in the form that models take."""
         first, second, result = int(self.first[row]), int(self.second[row]), int(self.result[row])
@@ -86,19 +89,7 @@ class CallTable(Struct, frozen=True, kw_only=True):
 
     def take(self, rows: "NDArray[np.intp] | Mask") -> "CallTable":
         """Return a copy of the selected rows, which shares the keys and values."""
-        columns = (
-            "key",
-            "call_ns",
-            "return_ns",
-            "kind",
-            "first",
-            "second",
-            "result",
-            "known",
-            "id",
-            "process",
-        )
-        return replace(self, **{name: getattr(self, name)[rows] for name in columns})
+        return replace(self, **{name: getattr(self, name)[rows] for name in _COLUMNS})
 
     def answered(self, rows: Mask, answer: bool) -> Mask:
         """Return a mask of the rows whose result equals `answer`. The mask is valid only for the known `rows`."""
@@ -111,6 +102,9 @@ class CallTable(Struct, frozen=True, kw_only=True):
     def code_of(self, kind: str) -> int:
         """Return the code of a kind of operation, or ABSENT if no row has that kind."""
         return self.kinds.index(kind) if kind in self.kinds else ABSENT
+
+
+_COLUMNS = [name for name in CallTable.__struct_fields__ if name not in ("keys", "kinds", "values")]
 
 
 class CallsBuilder:

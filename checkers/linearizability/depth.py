@@ -1,10 +1,9 @@
 """Drives the compiled depth-first search, for the models that `instructions` can translate."""
 
 from array import array
-from collections.abc import Hashable
 
 import numpy as np
-from msgspec import Struct
+from msgspec.structs import replace
 
 from checkers.arrays import Mask
 from checkers.linearizability import _dive
@@ -17,21 +16,6 @@ FIRST_STEPS = 64
 
 MORE_STEPS = 8
 """Each further round multiplies the step limit by this factor."""
-
-
-class Dive(Struct, frozen=True, kw_only=True):
-    """The result of one dive: an `order`, a proof that none exists, or nothing if the dive is `incomplete`.
-
-    No path got past the return of `stuck`, and `ends` are the states at that point. `blamed` is the last operation
-    that the dive used to prune paths. If `blamed` differs from `stuck`, an order up to `stuck` may still exist.
-    """
-
-    order: Rows | None = None
-    stuck: int = 0
-    blamed: int = 0
-    ends: tuple[Hashable, ...] = ()
-    incomplete: bool = False
-    steps: int = 0
 
 
 def answer(
@@ -49,13 +33,13 @@ def answer(
             found = dive(code, events, excused, budget, eager=eager, most=limit, ends=ends)
             steps += found.steps
             if found.order is not None:
-                return SearchResult(order=found.order, steps=steps)
+                return replace(found, steps=steps)
             if not found.incomplete:
                 stuck = _earliest(code, events, excused, budget, found, eager=eager, most=limit)
-                return SearchResult(order=None, stuck=stuck, states=found.ends, steps=steps)
+                return replace(found, stuck=stuck, steps=steps)
         per_operation *= MORE_STEPS
         if most is not None and per_operation > most:
-            return SearchResult(order=None, stuck=found.blamed, incomplete=True, steps=steps)
+            return replace(found, stuck=found.blamed, steps=steps)
 
 
 def dive(
@@ -67,34 +51,36 @@ def dive(
     eager: bool = True,
     most: int = -1,
     ends: int = 0,
-) -> Dive:
+) -> SearchResult:
     """Search once, for at most `most` steps, and report up to `ends` final states.
 
     An `eager` dive tries operations in the order of their calls. A lazy one delays an operation until it is
-    needed.
+    needed. No path got past the return of `stuck`, and `blamed` is the last operation that the dive used to prune
+    paths. If the two differ, an order up to `stuck` may still exist.
     """
     status, stuck, blamed, order, stops, steps = _dive.dive(
         events, code.call, excused, code.first, code.source, code.instructions, code.data, code.cells,
-        code.begins, code.begun, eager, ends, most, *budget.for_c(),
+        0, code.begun, eager, ends, most, *budget.for_c(),
     )  # fmt: skip
     match status:
         case 0:
-            return Dive(order=np.frombuffer(order, dtype=np.int32), steps=steps)
+            return SearchResult(order=np.frombuffer(order, dtype=np.int32), steps=steps)
         case 1:
             states = tuple(
                 code.state(array("q", cells).tolist(), array("i", sequence).tolist())
                 for cells, sequence in stops
             )
-            return Dive(stuck=stuck, blamed=blamed, ends=states, steps=steps)
+            return SearchResult(stuck=stuck, blamed=blamed, states=states, steps=steps)
         case 5:
-            return Dive(stuck=stuck, blamed=blamed, incomplete=True, steps=steps)
+            return SearchResult(stuck=stuck, blamed=blamed, incomplete=True, steps=steps)
     raise budget.over(LIMITS[status])
 
 
 def _earliest(
-    code: Code, events: Rows, excused: Mask, budget: Budget, found: Dive, *, eager: bool, most: int
+    code: Code, events: Rows, excused: Mask, budget: Budget, found: SearchResult, *, eager: bool, most: int
 ) -> int:
     """Bisect for the first operation whose return leaves no valid order."""
+    assert found.stuck is not None and found.blamed is not None
     low, high = (int(np.flatnonzero(events == ~each)[0]) for each in (found.stuck, found.blamed))
     while low < high:
         middle = (low + high) // 2

@@ -63,7 +63,7 @@ def answer(
             results = (
                 _search(each, calls, events, excused, budget, width=width, ends=ends) for each in models
             )
-        found = SearchResult(order=None)
+        found = SearchResult()
         for found in results:
             if found.order is not None:
                 break
@@ -97,19 +97,16 @@ def _search(
 
 def brief(model: Model, calls: CallTable, return_ns: Ints, budget: Budget) -> SearchResult:
     """Run the compiled depth-first search for a few steps per operation. The answer may be incomplete."""
-    try:
-        encoded = code(model, calls) if COMPILED else None
-        if encoded is None:
-            return SearchResult(order=None, incomplete=True)
-        events = events_of(calls.call_ns, return_ns)
-        excused = np.zeros(len(calls), dtype=np.bool_)
-        busy = int(np.cumsum(np.where(events < 0, -1, 1)).max(initial=0))
-        found = depth.answer(encoded, events, excused, budget, most=max(BRIEF_STEPS, busy // BUSY))
-        if encoded.partial and found.order is None:
-            return SearchResult(order=None, incomplete=True, steps=found.steps)
-        return found
-    except MemoryError as error:
-        raise budget.over("memory") from error
+    encoded = code(model, calls) if COMPILED else None
+    if encoded is None:
+        return SearchResult(incomplete=True)
+    events = events_of(calls.call_ns, return_ns)
+    excused = np.zeros(len(calls), dtype=np.bool_)
+    busy = int(np.cumsum(np.where(events < 0, -1, 1)).max(initial=0))
+    found = depth.answer(encoded, events, excused, budget, most=max(BRIEF_STEPS, busy // BUSY))
+    if encoded.partial and found.order is None:
+        return SearchResult(incomplete=True, steps=found.steps)
+    return found
 
 
 def compiled(
@@ -125,9 +122,9 @@ def compiled(
             return SearchResult(order=np.frombuffer(placed, dtype=np.int32), steps=steps)
         case 1:
             possible = unique(chain.from_iterable(map(encoded.possible, states)))
-            return SearchResult(order=None, stuck=stuck, states=possible, steps=steps)
+            return SearchResult(stuck=stuck, states=possible, steps=steps)
         case 5:
-            return SearchResult(order=None, stuck=stuck, incomplete=True, steps=steps)
+            return SearchResult(stuck=stuck, incomplete=True, steps=steps)
     raise budget.over(LIMITS[status])
 
 
@@ -150,4 +147,4 @@ def interpreted(model: Model, calls: CallTable, events: Rows, excused: Mask, bud
         placed = search.full_order(question, found.uses)
         return SearchResult(order=np.array(placed, dtype=np.int32), steps=found.steps)
     possible = unique(chain.from_iterable(automaton.states[state] for state in found.states))
-    return SearchResult(order=None, stuck=found.stuck, states=possible, steps=found.steps)
+    return SearchResult(stuck=found.stuck, states=possible, steps=found.steps)

@@ -1,19 +1,16 @@
-"""Turns the result of a linearizability check into findings."""
+"""Turns the result of a linearizability check into a `CheckResult`."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
 from checkers.linearizability.models.formatting import either, spelled
 from checkers.linearizability.objects import ObjectResults
 from checkers.linearizability.records import Window
-from harness.api import Diagnosis, StoryStep, decisive
-from harness.api.checker import Finding
+from harness.api import CheckResult, Diagnosis, Finding, StoryStep, decisive, doubt, violation
 from harness.api.diagnosis import in_order
 from harness.text import plural, share_of
-from harness.verdict import Verdict
 
 STORIES = 5
 """At most this many violated objects get a finding of their own."""
@@ -23,31 +20,28 @@ _NOUNS = {"list-append": "list", "set": "set", "register": "register", "cas-regi
 ExtraLines = Callable[[Window], Iterable[str]]
 
 
-def no_lines(window: Window) -> Iterable[str]:
-    """Return no lines."""
-    return ()
-
-
-def findings(*results: ObjectResults, more: ExtraLines = no_lines) -> tuple[Finding, ...]:
-    """Return findings for the failing windows and for undecided objects.
-
-    `more` adds lines to a window's finding.
-    """
-    failing = [window for result in results for window in result.windows]
-    objects = sum(len(result.objects) for result in results)
-    violations = [
-        replace(_finding(window, more(window)), diagnosis=_diagnosis(failing, place, objects))
-        for place, window in enumerate(failing[:STORIES])
-    ]
-    reasons = dict.fromkeys(reason for result in results for reason in result.reasons)
-    undecided = (Finding(verdict=Verdict.INCONCLUSIVE, title=reason) for reason in reasons)
-    return (*violations, *undecided)
-
-
-def to_draw(*results: ObjectResults) -> Mapping[str, Sequence[Any]]:
-    """Return the windows that have a finding, for `CheckResult.pictures`."""
-    told = [window for result in results for window in result.windows][:STORIES]
-    return {"window": msgspec.to_builtins(told, enc_hook=_plain)} if told else {}
+def check_result(
+    checker: str,
+    scope: str,
+    results: ObjectResults,
+    figures: Mapping[str, int],
+    more: ExtraLines | None = None,
+) -> CheckResult:
+    """Report the failing windows and the undecided objects. `more` adds lines to a window's finding."""
+    failing, told = results.windows, results.windows[:STORIES]
+    violations = (
+        _finding(window, more(window) if more else (), _diagnosis(failing, place, len(results.objects)))
+        for place, window in enumerate(told)
+    )
+    return CheckResult(
+        checker=checker,
+        verdict=results.verdict,
+        summary=f"{scope} {len(failing)} not linearizable",
+        findings=(*violations, *map(doubt, results.reasons)),
+        figures={**figures, "violated": len(failing)},
+        anomalies=("not-linearizable",) if failing else (),
+        pictures={"window": msgspec.to_builtins(list(told), enc_hook=_plain)} if told else {},
+    )
 
 
 def _plain(value: Any) -> Any:
@@ -83,39 +77,29 @@ def _diagnosis(failing: Sequence[Window], place: int, objects: int) -> Diagnosis
     else:
         before = either(window.entry_texts)
         why = f"is impossible: the state had been {before}, and no later operation explains its result"
+    steps = [
+        StoryStep(each.return_ns or each.call_ns, f"process {each.process}: {each.text}")
+        for each in involved[-STORIES:]
+    ]
+    last = "; ".join(filter(None, (f"process {stuck.process}: {stuck.text}", stuck.story)))
+    therefore = "therefore not linearizable"
     return Diagnosis(
         clause="one-order",
         title=f"{share} {'is' if count == 1 else 'are'} not linearizable",
         sentence=f"Operation {stuck.id}{where} ({stuck.text}) {why}.",
-        steps=in_order(
-            (
-                *(
-                    StoryStep(each.return_ns or each.call_ns, f"process {each.process}: {each.text}")
-                    for each in involved[-STORIES:]
-                ),
-                decisive(
-                    stuck.return_ns,
-                    "; ".join(filter(None, (f"process {stuck.process}: {stuck.text}", stuck.story))),
-                ),
-            )
-        ),
+        steps=in_order((*steps, decisive(stuck.return_ns, last))),
         operations=[stuck.id, *(each.id for found in own for each in found.required)],
         through=[[each.id for each in found.required] for found in own],
-        consequence=(
-            len(own),
-            f"{noun} is therefore not linearizable",
-            f"{noun}s are therefore not linearizable",
-        ),
+        consequence=(len(own), f"{noun} is {therefore}", f"{noun}s are {therefore}"),
     )
 
 
-def _finding(window: Window, more: Iterable[str]) -> Finding:
+def _finding(window: Window, more: Iterable[str], diagnosis: Diagnosis) -> Finding:
     entry = "any state" if window.any_state else either(window.entry_texts)
     lines = [f"before: {entry}"]
     for each in window.required:
         lines.append(f"operation {each.id} of process {each.process}: {each.text}")
         lines.extend((f"  {each.story}",) if each.story else ())
-    lines.extend(more)
     where = "" if window.key is None else f" on {spelled(window.key)}"
     title = f"no order of {plural(len(window.required), 'operation')}{where} is possible"
-    return Finding(verdict=Verdict.VIOLATED, title=title, lines=tuple(lines))
+    return violation(title, *lines, *more, diagnosis=diagnosis)

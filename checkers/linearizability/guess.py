@@ -11,6 +11,7 @@ from collections.abc import Hashable, Mapping
 from typing import Any
 
 import numpy as np
+from msgspec import Struct
 from numpy.typing import NDArray
 
 from checkers.arrays import Ints, Mask
@@ -26,7 +27,7 @@ def guess(model: Model, calls: CallTable, return_ns: Ints) -> NDArray[np.int32] 
     """
     if not isinstance(model, Observing):
         return None
-    operations = [calls.call(row) for row in range(len(calls))]
+    operations = list(calls)
     traces = [next(iter(model.traces(each)), None) for each in operations]
     seen = [model.sees(each) if each.known else () for each in operations]
     events = events_of(calls.call_ns, return_ns).tolist()
@@ -34,7 +35,7 @@ def guess(model: Model, calls: CallTable, return_ns: Ints) -> NDArray[np.int32] 
     shown = () if longest is None else (*seen[longest], *model.traces(operations[longest]))
     # The longest read gives the order of a list's elements, and usually of a set's too.
     for ranks in ({mark: rank for rank, mark in enumerate(shown)}, {}):
-        order = _Guess(model, operations, traces, seen, ranks).order(events)
+        order = _Guess(model, operations, traces, seen, ranks, model.init()).order(events)
         if order is not None:
             return np.array(order, dtype=np.int32)
     return None
@@ -51,11 +52,10 @@ def settle(model: Model, calls: CallTable) -> tuple[Mask, Ints]:
     by_ns: dict[Hashable, int] = {}
     left: Counter[Hashable] = Counter()
     alone: dict[int, Hashable] = {}
-    for row, known in enumerate(calls.known.tolist()):
-        call = calls.call(row)
+    for row, call in enumerate(calls):
         traces = model.traces(call)
         left.update(traces)
-        if not known:
+        if not call.known:
             if len(traces) == 1:
                 alone[row] = traces[0]
             continue
@@ -71,28 +71,18 @@ def settle(model: Model, calls: CallTable) -> tuple[Mask, Ints]:
     return kept, return_ns
 
 
-class _Guess:
-    """One attempt. `ranks` gives the expected order of some traces."""
+class _Guess(Struct):
+    """One attempt. `_ranks` gives the expected order of some traces."""
 
-    def __init__(
-        self,
-        model: Model,
-        operations: list[Call],
-        traces: list[Hashable | None],
-        seen: list[tuple[Hashable, ...]],
-        ranks: Mapping[Hashable, int],
-    ) -> None:
-        self._model, self._calls, self._traces, self._seen, self._ranks = (
-            model,
-            operations,
-            traces,
-            seen,
-            ranks,
-        )
-        self._state: Any = model.init()
-        self._placed: list[int] = []
-        self._readers: dict[int, None] = {}
-        self._writers: dict[Hashable, int] = {}
+    _model: Model
+    _calls: list[Call]
+    _traces: list[Hashable | None]
+    _seen: list[tuple[Hashable, ...]]
+    _ranks: Mapping[Hashable, int]
+    _state: Any
+    _placed: list[int] = []
+    _readers: dict[int, None] = {}
+    _writers: dict[Hashable, int] = {}
 
     def order(self, events: list[int]) -> list[int] | None:
         """Return the rows in an order, or None."""

@@ -48,7 +48,7 @@ Instruction = tuple[int, ...]
 class Code(Struct, frozen=True, kw_only=True):
     """The translated calls of one object. `call` maps a row to its call, `first` a call to its first instruction.
 
-    `cells` are the initial cells. The initial sequence is the span (`begins`, `begun`) of `data`. `state` converts
+    `cells` are the initial cells. The initial sequence is the first `begun` numbers of `data`. `state` converts
     cells and a sequence back into the model's state. With `partial` code, an order that the search finds is valid,
     but a failed search proves nothing.
 
@@ -63,7 +63,6 @@ class Code(Struct, frozen=True, kw_only=True):
     instructions: NDArray[np.int64]
     data: NDArray[np.int32]
     cells: NDArray[np.int64]
-    begins: int
     begun: int
     state: Callable[[list[int], list[int]], Hashable]
     partial: bool
@@ -111,8 +110,7 @@ def code(model: Model, calls: CallTable) -> Code | None:
     sources = _sources(encoder, begins, written, numbers)
     flat = [(*each, 0, 0, 0)[:4] for instructions in written for each in instructions]
     cells = np.zeros(len(encoder.cells), dtype=np.int64)
-    for cell, value in encoder.start.items():
-        cells[cell] = value
+    cells[list(encoder.start)] = list(encoder.start.values())
     return Code(
         call=numbers.astype(np.int32),
         first=np.cumsum([0, *map(len, written)], dtype=np.int64),
@@ -120,7 +118,6 @@ def code(model: Model, calls: CallTable) -> Code | None:
         instructions=np.array(flat, dtype=np.int64).reshape(-1, 4),
         data=np.array(encoder.data, dtype=np.int32),
         cells=cells,
-        begins=0,
         begun=begins,
         state=encoder.state,
         partial=encoder.partial,
@@ -181,9 +178,8 @@ def _sources(
                 written[call] = [(NEVER,)]
     sizes = {len(each) for each in added if each}
     for (source, size), shown in reads.items():
-        for call, by in _observed_appends(
-            sorted(shown, key=lambda each: len(each[0])), 4 * size, added, sizes
-        ):
+        shown.sort(key=lambda each: len(each[0]))
+        for call, by in _observed_appends(shown, 4 * size, added, sizes):
             sources[call] = source
             written[call] = [(*written[call][0][:3], by)]
     return sources

@@ -6,7 +6,6 @@ Two operations prove the loss, whatever else happened: one wrote or saw the elem
 from collections.abc import Hashable
 
 import numpy as np
-from msgspec import Struct
 
 from checkers.linearizability.columns import CallTable
 from checkers.linearizability.composed import OTHERS
@@ -16,19 +15,11 @@ from checkers.linearizability.records import Window, WindowRole
 from checkers.linearizability.story import operation
 
 
-class MissingTrace(Struct, frozen=True):
-    """The `mark` existed when the row `kept` returned, but the later row `lacking` does not show it."""
-
-    mark: Hashable
-    kept: int
-    lacking: int
-
-
-def loss(model: Model, calls: CallTable) -> MissingTrace | None:
+def loss(model: Model, calls: CallTable) -> Window | None:
     """Return the earliest loss, or None. The model must be `GrowOnly` and `Observing`. O(marks × reads)."""
     if not isinstance(model, GrowOnly) or not isinstance(model, Observing):
         return None
-    done = [calls.call(row) for row in range(len(calls))]
+    done = list(calls)
     if not model.grows(done):
         return None
     reads = [row for row in np.argsort(calls.call_ns, kind="stable").tolist() if model.shows(done[row])]
@@ -44,23 +35,22 @@ def loss(model: Model, calls: CallTable) -> MissingTrace | None:
         there = {*model.sees(done[read]), *model.traces(done[read])}
         for mark, row in keepers.items():
             if mark != OTHERS and mark not in there:
-                return MissingTrace(mark=mark, kept=row, lacking=read)
+                return _window(model, calls, shown(mark), row, read)
     return None
 
 
-def window(model: Model, calls: CallTable, found: MissingTrace) -> Window:
-    """Return the window of a loss, which holds from any state."""
-    mark = shown(found.mark)
+def _window(model: Model, calls: CallTable, mark: str, keeper: int, read: int) -> Window:
+    """Return the window of a `mark` that existed after the row `keeper`, and that a later `read` lacks."""
     story = f"{mark} was there when this operation returned, and no operation removes elements"
-    kept = operation(model, calls, found.kept, role=WindowRole.REQUIRED, story=story)
+    kept = operation(model, calls, keeper, role=WindowRole.REQUIRED, story=story)
     story = f"this operation was called after {mark} was there, and does not show it"
-    lacking = operation(model, calls, found.lacking, role=WindowRole.REQUIRED, story=story)
+    lacking = operation(model, calls, read, role=WindowRole.REQUIRED, story=story)
     return Window(
-        key=calls.keys[calls.key[found.kept]],
+        key=calls.keys[calls.key[keeper]],
         model=model.name,
         start=start_of(model),
         from_ns=kept.call_ns,
-        until_ns=int(calls.return_ns[found.lacking]),
+        until_ns=int(calls.return_ns[read]),
         entry_states=(),
         entry_texts=(),
         any_state=True,

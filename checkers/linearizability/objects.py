@@ -23,6 +23,7 @@ from checkers.linearizability.scheduling import Turn, Work, alone, processes, sh
 from checkers.linearizability.story import explain
 from checkers.linearizability.window import Contradiction, narrow, refuted, until
 from harness import memory
+from harness.history.columns.identity import by_code
 from harness.verdict import Verdict, merge
 
 Rows = NDArray[np.intp]
@@ -62,11 +63,15 @@ class ObjectResult(Struct, frozen=True, kw_only=True):
     steps: int = 0
 
 
-class ObjectResults(Struct, frozen=True, kw_only=True):
-    """The verdict on a history, with its objects in the order of their keys."""
+class ObjectResults(Struct, frozen=True):
+    """The verdicts on the objects of a history, in the order of their keys."""
 
-    verdict: Verdict
     objects: tuple[ObjectResult, ...]
+
+    @property
+    def verdict(self) -> Verdict:
+        """The verdict on the history."""
+        return merge((Verdict.HOLDS, *(each.verdict for each in self.objects)))
 
     @property
     def windows(self) -> tuple[Window, ...]:
@@ -171,8 +176,7 @@ def check(
         _undecided(task, budget.reason("time")) if each is None else each
         for task, each in zip(tasks, found, strict=True)
     )
-    verdict = merge(each.verdict for each in objects) if objects else Verdict.HOLDS
-    return ObjectResults(verdict=verdict, objects=objects)
+    return ObjectResults(objects)
 
 
 def _limited(work: Work[ObjectResult], budget: Budget) -> Work[ObjectResult]:
@@ -190,7 +194,6 @@ def _limited(work: Work[ObjectResult], budget: Budget) -> Work[ObjectResult]:
 
 def _tasks(calls: CallTable, model: Model, budget: Budget, *, confined: bool) -> list[_Task]:
     """Return the objects. If a confined model fails to split them in time, return the history as one object."""
-    parts: list[tuple[Any, Rows]] | None
     if confined and isinstance(model, Partitioned):
         pool = processes(lambda _: list(_parts(calls, model)), 1, lambda *_: [])
         parts = shared([len(calls)], pool, 1, budget)[0] or [(None, np.arange(len(calls)))]
@@ -202,27 +205,14 @@ def _tasks(calls: CallTable, model: Model, budget: Budget, *, confined: bool) ->
 def _parts(calls: CallTable, model: Model) -> Iterator[tuple[Any, Rows]]:
     """Yield each object's key and rows."""
     parted = model if isinstance(model, Partitioned) else None
-    for rows in _grouped(calls.key):
-        key = calls.keys[calls.key[rows[0]]]
+    for code, rows in by_code(calls.key):
         if parted is None:
-            yield key, rows
+            yield calls.keys[code], rows
         else:
-            names: dict[Hashable, int] = {}
-            parts = np.array(
-                [names.setdefault(parted.part(calls.call(row)), len(names)) for row in rows.tolist()]
-            )
-            yield from (((key, name), rows[part]) for name, part in zip(names, _grouped(parts), strict=True))
-
-
-def _grouped(group: NDArray[Any]) -> list[Rows]:
-    """Return the rows of each group, in the order of groups."""
-    if not len(group):
-        return []
-    rows = np.arange(len(group))
-    if (np.diff(group) < 0).any():
-        rows = np.argsort(group, kind="stable")
-        group = group[rows]
-    return np.split(rows, np.flatnonzero(np.diff(group)) + 1)
+            parts: dict[Hashable, list[int]] = {}
+            for row in rows.tolist():
+                parts.setdefault(parted.part(calls.call(row)), []).append(row)
+            yield from (((calls.keys[code], name), np.array(part)) for name, part in parts.items())
 
 
 def _checked(task: _Task, budget: Budget, explained: _Explain) -> ObjectResult | None:
@@ -244,7 +234,7 @@ def _checked(task: _Task, budget: Budget, explained: _Explain) -> ObjectResult |
                 return task.result(Verdict.HOLDS)
         return _searched(task, calls, budget, explained)
     except OverBudget as over:
-        return None if over.limit == "time" else _undecided(task, over.reason)
+        return None if over.limit == "time" else _undecided(task, str(over))
     except MemoryError:
         return _undecided(task, budget.reason("memory"))
 
@@ -266,11 +256,8 @@ def _searched(task: _Task, calls: CallTable, budget: Budget, explained: _Explain
     in_time = calls.take(np.argsort(calls.call_ns, kind="stable"))
     by_ns = in_time.return_ns
     decision = engine.brief(task.model, in_time, by_ns, budget)
-    if decision.order is None:
-        found = lost.loss(task.model, calls)
-        if found is not None:
-            window = lost.window(task.model, calls, found)
-            return task.result(Verdict.VIOLATED, window=window)
+    if decision.order is None and (window := lost.loss(task.model, calls)):
+        return task.result(Verdict.VIOLATED, window=window)
     if decision.incomplete:
         kept, by_ns = settle(task.model, in_time)
         in_time, by_ns = in_time.take(kept), by_ns[kept]
@@ -281,7 +268,7 @@ def _searched(task: _Task, calls: CallTable, budget: Budget, explained: _Explain
         return task.result(Verdict.HOLDS, steps=decision.steps)
     assert decision.stuck is not None
     # Each read of a growing object shows its whole past, so a later entry would not shrink the window.
-    stuck = None if _grows(task.model, in_time) else decision.stuck
+    stuck = None if isinstance(task.model, GrowOnly) and task.model.grows(in_time) else decision.stuck
     window = explained(until(task.model, in_time, by_ns, decision.stuck), stuck)
     return task.result(Verdict.VIOLATED, window=window, steps=decision.steps)
 
@@ -310,11 +297,7 @@ def _decide(
         try:
             proof = refuted(until(model, calls, return_ns, found.stuck), found.stuck, limits, back=back)
             if proof is not None:
-                return SearchResult(order=None, stuck=found.stuck, steps=steps), proof
+                return SearchResult(stuck=found.stuck, steps=steps), proof
         except OverBudget:
             continue  # the next attempt follows more configurations
     return engine.answer(model, calls, return_ns, budget), None
-
-
-def _grows(model: Model, calls: CallTable) -> bool:
-    return isinstance(model, GrowOnly) and model.grows(map(calls.call, range(len(calls))))

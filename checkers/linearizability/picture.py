@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from checkers.linearizability.models.formatting import either, shown
-from checkers.linearizability.records import Window, WindowOperation, WindowRole
+from checkers.linearizability.records import Window, WindowOperation
 from harness.api.episode import Episode
 from harness.text import shorten, template_engine
 
@@ -30,16 +30,8 @@ _LETTER = 6.4
 """The approximate width of a letter."""
 
 
-class Band(Struct, frozen=True, kw_only=True):
-    """The interval of a fault. `until_ns` is None if the fault never ended."""
-
-    label: str
-    from_ns: int
-    until_ns: int | None
-
-
 class Shade(Struct, frozen=True, kw_only=True):
-    """The shape of a band, whose label has a row of its own."""
+    """The band of a fault, whose label has a row of its own."""
 
     x: float
     width: float
@@ -81,65 +73,37 @@ class Tick(Struct, frozen=True, kw_only=True):
     label_x: float
 
 
-class WindowPicture(Struct, frozen=True, kw_only=True):
-    """All shapes, in a box of `WIDTH` by `height`."""
-
-    title: str
-    height: float
-    top: float
-    bottom: float
-    entry: str
-    entry_x: float
-    stuck: str
-    stuck_x: float
-    shades: tuple[Shade, ...]
-    lanes: tuple[Lane, ...]
-    intervals: tuple[Interval, ...]
-    ticks: tuple[Tick, ...]
-
-
 def pictures(windows: Sequence[Any], episodes: Sequence[Episode] = ()) -> Iterator[tuple[str, str]]:
     """Yield an SVG for each window, with no clause; raises msgspec.ValidationError for a malformed window."""
-    bands = []
-    for episode in episodes:
-        label = " ".join(filter(None, (episode.fault, episode.detail, ", ".join(episode.aimed_at))))
-        bands.append(Band(label=label, from_ns=episode.from_ns, until_ns=episode.until_ns))
     for each in windows:
-        yield "", svg(msgspec.convert(each, Window), bands)
+        yield "", svg(msgspec.convert(each, Window), episodes)
 
 
-def svg(window: Window, bands: Iterable[Band] = ()) -> str:
+def svg(window: Window, episodes: Iterable[Episode] = ()) -> str:
     """Return the picture of a window, with faults as bands behind it."""
     template = template_engine("checkers.linearizability").get_template("window.svg")
     return template.render(
-        picture=picture(window, bands), width=WIDTH, left=LEFT, right=WIDTH - RIGHT, bar=BAR
+        picture=WindowPicture(window, episodes), width=WIDTH, left=LEFT, right=WIDTH - RIGHT, bar=BAR
     )
 
 
-def picture(window: Window, bands: Iterable[Band] = ()) -> WindowPicture:
-    """Return the geometry of a window."""
-    axis = _Axis(*_span(window))
-    shades = _shades([band for band in bands if axis.shows(band)], axis)
-    top = TOP + BAND * len(shades)
-    lanes, intervals, bottom = _lanes(window, axis, top + HEAD)
-    stuck = next(each for each in window.operations if each.id == window.stuck)
-    named = "" if window.key is None else f" {shown(window.key)}"
-    held = "any state" if window.any_state else f"holds {either(window.entry_texts)}"
-    entry_x = axis.x(axis.start_ns if window.from_ns is None else window.from_ns)
-    return WindowPicture(
-        title=f"{window.model}{named}: no order of these operations is possible",
-        height=bottom + 44,
-        top=top,
-        bottom=bottom,
-        entry=_fitting(f"entry: {held}", WIDTH - RIGHT - entry_x),
-        entry_x=entry_x,
-        stuck=f"stuck: {stuck.text} must have happened",
-        stuck_x=axis.x(window.until_ns),
-        shades=shades,
-        lanes=lanes,
-        intervals=intervals,
-        ticks=axis.ticks(),
-    )
+class WindowPicture:
+    """All shapes of a window, in a box of `WIDTH` by `height`."""
+
+    def __init__(self, window: Window, episodes: Iterable[Episode] = ()) -> None:
+        axis = _Axis(window)
+        shown_faults = sorted(filter(axis.shows, episodes), key=lambda episode: episode.from_ns)
+        self.shades = [_shade(episode, row, axis) for row, episode in enumerate(shown_faults)]
+        self.top = TOP + BAND * len(self.shades)
+        self.lanes, self.intervals, self.bottom = _lanes(window, axis, self.top + HEAD)
+        self.height, self.ticks = self.bottom + 44, list(axis.ticks())
+        named = "" if window.key is None else f" {shown(window.key)}"
+        self.title = f"{window.model}{named}: no order of these operations is possible"
+        held = "any state" if window.any_state else f"holds {either(window.entry_texts)}"
+        self.entry_x = axis.x(axis.start_ns if window.from_ns is None else window.from_ns)
+        self.entry = _fitting(f"entry: {held}", WIDTH - RIGHT - self.entry_x)
+        stuck = next(each for each in window.operations if each.id == window.stuck)
+        self.stuck, self.stuck_x = f"stuck: {stuck.text} must have happened", axis.x(window.until_ns)
 
 
 def _fitting(text: str, width: float) -> str:
@@ -148,58 +112,44 @@ def _fitting(text: str, width: float) -> str:
 
 
 class _Axis:
-    """Maps nanoseconds to a coordinate."""
+    """Maps nanoseconds to a coordinate. It spans a window plus a margin."""
 
-    def __init__(self, start_ns: int, end_ns: int) -> None:
-        self.start_ns, self.end_ns = start_ns, end_ns
+    def __init__(self, window: Window) -> None:
+        start_ns = min(each.call_ns for each in window.required)
+        if window.from_ns is not None:
+            start_ns = min(start_ns, window.from_ns)
+        margin = max(1, (window.until_ns - start_ns) // 12)
+        self.start_ns, self.end_ns = start_ns - margin, window.until_ns + margin
 
     def x(self, at_ns: float) -> float:
         share = (at_ns - self.start_ns) / (self.end_ns - self.start_ns)
         return round(LEFT + min(1.0, max(0.0, share)) * (WIDTH - LEFT - RIGHT), 2)
 
-    def shows(self, band: Band) -> bool:
-        return band.from_ns <= self.end_ns and (band.until_ns is None or band.until_ns >= self.start_ns)
+    def shows(self, fault: Episode) -> bool:
+        return fault.from_ns <= self.end_ns and (fault.until_ns is None or fault.until_ns >= self.start_ns)
 
-    def ticks(self) -> tuple[Tick, ...]:
+    def ticks(self) -> Iterator[Tick]:
+        """Yield ticks whose labels end within the picture."""
         span = self.end_ns - self.start_ns
         power = 10.0 ** math.floor(math.log10(span / 8))
         step = next(factor * power for factor in (1, 2, 5, 10) if span / (factor * power) <= 8)
         # Prefer "0.1 s" to "100 ms".
         unit, name = next((unit, name) for unit, name in _UNITS if step * 10 >= unit or unit == 1)
-        first, last = math.ceil(self.start_ns / step), math.floor(self.end_ns / step)
-        return tuple(
-            _tick(self.x(number * step), f"{number * step / unit:,.10g} {name}")
-            for number in range(first, last + 1)
-        )
-
-
-def _tick(x: float, label: str) -> Tick:
-    """Return a tick whose label ends within the picture."""
-    return Tick(x=x, label=label, label_x=round(min(x, WIDTH - 4 - len(label) * _LETTER / 2), 2))
+        for number in range(math.ceil(self.start_ns / step), math.floor(self.end_ns / step) + 1):
+            x, label = self.x(number * step), f"{number * step / unit:,.10g} {name}"
+            yield Tick(x=x, label=label, label_x=round(min(x, WIDTH - 4 - len(label) * _LETTER / 2), 2))
 
 
 _UNITS = ((1e9, "s"), (1e6, "ms"), (1e3, "µs"), (1, "ns"))
 
 
-def _span(window: Window) -> tuple[int, int]:
-    """Return the time range of the picture: the window plus a margin."""
-    start_ns = min(each.call_ns for each in window.required)
-    if window.from_ns is not None:
-        start_ns = min(start_ns, window.from_ns)
-    margin = max(1, (window.until_ns - start_ns) // 12)
-    return start_ns - margin, window.until_ns + margin
-
-
-def _shades(bands: Sequence[Band], axis: _Axis) -> tuple[Shade, ...]:
-    shades = []
-    for row, band in enumerate(sorted(bands, key=lambda band: band.from_ns)):
-        x = axis.x(band.from_ns)
-        end = axis.x(axis.end_ns if band.until_ns is None else band.until_ns)
-        fits = x + len(band.label) * _LETTER + 8 < WIDTH
-        label_x, anchor = (x + 5, "start") if fits else (end - 5, "end")
-        width, y = round(max(2.0, end - x), 2), TOP + BAND * row - 12
-        shades.append(Shade(x=x, width=width, y=y, label=band.label, label_x=label_x, anchor=anchor))
-    return tuple(shades)
+def _shade(fault: Episode, row: int, axis: _Axis) -> Shade:
+    label = " ".join(filter(None, (fault.fault, fault.detail, ", ".join(fault.aimed_at))))
+    x, end = axis.x(fault.from_ns), axis.x(axis.end_ns if fault.until_ns is None else fault.until_ns)
+    fits = x + len(label) * _LETTER + 8 < WIDTH
+    label_x, anchor = (x + 5, "start") if fits else (end - 5, "end")
+    width, y = round(max(2.0, end - x), 2), TOP + BAND * row - 12
+    return Shade(x=x, width=width, y=y, label=label, label_x=label_x, anchor=anchor)
 
 
 def _lanes(window: Window, axis: _Axis, top: float) -> tuple[tuple[Lane, ...], tuple[Interval, ...], float]:
@@ -224,9 +174,7 @@ def _interval(window: Window, each: WindowOperation, axis: _Axis) -> Interval:
     """Return the bar of an operation, with the text on the side that has more room. The caller sets `y`."""
     x = axis.x(each.call_ns)
     width = round(max(3.0, axis.x(axis.end_ns if each.return_ns is None else each.return_ns) - x), 2)
-    kind = (
-        "stuck" if each.id == window.stuck else "required" if each.role is WindowRole.REQUIRED else "possible"
-    )
+    kind = "stuck" if each.id == window.stuck else str(each.role)
     text = f"✘ {each.text}" if kind == "stuck" else each.text
     text_x, room = x + (2 if each.place is None else 18), WIDTH - x - 20
     to_left = len(text) * _LETTER > room and x + width - LEFT > room

@@ -52,11 +52,12 @@ class SearchResult(Struct, frozen=True, kw_only=True):
 
     Without an order, `stuck` is the row that can't take effect before its return. `states` are the model's
     possible states between that return and the previous one. If the search is `incomplete`, an order may still
-    exist.
+    exist. `blamed` is set only by `depth.dive`.
     """
 
-    order: Rows | None
+    order: Rows | None = None
     stuck: int | None = None
+    blamed: int | None = None
     states: tuple[Hashable, ...] = ()
     incomplete: bool = False
     steps: int = 0
@@ -105,7 +106,6 @@ def layers(question: Question) -> Iterator[Layer]:
     coming = [event for event in reversed(events) if event in question.showing]
     returns = {~event: at for at, event in enumerate(events) if event < 0}
     spare: list[int] = []
-    width = 0
     bits: dict[int, int] = {}
     unknown: dict[int, int] = {}
     count = 0
@@ -122,10 +122,7 @@ def layers(question: Question) -> Iterator[Layer]:
         if coming and coming[-1] == event:
             coming.pop()
         if event in returns:
-            if not spare:
-                spare.append(1 << width)
-                width += 1
-            bits[event] = spare.pop()
+            bits[event] = spare.pop() if spare else 1 << len(bits)
             arrived.append((bits[event], event))
         else:
             number = numbers[event]

@@ -15,6 +15,7 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Sequence
 from heapq import heappop, heappush
+from itertools import accumulate
 
 from msgspec import Struct
 
@@ -101,9 +102,7 @@ def _emptied(queued: list[_Element], spare: list[tuple[int, int]], empty: list[t
     """
     if not spare:
         return True
-    by_ns = [return_ns for _, return_ns in empty]
-    for place in range(len(by_ns) - 2, -1, -1):
-        by_ns[place] = min(by_ns[place], by_ns[place + 1])
+    by_ns = list(accumulate((return_ns for _, return_ns in reversed(empty)), min))[::-1]
     for element in sorted((each for each in queued if each.got < 0), key=lambda each: each.put_by_ns):
         place = bisect_right(empty, (element.put_by_ns, NEVER))
         if place == len(empty):
@@ -121,13 +120,10 @@ def _ordered(queued: list[_Element], spare: list[tuple[int, int]]) -> "list[_Ele
     An element can be next if no other element had to enter or to leave before it. The earliest candidate wins, so
     that the queue is empty as often as possible. Unknown (`spare`) dequeues remove elements that are in the way.
     """
-    by_put, by_got = (
-        sorted(queued, key=key) for key in (lambda each: each.put_by_ns, lambda each: each.got_by_ns)
-    )
-    puts, gots = (
-        sorted(range(len(queued)), key=key)
-        for key in (lambda i: queued[i].put_ns, lambda i: queued[i].got_ns)
-    )
+    by_put = sorted(queued, key=lambda each: each.put_by_ns)
+    by_got = sorted(queued, key=lambda each: each.got_by_ns)
+    puts = sorted(range(len(queued)), key=lambda i: queued[i].put_ns)
+    gots = sorted(range(len(queued)), key=lambda i: queued[i].got_ns)
     free, ready = [0] * len(queued), list[tuple[int, int, int]]()
     done = set[int]()
     order: list[_Element] = []
@@ -168,9 +164,7 @@ def _free(queued: list[_Element], index: int, free: list[int], ready: list[tuple
 
 def _placed(order: Sequence[_Element], empty: Sequence[int], calls: CallTable, *, sure: bool) -> QueueOutcome:
     """Check that this order of the elements leaves a gap for each dequeue that found the queue `empty`."""
-    latest, until_ns = [0] * len(order), NEVER
-    for place in range(len(order) - 1, -1, -1):
-        until_ns = latest[place] = min(until_ns, order[place].put_by_ns)
+    latest = list(accumulate((each.put_by_ns for each in reversed(order)), min))[::-1]
     placed: list[tuple[int, int, int]] = []
     got_ns = 0
     for place, element in enumerate(order):

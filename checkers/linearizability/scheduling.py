@@ -118,10 +118,11 @@ def processes(work: Work[T], jobs: int, died: Callable[[Turn, int], T]) -> TurnP
                     busy[process.pipe] = process
                 if not busy:
                     return
-                for pipe in _ready(busy):
+                left_s = [left for each in busy.values() if (left := each.left_s()) is not None]
+                for pipe in connection.wait(list(busy), min(left_s, default=None)):
                     process = busy[pipe]
                     try:
-                        result, raised = pipe.recv()
+                        result, raised = process.pipe.recv()
                     except EOFError:
                         result, raised = died(process.turn, process.end()), None
                     else:
@@ -139,12 +140,6 @@ def processes(work: Work[T], jobs: int, died: Callable[[Turn, int], T]) -> TurnP
                 process.end()
 
     return pool
-
-
-def _ready(busy: "dict[Any, _Process[T]]") -> list[Any]:
-    """Wait until a process answers or exceeds its share."""
-    left_s = [left for process in busy.values() if (left := process.left_s()) is not None]
-    return connection.wait(list(busy), min(left_s, default=None))
 
 
 class _Process(Generic[T]):

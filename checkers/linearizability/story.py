@@ -27,23 +27,19 @@ def explain(contradiction: Contradiction, budget: Budget) -> Window:
     orders: dict[int, tuple[int, ...] | None] = {}
     try:
         for row in (stuck, *required) if len(required) <= MOST else ():
-            orders[row] = _others(contradiction, row, required, budget)
+            others = np.array([each for each in required if each != row], dtype=np.intp)
+            found = contradiction.requiring(others).without(row).order(budget).order
+            orders[row] = None if found is None else tuple(found.tolist())
     except (OverBudget, MemoryError):
         pass  # the remaining operations get no explanation
     first = [] if contradiction.first is None else [contradiction.first]
     places = {row: place for place, row in enumerate((*first, *(orders.get(stuck) or ())), start=1)}
     stories = {row: _story(contradiction, row, order) for row, order in orders.items()}
     stories |= dict.fromkeys(first, "this operation determines the state, whatever happened before")
+    roles = dict.fromkeys(first + required, WindowRole.REQUIRED) | dict.fromkeys(helpers, WindowRole.POSSIBLE)
     operations = [
-        operation(
-            model,
-            calls,
-            row,
-            role=WindowRole.POSSIBLE if row in helpers else WindowRole.REQUIRED,
-            story=stories.get(row, ""),
-            place=places.get(row),
-        )
-        for row in (*first, *required, *helpers)
+        operation(model, calls, row, role=role, story=stories.get(row, ""), place=places.get(row))
+        for row, role in roles.items()
     ]
     return Window(
         key=calls.keys[calls.key[required[0]]],
@@ -79,15 +75,6 @@ def operation(
         story=story,
         place=place,
     )
-
-
-def _others(
-    contradiction: Contradiction, row: int, required: Sequence[int], budget: Budget
-) -> tuple[int, ...] | None:
-    """Return an order of the window without one operation, or None if there is none."""
-    others = np.array([each for each in required if each != row], dtype=np.intp)
-    found = contradiction.requiring(others).without(row).order(budget)
-    return None if found.order is None else tuple(found.order.tolist())
 
 
 def _story(contradiction: Contradiction, row: int, order: tuple[int, ...] | None) -> str:
@@ -126,7 +113,8 @@ def _objection(contradiction: Contradiction, row: int, order: Sequence[int]) -> 
             rest = [calls.call(each) for each in order[place:]]
             reached = _replay(model, after, rest)
             if len(reached) <= len(rest):
-                broken[_named(contradiction, order[place + len(reached) - 1])] = None
+                other = order[place + len(reached) - 1]
+                broken[f"{model.describe(calls.call(other))} (process {calls.process[other]})"] = None
     parts = []
     if refused:
         parts.append(f"this operation then finds {either(refused)}, which contradicts its result")
@@ -144,11 +132,6 @@ def _replay(model: Model, now: set[Hashable], calls: Sequence[Call]) -> list[set
             break
         seen.append(now)
     return seen
-
-
-def _named(contradiction: Contradiction, row: int) -> str:
-    calls = contradiction.calls
-    return f"{contradiction.model.describe(calls.call(row))} (process {calls.process[row]})"
 
 
 def _listed(contradiction: Contradiction, order: Sequence[int]) -> str:

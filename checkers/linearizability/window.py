@@ -247,29 +247,17 @@ class Contradiction(Struct, frozen=True):
     def since(self, entry_ns: int, states: tuple[Hashable, ...]) -> "Contradiction":
         """Return the window with a later entry and its states."""
         later = self.calls.call_ns >= entry_ns
-        pending = ~later & (self.return_ns >= entry_ns) & (self.required | self.possible)
+        involved = (self.required | self.possible) & (later | (self.return_ns >= entry_ns))
+        required = self.required & later
         return replace(
-            self,
-            required=self.required & later,
-            possible=(self.possible & later) | pending,
-            states=states,
-            from_ns=entry_ns,
+            self, required=required, possible=involved & ~required, states=states, from_ns=entry_ns
         )
 
     def after(self, row: int, state: Hashable) -> "Contradiction":
         """Return the window that begins where a required operation takes effect and leaves `state`."""
-        later = self.calls.call_ns > self.return_ns[row]
-        beside = ~later & (self.return_ns >= self.calls.call_ns[row]) & (self.required | self.possible)
-        beside[row] = False
-        return replace(
-            self,
-            required=self.required & later,
-            possible=(self.possible & later) | beside,
-            states=(state,),
-            from_ns=int(self.calls.call_ns[row]),
-            any_state=True,
-            first=row,
-        )
+        later = np.flatnonzero(self.required & (self.calls.call_ns > self.return_ns[row]))
+        part = self.since(int(self.calls.call_ns[row]), (state,)).requiring(later).without(row)
+        return replace(part, any_state=True, first=row)
 
     def requiring(self, rows: NDArray[np.intp]) -> "Contradiction":
         """Return the window in which only these rows are required, and the others are possible."""

@@ -125,7 +125,9 @@ class _Register:
         self.refused = np.flatnonzero(cas & known & refused)
         written = write | (cas & ~(known & refused))
         self.writes = np.flatnonzero(written)
-        self._check_shape(read, write, cas, known & ~succeeded & ~refused)
+        complete = (read | write | cas).all() and not (cas & known & ~succeeded & ~refused).any()
+        if not complete or (calls.first[write | cas] == ABSENT).any() or (calls.second[cas] == ABSENT).any():
+            raise _UndecidedError
         expects = np.flatnonzero(cas & written)
         value = np.where(write, calls.first, calls.second)
         seen = np.where(calls.result == ABSENT, NIL, calls.result)
@@ -152,13 +154,6 @@ class _Register:
         wanted = np.zeros(self.size, dtype=np.bool_)
         wanted[slots] = True
         return np.concatenate((self.writer[slots], self.reads[wanted[self.saw]]))
-
-    def _check_shape(self, *masks: Mask) -> None:
-        read, write, cas, malformed = masks
-        calls = self.calls
-        complete = (read | write | cas).all() and not (cas & malformed).any()
-        if not complete or (calls.first[write | cas] == ABSENT).any() or (calls.second[cas] == ABSENT).any():
-            raise _UndecidedError
 
     def _lay_out(self, *codes: NDArray[np.int32]) -> None:
         """Map codes to slots: by an offset if the codes are dense, and otherwise by a sorted table."""
@@ -239,18 +234,18 @@ class _Chains:
             self.root[under_way] = self.root[jump]
         loose = sets[self.before[self.root[sets]] != self.root[sets]]
         if len(loose):
-            raise _ViolatedError(register.writer[self._up(int(loose[0]), register.size)])
+            raise _ViolatedError(register.writer[self._up(int(loose[0]))])
         late = sets[register.ends[sets] < latest[sets]]
         if len(late):
-            raise _ViolatedError(register.rows_of(self._up(int(late[0]), register.size)))
+            raise _ViolatedError(register.rows_of(self._up(int(late[0]))))
         self.ends, self.begins = register.ends.copy(), register.begins.copy()
         np.minimum.at(self.ends, self.root[sets], register.ends[sets])
         np.maximum.at(self.begins, self.root[sets], register.begins[sets])
 
-    def _up(self, slot: int, size: int) -> Slots:
+    def _up(self, slot: int) -> Slots:
         """Return a value and its predecessors in its chain."""
         path = dict.fromkeys((slot,))
-        while (slot := int(self.before[slot])) not in path and len(path) < size:
+        while (slot := int(self.before[slot])) not in path:
             path[slot] = None
         return np.array(list(path))
 

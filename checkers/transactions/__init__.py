@@ -5,9 +5,9 @@
 columns.
 """
 
-from checkers.transactions.check import STRICTEST, IsolationResult, check
+from checkers.transactions.check import IsolationResult, check
 from checkers.transactions.columns import NEVER, NIL, READ, WRITE, Builder, Transactions
-from checkers.transactions.models import MODELS, NAMES
+from checkers.transactions.models import MODELS, NAMES, STRICTEST
 from checkers.transactions.version_order import Inferences
 
 __all__ = [

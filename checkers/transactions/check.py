@@ -10,16 +10,13 @@ from checkers.transactions.cycles import cycles
 from checkers.transactions.dependencies import Graph, GraphBuilder
 from checkers.transactions.explanation import Story, explain_case, explain_cycle
 from checkers.transactions.list_append import ListAnalysis
-from checkers.transactions.models import MODELS, canonical, ruled_out, strongest, weakest
+from checkers.transactions.models import CANONICAL, MODELS, STRICTEST, ruled_out, strongest, weakest
 from checkers.transactions.rw_register import RegisterAnalysis
 from checkers.transactions.version_order import Inferences
 from checkers.transactions.versions import Versions
 from harness.errors import MissingError
 from harness.history.history import OK
 from harness.verdict import Verdict
-
-STRICTEST = "strict-serializable"
-"""The default model. It forbids every anomaly."""
 
 EFFORT = 20_000_000
 """How many edges the search for short cycles may follow. This takes about ten seconds."""
@@ -79,7 +76,7 @@ def check(
     Takes O(n log n) in micro-operations and list elements, plus the cycle search. Raises KeyError for an unknown
     workload or model.
     """
-    asked, infer = canonical(consistency), infer or Inferences()
+    asked, infer = CANONICAL[consistency], infer or Inferences()
     if workload not in ("list-append", "rw-register"):
         raise KeyError(workload)
     analysis: Analysis = ListAnalysis(txns) if workload == "list-append" else RegisterAnalysis(txns, infer)

@@ -22,7 +22,10 @@ NIL = -(2**63)
 NEVER = 2**63 - 1
 """The return time of a transaction with unknown outcome, which may take effect at any later time."""
 
-_CODES = {"r": READ, "read": READ, "get": READ, "w": WRITE, "write": WRITE, "put": WRITE, "append": WRITE}
+READS, WRITES = ("r", "read", "get"), ("w", "write", "put")
+"""The names of micro-operations, besides `append`."""
+
+_CODES = dict.fromkeys(READS, READ) | dict.fromkeys((*WRITES, "append"), WRITE)
 
 
 class Transactions(Struct, frozen=True, kw_only=True, dict=True):

@@ -6,13 +6,12 @@ from collections.abc import Callable
 from typing import Any
 
 import numpy as np
-from msgspec import Struct
 from numpy.typing import NDArray
 
 from checkers.transactions.dependencies import Graph
 from harness import memory
 from harness.errors import MissingError
-from harness.history.columns.values import Ints, Mask
+from harness.history.columns.values import Mask
 from harness.installation import pip_command
 
 Nodes = NDArray[np.int32]
@@ -81,34 +80,21 @@ def cyclic(label: Nodes) -> Mask:
     return several
 
 
-class Core(Struct, frozen=True, kw_only=True):
-    """The nodes and edges of a graph that lie on cycles, renumbered.
+class Core:
+    """The nodes and edges of a graph that lie on cycles, renumbered. O(nodes + edges).
 
     `origin` maps each node to its number in the whole graph. `real` is false for helper nodes.
     """
 
-    origin: Ints
-    real: Mask
-    src: Nodes
-    dst: Nodes
-    kind: NDArray[np.uint16]
+    def __init__(self, edges: Graph) -> None:
+        label = components(edges.nodes, edges.src, edges.dst)
+        inside = cyclic(label)
+        kept = np.flatnonzero(inside[edges.src] & (label[edges.src] == label[edges.dst]))
+        self.origin = np.flatnonzero(inside)
+        self.real = self.origin < edges.transactions
+        number = np.zeros(edges.nodes, np.int32)
+        number[self.origin] = np.arange(len(self), dtype=np.int32)
+        self.src, self.dst, self.kind = number[edges.src[kept]], number[edges.dst[kept]], edges.kind[kept]
 
     def __len__(self) -> int:
         return len(self.origin)
-
-
-def core(edges: Graph) -> Core:
-    """Extract the core of a graph. O(nodes + edges)."""
-    label = components(edges.nodes, edges.src, edges.dst)
-    inside = cyclic(label)
-    kept = np.flatnonzero(inside[edges.src] & (label[edges.src] == label[edges.dst]))
-    origin = np.flatnonzero(inside)
-    number = np.zeros(edges.nodes, np.int32)
-    number[origin] = np.arange(len(origin), dtype=np.int32)
-    return Core(
-        origin=origin,
-        real=origin < edges.transactions,
-        src=number[edges.src[kept]],
-        dst=number[edges.dst[kept]],
-        kind=edges.kind[kept],
-    )

@@ -15,12 +15,14 @@ from itertools import combinations
 
 import numpy as np
 from msgspec import Struct
+from msgspec.structs import replace
 
 from checkers.transactions.anomalies import CYCLES, ORDERS, Anomaly, TimeOrder, cycle, parts
-from checkers.transactions.components import Core, Nodes, components, core
+from checkers.transactions.components import Core, Nodes, components
 from checkers.transactions.dependencies import ANTI, IMPLIED, Edge, Graph
 from checkers.transactions.lookup import ABSENT, search
 from checkers.transactions.walks import Walk, Walks
+from harness.history.columns.identity import by_code
 from harness.history.columns.values import Ints, Mask
 
 _DATA = {Anomaly.G0: Edge.WW, Anomaly.G1C: Edge.WW | Edge.WR}
@@ -63,21 +65,13 @@ def cycles(
     have been rolled back and read uncommitted permits that. `writers` has the rows and the keys of the writes
     whose order may be unknown.
     """
-    finder = _Search(core(edges), doubtful, writers, effort)
+    finder = _Search(Core(edges), doubtful, writers, effort)
     finder.run()
-    return [finder.to_cycle(each) for each in finder.found], not finder.walks.exhausted
-
-
-class _Found(Struct, frozen=True, kw_only=True):
-    """A `Cycle` in terms of the nodes of the core."""
-
-    anomaly: Anomaly
-    walk: Walk
-    otherwise: "_Found | None" = None
+    return [finder.translated(each) for each in finder.found], not finder.walks.exhausted
 
 
 class _Search:
-    """The search of one graph."""
+    """The search of one graph. Until `translated`, the `rows` of its cycles are nodes of the core."""
 
     def __init__(self, graph: Core, doubtful: Mask, writers: tuple[Ints, Ints], effort: int) -> None:
         self._core = graph
@@ -85,7 +79,7 @@ class _Search:
         self._doubtful[graph.real] = doubtful[graph.origin[graph.real]]
         self._keys = _shared_keys(graph, *writers)
         self.walks = Walks(graph, effort)
-        self.found: list[_Found] = []
+        self.found: list[Cycle] = []
 
     def run(self) -> None:
         """Search for every anomaly, the most severe first."""
@@ -123,14 +117,14 @@ class _Search:
         """Search for two writes to a key that form a cycle without adjacent anti-dependencies in both orders."""
         label = self._label(forward | anti)
         for members in self._unexplained(label, Anomaly.G_SINGLE, order):
-            best: _Found | None = None
+            best: Cycle | None = None
             for one, other in self._writer_pairs(members):
                 there = self.walks.between(one, other, label, forward, anti)
                 back = self.walks.between(other, one, label, forward, anti) if there else None
                 if there is None or back is None:
                     continue
                 first, second = self._named(there), self._named(back)
-                found = _Found(anomaly=_milder(first, second), walk=there, otherwise=second)
+                found = replace(first, anomaly=_milder(first, second), otherwise=second)
                 if best is None or _rank(found) < _rank(best):
                     best = found
                 if _rank(best)[0] == CYCLES.index(Anomaly.G_SINGLE) or self.walks.exhausted:
@@ -176,24 +170,21 @@ class _Search:
         for each in self.found:
             known, needs = parts(each.anomaly)
             if CYCLES.index(known) <= CYCLES.index(base) and ORDERS.index(needs) <= ORDERS.index(order):
-                wanted[label[list(each.walk.nodes)]] = False
+                wanted[label[list(each.rows)]] = False
         within = label[: len(self._core)]
         nodes = np.flatnonzero(wanted[within]).astype(np.int32)
-        nodes = nodes[np.argsort(within[nodes], kind="stable")]
-        return np.split(nodes, np.flatnonzero(np.diff(within[nodes])) + 1) if len(nodes) else []
+        return [nodes[places] for _, places in by_code(within[nodes])]
 
-    def _named(self, walk: Walk) -> _Found:
-        return _Found(
-            anomaly=_classify(walk, committed=not self._doubtful[list(walk.nodes)].any()), walk=walk
-        )
+    def _named(self, walk: Walk) -> Cycle:
+        anomaly = _classify(walk, committed=not self._doubtful[list(walk.nodes)].any())
+        return Cycle(anomaly=anomaly, rows=walk.nodes, kinds=walk.kinds)
 
-    def to_cycle(self, found: _Found) -> Cycle:
+    def translated(self, found: Cycle) -> Cycle:
         """Translate a cycle from nodes to rows, and start it at its lowest row."""
-        walk = found.walk
-        first = walk.nodes.index(min(walk.nodes))
-        nodes, kinds = walk.nodes[first:] + walk.nodes[:first], walk.kinds[first:] + walk.kinds[:first]
+        first = found.rows.index(min(found.rows))
+        nodes, kinds = found.rows[first:] + found.rows[:first], found.kinds[first:] + found.kinds[:first]
         rows = tuple(int(self._core.origin[node]) for node in nodes)
-        otherwise = None if found.otherwise is None else self.to_cycle(found.otherwise)
+        otherwise = None if found.otherwise is None else self.translated(found.otherwise)
         return Cycle(anomaly=found.anomaly, rows=rows, kinds=kinds, otherwise=otherwise)
 
 
@@ -209,13 +200,13 @@ def _shared_keys(graph: Core, writers: Ints, key: Ints) -> Mapping[int, Sequence
     return keys
 
 
-def _rank(found: _Found) -> tuple[int, int]:
+def _rank(found: Cycle) -> tuple[int, int]:
     """Return a sort key that puts the more severe cycles first."""
     base, order = parts(found.anomaly)
     return CYCLES.index(base), ORDERS.index(order)
 
 
-def _milder(one: _Found, other: _Found) -> Anomaly:
+def _milder(one: Cycle, other: Cycle) -> Anomaly:
     """Return the most severe anomaly such that every model that forbids it forbids both cycles."""
     rank = [max(each) for each in zip(_rank(one), _rank(other), strict=True)]
     return cycle(CYCLES[max(rank[0], CYCLES.index(Anomaly.G_SINGLE))], ORDERS[rank[1]])

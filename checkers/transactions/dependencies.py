@@ -121,9 +121,8 @@ class GraphBuilder:
         earlier = np.empty_like(rows)  # the number of returns before each call
         earlier[by_call] = np.searchsorted(txns.return_ns[returned], txns.call_ns[rows[by_call]])
         late = earlier > 0
-        passed = np.cumsum(
-            mask(len(returned) + 1, earlier[late])
-        )  # the instants up to each number of returns
+        # The instants up to each number of returns.
+        passed = np.cumsum(mask(len(returned) + 1, earlier[late]))
         instants = self._helpers(int(passed[-1]))
         leads = np.flatnonzero(passed[:-1] < len(instants))
         self.add(Edge.REALTIME, returned[leads], instants[passed[leads]])

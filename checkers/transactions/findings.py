@@ -1,17 +1,15 @@
-"""Converts an `IsolationResult` into a summary, findings and the cycles to draw."""
+"""Converts an `IsolationResult` into a `CheckResult`."""
 
+from collections.abc import Mapping
 from typing import Any
 
 import msgspec
-from msgspec import UNSET
 
 from checkers.transactions.check import AnomalyReport, IsolationResult
 from checkers.transactions.models import ruled_out
-from harness.api import Diagnosis, StoryStep
-from harness.api.checker import Finding
+from harness.api import CheckResult, Diagnosis, Finding, StoryStep, Verdict, doubt, violation
 from harness.api.diagnosis import in_order
 from harness.text import plural
-from harness.verdict import Verdict
 
 STEPS = 7
 """The short story of a cycle has at most this many transactions."""
@@ -27,34 +25,38 @@ def summary(result: IsolationResult) -> str:
     return f"{plural(result.transactions, 'transaction')}: {anomalies}{impossible}{possible}"
 
 
-def findings(result: IsolationResult) -> tuple[Finding, ...]:
-    """Return one finding for each anomaly. Those that the model forbids are violations, and come first."""
-    findings = []
-    for found in result.found:
-        forbidden = result.consistency in ruled_out([found.anomaly])
-        allowed = "" if forbidden else f", which {result.consistency} allows"
-        findings.append(
-            Finding(
-                verdict=Verdict.VIOLATED if forbidden else Verdict.HOLDS,
-                title=f"{found.anomaly}: {plural(found.count, 'case')}{allowed}",
-                lines=tuple(line for story in found.stories[:2] for line in (story.title, *story.lines)),
-                diagnosis=_diagnosis(result, found) if forbidden else UNSET,
-            )
-        )
+def check_result(checker: str, result: IsolationResult, figures: Mapping[str, Any]) -> CheckResult:
+    """Return a result with one finding for each anomaly. Those that the model forbids come first."""
+    findings = [_finding(result, found) for found in result.found]
     findings.sort(key=lambda finding: finding.verdict is Verdict.HOLDS)
-    if result.reason:
-        findings.append(Finding(verdict=Verdict.INCONCLUSIVE, title=result.reason))
-    return tuple(findings)
+    anomalies = {str(each.anomaly): each.count for each in result.found}
+    cycles = [(found.anomaly, story) for found in result.found for story in found.stories if story.is_cycle]
+    drawn = cycles and result.verdict is Verdict.VIOLATED
+    return CheckResult(
+        checker=checker,
+        verdict=result.verdict,
+        summary=summary(result),
+        findings=(*findings, doubt(result.reason)) if result.reason else tuple(findings),
+        figures={"transactions": result.transactions, "anomalies": anomalies, **figures},
+        anomalies=result.anomalies,
+        pictures={"cycle": msgspec.to_builtins(cycles)} if drawn else {},
+    )
+
+
+def _finding(result: IsolationResult, found: AnomalyReport) -> Finding:
+    title = f"{found.anomaly}: {plural(found.count, 'case')}"
+    lines = tuple(line for story in found.stories[:2] for line in (story.title, *story.lines))
+    if result.consistency in ruled_out([found.anomaly]):
+        return violation(title, *lines, diagnosis=_diagnosis(result, found))
+    return Finding(verdict=Verdict.HOLDS, title=f"{title}, which {result.consistency} allows", lines=lines)
 
 
 def _diagnosis(result: IsolationResult, found: AnomalyReport) -> Diagnosis:
     """Diagnose an anomaly. It follows from a graver anomaly if all its stories share a transaction with that."""
     story, cases = found.stories[0], f"{plural(found.count, 'case')} of {found.anomaly}"
-    sentence, last = (
-        story.title,
-        story.steps[-1] if story.is_cycle else max(story.steps, key=lambda step: step.call_ns),
-    )
+    sentence, last = story.title, max(story.steps, key=lambda step: step.call_ns)
     if story.is_cycle:
+        last = story.steps[-1]
         names = ", ".join(f"T{step.id}" for step in story.steps[:STEPS]) + ", …" * (len(story.steps) > STEPS)
         sentence = f"The transactions {names} have no serial order: they depend on each other in a cycle"
     steps = [
@@ -85,9 +87,3 @@ def _diagnosis(result: IsolationResult, found: AnomalyReport) -> Diagnosis:
             "isolation anomalies follow from that",
         ),
     )
-
-
-def to_draw(result: IsolationResult) -> dict[str, list[Any]]:
-    """Return the cycles of a violation, each with its anomaly, for `CheckResult.pictures`."""
-    cycles = [(found.anomaly, story) for found in result.found for story in found.stories if story.is_cycle]
-    return {"cycle": msgspec.to_builtins(cycles)} if cycles and result.verdict is Verdict.VIOLATED else {}

@@ -80,10 +80,8 @@ class ListAnalysis:
             if seen:
                 return EdgeProof(op, append, f"{missed} next: {longest.excerpt(append)}")
             return EdgeProof(op, append, f"{missed} and no read shows")
-        second, first = (
-            f"{append.txn} appended {append.value} to {op.key}",
-            f"{op.txn} had appended {op.value}",
-        )
+        first = f"{op.txn} had appended {op.value}"
+        second = f"{append.txn} appended {append.value} to {op.key}"
         if seen:
             return EdgeProof(op, append, f"{second} after {first}: {longest.excerpt(append)}")
         text = f"{second}, which no read shows, so after {first}: {longest.txn} read {longest.value}"

@@ -137,10 +137,8 @@ def _future_reads(lists: Lists, groups: Groups) -> Ints:
     np.minimum.at(earliest, group[lists.writer[seen]], seen - lists.base[lists.version_key[seen]])
     reads = groups.external_reads()
     prefixes = np.setdiff1d(reads[lists.outcome[reads] == OK], lists.divergent, assume_unique=True)
-    divergent, writer = (
-        lists.divergent_read[lists.divergent_writer >= 0],
-        lists.divergent_writer[lists.divergent_writer >= 0],
-    )
+    written = lists.divergent_writer >= 0
+    divergent, writer = lists.divergent_read[written], lists.divergent_writer[written]
     divergent = divergent[(lists.owner[writer] == lists.owner[divergent]) & ~ambiguous[writer]]
     return np.union1d(
         prefixes[earliest[group[prefixes]] < lists.txns.size[prefixes]], divergent[np.isin(divergent, reads)]
@@ -164,9 +162,8 @@ def _inconsistent_reads(lists: Lists, groups: Groups) -> Ints:
     tail = txns.elements[spanned(txns.start[read] + size - appends, appends)]
     differs = tail != txns.value[micro[spanned(place - appends, appends)]]
     wrong[np.repeat(np.arange(len(read)), appends)[differs]] = True
-    divergent = mask(
-        len(micro), lists.divergent
-    )  # all other reads are prefixes of one list, so their starts agree
+    # All other reads are prefixes of one list, so their starts agree.
+    divergent = mask(len(micro), lists.divergent)
     for index in np.flatnonzero(reread & (divergent[read] | divergent[earlier])):
         prefix = txns.shown(earlier[index])
         wrong[index] |= not np.array_equal(txns.shown(read[index])[: len(prefix)], prefix)

@@ -47,10 +47,12 @@ RULES_OUT: dict[Anomaly, tuple[str, ...]] = {
 """The weakest levels that each anomaly rules out. With a time order, it rules out only that order's variants."""
 
 _PREFIXES = {TimeOrder.NONE: "", TimeOrder.PROCESS: "strong-session-", TimeOrder.REALTIME: "strong-"}
-_STRICT = "strict-serializable"
+
+STRICTEST = "strict-serializable"
+"""The default model. It forbids every anomaly."""
 
 ALIASES: dict[str, str] = {
-    "strong-serializable": _STRICT,
+    "strong-serializable": STRICTEST,
     "strong-session": "strong-session-serializable",
     "PL-1": "read-uncommitted",
     "PL-2": "read-committed",
@@ -58,7 +60,7 @@ ALIASES: dict[str, str] = {
     "PL-2.99": "repeatable-read",
     "PL-3": "serializable",
     "PL-SI": "snapshot-isolation",
-    "PL-SS": _STRICT,
+    "PL-SS": STRICTEST,
     "conflict-serializable": "serializable",
 }
 
@@ -81,25 +83,16 @@ IMPLIES = {
 
 MODELS = tuple(IMPLIES)
 
-NAMES = (
-    *MODELS,
-    *(prefix + alias for alias in ALIASES if ALIASES[alias] in BASES for prefix in _PREFIXES.values()),
-    *(alias for alias in ALIASES if ALIASES[alias] not in BASES),
+_LEVELS = {alias: name for alias, name in ALIASES.items() if name in BASES}
+
+CANONICAL = (
+    {name: name for name in MODELS}
+    | {_PREFIXES[order] + alias: model(name, order) for alias, name in _LEVELS.items() for order in TimeOrder}
+    | ALIASES
 )
-"""Every name that `canonical` knows."""
+"""The model that each name stands for."""
 
-
-def canonical(name: str) -> str:
-    """Resolve an alias of a model. Raises KeyError for an unknown name."""
-    for order in (TimeOrder.PROCESS, TimeOrder.REALTIME, TimeOrder.NONE):
-        prefix = _PREFIXES[order]
-        base = name.removeprefix(prefix)
-        if name.startswith(prefix) and ALIASES.get(base, base) in BASES:
-            return model(ALIASES.get(base, base), order)
-    name = ALIASES.get(name, name)
-    if name not in IMPLIES:
-        raise KeyError(name)
-    return name
+NAMES = tuple(CANONICAL)
 
 
 def without_time(name: str) -> str:

@@ -61,15 +61,6 @@ class _Arrow(Struct, frozen=True, kw_only=True):
     lines: tuple[str, ...]
 
 
-class CyclePicture(Struct, frozen=True, kw_only=True):
-    """All shapes, within `WIDTH` by `height`."""
-
-    title: str
-    height: float
-    boxes: tuple[_Box, ...]
-    arrows: tuple[_Arrow, ...]
-
-
 def pictures(cycles: Sequence[Any], _: Sequence[Episode] = ()) -> Iterator[tuple[str, str]]:
     """Yield the anomaly and the picture of each cycle. This is an entry point in the group `acked.pictures`.
 
@@ -85,21 +76,26 @@ def svg(story: Story) -> str:
     """Return the picture of a cycle."""
     template = template_engine("checkers.transactions").get_template("cycle.svg")
     return template.render(
-        picture=picture(story), width=WIDTH, left=LEFT, right=WIDTH - RIGHT, box=BOX, cell=CELL
+        picture=CyclePicture(story), width=WIDTH, left=LEFT, right=WIDTH - RIGHT, box=BOX, cell=CELL
     )
 
 
-def picture(story: Story) -> CyclePicture:
-    """Return the geometry of a cycle."""
-    proving = {each for step in story.steps for each in step.proving}
-    reasons = [tuple(textwrap.wrap(f"{step.edge}: {step.why}", _WRAP)) for step in story.steps]
-    tops, y = [], float(TOP)
-    for reason in reasons:
-        tops.append(y)
-        y += BOX + 30 + LINE * len(reason)
-    boxes = tuple(_box(step, top, proving) for step, top in zip(story.steps, tops, strict=True))
-    arrows = tuple(_arrow(place, boxes, story, reason) for place, reason in enumerate(reasons))
-    return CyclePicture(title=story.title, height=y + 34, boxes=boxes, arrows=arrows)
+class CyclePicture:
+    """All shapes of a cycle, within `WIDTH` by `height`."""
+
+    def __init__(self, story: Story) -> None:
+        proving = {each for step in story.steps for each in step.proving}
+        self.boxes, self.arrows, y = list[_Box](), list[_Arrow](), float(TOP)
+        for place, step in enumerate(story.steps, start=1):
+            lines = tuple(textwrap.wrap(f"{step.edge}: {step.why}", _WRAP))
+            next_y = y + BOX + 30 + LINE * len(lines)
+            kind, closing = step.edge.replace("-", " "), place == len(story.steps)
+            back = f"M{WIDTH - RIGHT} {y + BOX / 2} h26 V{TOP + BOX / 2} h-20"
+            path = back if closing else f"M{LEFT + 14} {y + BOX} V{next_y - 6}"
+            self.boxes.append(_box(step, y, proving))
+            self.arrows.append(_Arrow(path=path, kind=kind, closing=closing, y=y + BOX + 19, lines=lines))
+            y = next_y
+        self.title, self.height = story.title, y + 34
 
 
 def _box(step: Step, y: float, proving: set[tuple[int, int]]) -> _Box:
@@ -123,20 +119,4 @@ def _box(step: Step, y: float, proving: set[tuple[int, int]]) -> _Box:
         kind="ok" if known else "unknown",
         text=f"T{step.id}{'' if known else ' ?'} · process {step.process} · {when}",
         cells=tuple(cells),
-    )
-
-
-def _arrow(place: int, boxes: tuple[_Box, ...], story: Story, reason: tuple[str, ...]) -> _Arrow:
-    closing = place + 1 == len(boxes)
-    one, other = boxes[place], boxes[(place + 1) % len(boxes)]
-    if closing:
-        path = f"M{WIDTH - RIGHT} {one.y + BOX / 2} h26 V{other.y + BOX / 2} h-20"
-    else:
-        path = f"M{LEFT + 14} {one.y + BOX} V{other.y - 6}"
-    return _Arrow(
-        path=path,
-        kind=story.steps[place].edge.replace("-", " "),
-        closing=closing,
-        y=one.y + BOX + 19,
-        lines=reason,
     )

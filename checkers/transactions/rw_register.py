@@ -49,12 +49,8 @@ class RegisterAnalysis:
     def add_edges(self, graph: GraphBuilder) -> None:
         """Connect the writer of each version to its readers, and both to the writers of later versions."""
         registers, owner, access = self.versions, self.versions.owner, self.versions.access
-        writes, readers, shown = (
-            self.unordered(),
-            access.row[access.shown >= 0],
-            access.shown[access.shown >= 0],
-        )
-        reads = registers.reads_of_others
+        readers, shown = access.row[access.shown >= 0], access.shown[access.shown >= 0]
+        writes, reads = self.unordered(), registers.reads_of_others
         graph.add(Edge.WR, owner[registers.shown[reads]], owner[reads])
         for kind, (earlier, later, _, _) in self._order.pairs.items():
             sources = (kind, owner[writes], writes), (_FROM_READER[kind], readers, shown)

@@ -2,26 +2,17 @@
 
 from collections import Counter
 from collections.abc import Hashable, Iterable
-from typing import Any, Self
+from typing import Any
 
 from checkers.linearizability.model import UNKNOWN, Call
-from checkers.linearizability.models.formatting import described
+from checkers.linearizability.models.base import StartingModel
 
 
-class _Collection:
+class _Collection(StartingModel):
     """A collection whose initial elements are `start`. The operation `_adds` adds an element."""
 
-    name: str
     _adds: str
-    describe = staticmethod(described)
-
-    def __init__(self, start: tuple[Hashable, ...] | None = None) -> None:
-        self.start = start
-
-    def starting(self, start: Any) -> Self:
-        if not isinstance(start, tuple):
-            raise ValueError(f"a {self.name} begins with a list of elements")
-        return type(self)(start)
+    _begins = (tuple, "with a list of elements")
 
     def init(self) -> Hashable:
         return tuple(self.start or ())

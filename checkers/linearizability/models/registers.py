@@ -4,11 +4,12 @@ from collections.abc import Hashable
 from typing import Any
 
 from checkers.linearizability.columns import in_order
-from checkers.linearizability.model import UNKNOWN, Call, Model
+from checkers.linearizability.model import UNKNOWN, Call
+from checkers.linearizability.models.base import StartingModel
 from checkers.linearizability.models.formatting import described, shown
 
 
-class CasRegister:
+class CasRegister(StartingModel):
     """A value that begins as `start`: `read`, `write` (new), `cas` (expected, new).
 
     A `cas` that returned False shows that the value differed from the expected one. A `cas` with an unknown
@@ -16,12 +17,7 @@ class CasRegister:
     """
 
     name = "cas-register"
-
-    def __init__(self, start: Hashable = None) -> None:
-        self.start = start
-
-    def starting(self, start: Any) -> Model:
-        return type(self)(start)
+    start: Hashable
 
     def init(self) -> Hashable:
         return self.start
@@ -57,7 +53,7 @@ class Register(CasRegister):
     name = "register"
 
 
-class MultiRegister:
+class MultiRegister(StartingModel):
     """Several registers that an operation reads and writes atomically.
 
     `read` returns a mapping from names to values, and `write` takes one; pairs may replace a mapping. `txn` takes
@@ -66,12 +62,6 @@ class MultiRegister:
     """
 
     name = "multi-register"
-
-    def __init__(self, start: Hashable = None) -> None:
-        self.start = start
-
-    def starting(self, start: Any) -> Model:
-        return type(self)(start)
 
     def init(self) -> Hashable:
         """The state is the sorted (name, value) pairs of the registers that were set."""
@@ -123,15 +113,17 @@ def accesses(call: Call) -> list[tuple[str, Any, Any]] | None:
         return _transaction(call)
     if call.f not in ("read", "write"):
         return None
-    pairs = _pairs(call.args[0] if call.f == "write" and call.args else call.result if call.known else None)
-    return None if pairs is None else [(call.f, name, value) for name, value in pairs.items()]
+    pairs = call.args[0] if call.f == "write" and call.args else call.result if call.known else None
+    if pairs is not None and not _tuples(pairs, 2):
+        return None
+    return [(call.f, name, value) for name, value in dict(pairs or ()).items()]
 
 
 def _transaction(call: Call) -> list[tuple[str, Any, Any]] | None:
     asked: Any = call.args[0] if len(call.args) == 1 else None
     silent = not call.known or call.result is None
     answers: Any = asked if silent else call.result
-    if not _triples(asked) or not _triples(answers) or len(asked) != len(answers):
+    if not _tuples(asked, 3) or not _tuples(answers, 3) or len(asked) != len(answers):
         return None
     done: list[tuple[str, Any, Any]] = []
     for (f, name, value), (_, answered, shown_value) in zip(asked, answers, strict=True):
@@ -144,17 +136,10 @@ def _transaction(call: Call) -> list[tuple[str, Any, Any]] | None:
     return done
 
 
-def _triples(value: Any) -> bool:
-    return isinstance(value, tuple) and all(isinstance(each, tuple) and len(each) == 3 for each in value)
+def _tuples(value: Any, size: int) -> bool:
+    return isinstance(value, tuple) and all(isinstance(each, tuple) and len(each) == size for each in value)
 
 
 def _same(left: Any, right: Any) -> bool:
     """Compare two values. Unlike in Python, True differs from 1."""
     return bool(left == right) and isinstance(left, bool) == isinstance(right, bool)
-
-
-def _pairs(value: Any) -> dict[Any, Any] | None:
-    """Convert pairs into a mapping. Return None if the value does not consist of pairs."""
-    if isinstance(value, tuple) and all(isinstance(each, tuple) and len(each) == 2 for each in value):
-        return dict(value)
-    return {} if value is None else None

@@ -3,11 +3,12 @@
 from collections.abc import Hashable, Iterable
 from typing import Any
 
-from checkers.linearizability.model import UNKNOWN, Call, Model
+from checkers.linearizability.model import UNKNOWN, Call
+from checkers.linearizability.models.base import StartingModel
 from checkers.linearizability.models.formatting import described
 
 
-class Mutex:
+class Mutex(StartingModel):
     """A lock that any client may release: `acquire`, `release`. The state says whether the lock is held.
 
     The result False means a refusal: `acquire` found the lock held, or `release` found it free. Any other result
@@ -15,15 +16,7 @@ class Mutex:
     """
 
     name = "mutex"
-    describe = staticmethod(described)
-
-    def __init__(self, start: bool | None = None) -> None:
-        self.start = start
-
-    def starting(self, start: Any) -> Model:
-        if not isinstance(start, bool):
-            raise ValueError("a mutex begins as true (held) or false")
-        return type(self)(start)
+    _begins = (bool, "as true (held) or false")
 
     def init(self) -> Hashable:
         return bool(self.start)
@@ -69,22 +62,17 @@ class ReentrantMutex:
         return (after,) if able else (state,) if call.result is UNKNOWN else ()
 
 
-class CounterModel:
+class CounterModel(StartingModel):
     """A number that begins as `start`: `add` or `increment` (n), `decrement` (n), `read`. The default of n is 1.
 
     If an update returns a number, that number is the new value. A `read` of nil means 0.
     """
 
     name = "counter"
-    describe = staticmethod(described)
+    _begins = (int | float, "with a number")
 
     def __init__(self, start: float = 0) -> None:
-        self.start = start
-
-    def starting(self, start: Any) -> Model:
-        if isinstance(start, bool) or not isinstance(start, int | float):
-            raise ValueError("a counter begins with a number")
-        return type(self)(start)
+        self.start: float = start
 
     def init(self) -> Hashable:
         return self.start
@@ -99,19 +87,11 @@ class CounterModel:
         return (after,) if after is not None and (silent or shown == after) else ()
 
 
-class AppendableText:
+class AppendableText(StartingModel):
     """A key's text in a key-value store, which begins empty: `put` (text), `append` (text), `get` → text."""
 
     name = "kv-append"
-    describe = staticmethod(described)
-
-    def __init__(self, start: str | None = None) -> None:
-        self.start = start
-
-    def starting(self, start: Any) -> Model:
-        if not isinstance(start, str):
-            raise ValueError("a kv-append begins with a text")
-        return type(self)(start)
+    _begins = (str, "with a text")
 
     def init(self) -> Hashable:
         return self.start or ""

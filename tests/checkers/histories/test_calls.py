@@ -3,14 +3,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from small import FAIL, INFO, OK, op, outcomes, spans, table
 
-from checkers.histories.calls import keyed_calls
+from checkers.histories.calls import calls_for
 from checkers.histories.recognized import model_for
 from checkers.linearizability.columns import ABSENT, NEVER
 
 
 def model_calls(operations, model, **how):
     """Each call as (key, kind, arguments, result, call, return), as a model would read it."""
-    calls = keyed_calls(table(*operations), model, **how)
+    calls = calls_for(table(*operations), model, **how)
     found = []
     for row in range(len(calls.id)):
         codes = (int(calls.first[row]), int(calls.second[row]))

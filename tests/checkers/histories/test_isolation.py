@@ -7,7 +7,7 @@ from synthetic.catalogue import generated
 
 from checkers.histories.isolation import ListAppendIsolation, RwRegisterIsolation
 from checkers.transactions import MODELS, NAMES
-from checkers.transactions.models import canonical
+from checkers.transactions.models import CANONICAL
 from harness.api.checker import BareHistory
 from harness.cli import command_line
 from harness.verdict import Verdict
@@ -100,9 +100,9 @@ def test_models_are_known_by_the_names_of_the_literature(name, tmp_path, monkeyp
 
 
 def test_every_accepted_consistency_name_maps_to_a_model():
-    assert {canonical(name) for name in NAMES} == set(MODELS)
+    assert {CANONICAL[name] for name in NAMES} == set(MODELS)
     with pytest.raises(KeyError):
-        canonical("strong-strict-serializable")
+        CANONICAL["strong-strict-serializable"]
 
 
 @pytest.mark.parametrize(

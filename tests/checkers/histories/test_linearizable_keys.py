@@ -8,7 +8,7 @@ from checkers.evidence.keys import keys
 from checkers.histories.isolation import RunTransactions
 from checkers.histories.linearizable import Linearizable
 from checkers.transactions.explanation import Story
-from checkers.transactions.picture import picture
+from checkers.transactions.picture import CyclePicture
 from harness.api.checker import CheckResult, Limits
 from harness.api.contract import Mode
 from harness.errors import MissingError
@@ -225,5 +225,5 @@ def test_a_picture_marks_the_right_steps_of_a_transaction_that_also_touches_othe
     made.op("get", "list-0", at=2, returned=3, value=[1])
     made.op("get", "list-1", at=4, returned=5, value=None)
     _, story = check_isolation(made).pictures["cycle"][0]
-    boxes = picture(msgspec.convert(story, Story)).boxes
+    boxes = CyclePicture(msgspec.convert(story, Story)).boxes
     assert [cell.proves for box in boxes for cell in box.cells] == [True] * 4

@@ -7,7 +7,8 @@ import pytest
 
 from checkers.linearizability import MODELS, UNKNOWN, Call, CallsBuilder, Window, check
 from checkers.linearizability.models.formatting import either
-from checkers.linearizability.picture import WIDTH, Band, picture, svg
+from checkers.linearizability.picture import WIDTH, WindowPicture, svg
+from harness.api.episode import Episode
 
 SVG = "{http://www.w3.org/2000/svg}"
 
@@ -39,7 +40,7 @@ def window(value: object = 2, key: str = "x") -> Window:
 
 
 def test_the_picture_shows_required_possible_and_stuck_operations() -> None:
-    drawn = picture(window())
+    drawn = WindowPicture(window())
     assert [(each.kind, each.text) for each in drawn.intervals] == [
         ("required", "write 2"),
         ("possible", "write late ?"),
@@ -58,7 +59,7 @@ def test_labels_of_one_process_do_not_cover_each_other() -> None:
     builder.add(id=1, f="read", result=1, call_ns=2, return_ns=3, process=1)
     builder.add(id=2, f="read", result=9, call_ns=1, return_ns=1000, process=2)
     builder.add(id=3, f="write", args=(1,), call_ns=0, process=1)
-    drawn = picture(check(builder.build(), MODELS["register"]).windows[0])
+    drawn = WindowPicture(check(builder.build(), MODELS["register"]).windows[0])
     rows: dict[float, list[tuple[float, float]]] = {}
     for each in drawn.intervals:
         rows.setdefault(each.y, []).append((each.x, each.x + len(each.text) * 6))
@@ -68,9 +69,9 @@ def test_labels_of_one_process_do_not_cover_each_other() -> None:
 
 
 def test_only_faults_that_overlap_the_window_are_drawn_as_bands() -> None:
-    seen = Band(label="kill n1", from_ns=0, until_ns=None)
-    gone = Band(label="pause n2", from_ns=1, until_ns=2)
-    assert [shade.label for shade in picture(window(), [seen, gone]).shades] == ["kill n1"]
+    seen = Episode(id=0, fault="kill", targets=("n1",), from_ns=0, until_ns=None)
+    gone = Episode(id=1, fault="pause", targets=("n2",), from_ns=1, until_ns=2)
+    assert [shade.label for shade in WindowPicture(window(), [seen, gone]).shades] == ["kill n1"]
 
 
 def test_every_label_ends_within_the_picture() -> None:
@@ -81,21 +82,21 @@ def test_every_label_ends_within_the_picture() -> None:
             builder.add(id=number, f="append", args=(f"quite-a-long-name-{number}",), result=None,
                         call_ns=begin, return_ns=begin + 5)  # fmt: skip
         builder.add(id=99, f="read", result=None, call_ns=begin + 6, return_ns=begin + 6 + end_ns)
-        drawn = picture(check(builder.build(), MODELS["list-append"]).windows[0])
+        drawn = WindowPicture(check(builder.build(), MODELS["list-append"]).windows[0])
         assert all(tick.label_x + 3 * len(tick.label) < WIDTH for tick in drawn.ticks)
         assert all(abs(tick.label_x - tick.x) < 40 for tick in drawn.ticks)
         assert drawn.entry_x + 6 * len(drawn.entry) < WIDTH
 
 
 def test_axis_times_use_a_readable_unit() -> None:
-    assert [tick.label for tick in picture(window()).ticks][:3] == ["20 µs", "25 µs", "30 µs"]
+    assert [tick.label for tick in WindowPicture(window()).ticks][:3] == ["20 µs", "25 µs", "30 µs"]
 
 
 def test_a_read_of_nil_is_labelled_with_its_answer() -> None:
     builder = CallsBuilder()
     builder.add(id=0, f="append", args=(1,), result=None, call_ns=0, return_ns=1)
     builder.add(id=1, f="read", result=None, call_ns=2, return_ns=3)
-    drawn = picture(check(builder.build(), MODELS["list-append"]).windows[0])
+    drawn = WindowPicture(check(builder.build(), MODELS["list-append"]).windows[0])
     assert [each.text for each in drawn.intervals] == ["append 1", "✘ read → nil"]
     assert drawn.stuck == "stuck: read → nil must have happened"
 
@@ -122,7 +123,7 @@ def test_calls_are_described_with_their_answers(model: str, call: Call, descript
 
 def test_markup_in_names_is_escaped() -> None:
     evil = '"><script>alert(1)</script>'
-    drawn = svg(window(evil, key=evil), [Band(label=evil, from_ns=0, until_ns=None)])
+    drawn = svg(window(evil, key=evil), [Episode(id=0, fault=evil, targets=(), from_ns=0, until_ns=None)])
     root = ElementTree.fromstring(drawn)
     assert not list(root.iter(f"{SVG}script"))
     assert any(evil in (text.text or "") for text in root.iter(f"{SVG}text"))
@@ -135,7 +136,7 @@ def test_a_long_text_at_the_right_edge_ends_at_its_operation() -> None:
     builder.add(id=1, f="write", args=("b",), result=None, call_ns=20_000, return_ns=30_000)
     builder.add(id=2, f="read", result=long, call_ns=49_900, return_ns=50_000)
     builder.add(id=3, f="write", args=(long,), result=None, call_ns=90_000, return_ns=99_000)
-    drawn = picture(check(builder.build(), MODELS["register"]).windows[0])
+    drawn = WindowPicture(check(builder.build(), MODELS["register"]).windows[0])
     written, stuck = drawn.intervals
     assert (written.anchor, stuck.anchor, stuck.text_x) == ("start", "end", stuck.x + stuck.width)
     assert stuck.text == f"✘ read {long}"

@@ -3,7 +3,7 @@
 import pytest
 
 from checkers.transactions.anomalies import Anomaly
-from checkers.transactions.models import IMPLIES, MODELS, canonical, ruled_out, strongest, weaker, weakest
+from checkers.transactions.models import CANONICAL, IMPLIES, MODELS, ruled_out, strongest, weaker, weakest
 
 
 def test_strict_serializability_implies_everything():
@@ -27,12 +27,12 @@ def test_model_implications_have_no_cycle():
     ],
 )
 def test_aliases_resolve_to_their_canonical_model(name, same):
-    assert canonical(name) == same
+    assert CANONICAL[name] == same
 
 
 def test_an_unknown_model_name_raises_key_error():
     with pytest.raises(KeyError):
-        canonical("very-serializable")
+        CANONICAL["very-serializable"]
 
 
 @pytest.mark.parametrize("anomaly", list(Anomaly))

@@ -5,7 +5,7 @@ import xml.etree.ElementTree as ET
 from small_transactions import a, columns, r, t
 
 from checkers.transactions import check
-from checkers.transactions.picture import WIDTH, picture, svg
+from checkers.transactions.picture import WIDTH, CyclePicture, svg
 from harness.history.operation import Outcome
 
 
@@ -30,7 +30,7 @@ def test_the_cycle_picture_is_a_self_contained_svg():
 
 
 def test_all_boxes_and_arrows_lie_within_the_picture():
-    drawn = picture(story(*SKEW))
+    drawn = CyclePicture(story(*SKEW))
     for box in drawn.boxes:
         assert box.y < drawn.height
         assert all(cell.x + cell.width < WIDTH for cell in box.cells)
@@ -39,10 +39,10 @@ def test_all_boxes_and_arrows_lie_within_the_picture():
 
 def test_the_picture_is_readable_without_colours():
     """Unknown outcomes have a mark, what proves an edge an outline, and the closing arrow a cross."""
-    first, second = picture(story(*SKEW)).boxes
+    first, second = CyclePicture(story(*SKEW)).boxes
     assert (first.kind, second.kind) == ("unknown", "ok")
     assert first.text.startswith("T1 ?")
     assert [cell.proves for cell in second.cells[:2]] == [True, True]
-    assert [arrow.kind for arrow in picture(story(*SKEW)).arrows] == ["wr", "rw"]
-    assert [arrow.closing for arrow in picture(story(*SKEW)).arrows] == [False, True]
+    assert [arrow.kind for arrow in CyclePicture(story(*SKEW)).arrows] == ["wr", "rw"]
+    assert [arrow.closing for arrow in CyclePicture(story(*SKEW)).arrows] == [False, True]
     assert "✘ rw" in svg(story(*SKEW))

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from checkers import transactions
 from checkers.linearizability import MODELS, CallsBuilder, check
-from checkers.linearizability.findings import to_draw as windows
+from checkers.linearizability.findings import check_result as linearizability_result
 from checkers.transactions import Builder
-from checkers.transactions.findings import to_draw as cycles
+from checkers.transactions.findings import check_result as isolation_result
 from harness import files
 from harness.api import StoryStep
 from harness.api.checker import CheckResult, Finding
@@ -151,7 +151,11 @@ def window(text: str) -> dict[str, Any]:
         )
     builder.add(id=2, f="read", result=text, call_ns=5 * S, return_ns=6 * S, key=text)
     builder.add(id=3, f="write", args=(text,), result=None, call_ns=9 * S, return_ns=9 * S, key=text)
-    return dict(windows(check(builder.build(), MODELS["register"])))
+    return dict(linearizability_result("", "", check(builder.build(), MODELS["register"]), {}).pictures)
+
+
+def cycles(result: transactions.IsolationResult) -> dict[str, Any]:
+    return dict(isolation_result("", result, {}).pictures)
 
 
 def cycle(text: str) -> dict[str, Any]:

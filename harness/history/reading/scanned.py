@@ -5,7 +5,6 @@ built, the Python parsers read the piece. Both paths produce the same events.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 import numpy as np
 from msgspec import Struct
@@ -137,25 +136,39 @@ def _own_events(found: ScannedMaps) -> Events:
     _expect(_among(args.kind, Kind.LIST, ABSENT))
     for flag in (degraded, final):
         _expect(_among(flag, Kind.TRUE, Kind.FALSE, ABSENT))
-    names, codes = _names(texts, f, is_call)
-    columns = {
-        "join_key": ids,
-        "order": np.arange(len(ids)),
-        "time_ns": np.where(is_call, called, returned),
-        "f": codes * is_call,
-        "node": fields["node"].texts(),
-        "final": final == Kind.TRUE,
-        "process": fields["process"].numbers(),
-        "args": np.where(args.size > 0, args.payload, 0),
-        "arity": args.size.astype(np.uint16),
-        "outcome": outcome.astype(np.uint8),
-        "value": fields["value"].payload,
-        "error": fields["error"].texts(),
-        "epoch": fields["epoch"].numbers(Kind.NIL),
-        "offset": fields["offset"].numbers(Kind.NIL),
-        "degraded": degraded == Kind.TRUE,
-    }
-    return Events(*_split(columns, is_call, ~is_call), names, found.values)
+    calls, returns = np.flatnonzero(is_call), np.flatnonzero(~is_call)
+    names, codes = _names(texts, f[calls])
+    node = fields["node"].texts()
+    arity = args.size[calls]
+    return Events(
+        calls=CallEvents(
+            join_key=ids[calls],
+            process=fields["process"].numbers()[calls],
+            f=codes,
+            args=np.where(arity > 0, args.payload[calls], 0),
+            arity=arity.astype(np.uint16),
+            time_ns=called[calls],
+            node=node[calls],
+            final=final[calls] == Kind.TRUE,
+            order=calls,
+        ),
+        returns=ReturnEvents(
+            join_key=ids[returns],
+            f=np.zeros(len(returns), np.uint16),
+            outcome=outcome[returns].astype(np.uint8),
+            value=fields["value"].payload[returns],
+            time_ns=returned[returns],
+            node=node[returns],
+            error=fields["error"].texts()[returns],
+            epoch=fields["epoch"].numbers(Kind.NIL)[returns],
+            offset=fields["offset"].numbers(Kind.NIL)[returns],
+            degraded=degraded[returns] == Kind.TRUE,
+            final=final[returns] == Kind.TRUE,
+            order=returns,
+        ),
+        names=names,
+        values=found.values,
+    )
 
 
 def _jepsen_events(found: ScannedMaps) -> Events:
@@ -171,38 +184,45 @@ def _jepsen_events(found: ScannedMaps) -> Events:
     is_call, is_return = client & (type_ == _INVOKED), client & (type_ != _INVOKED)
     f = fields["f"].texts(client)
     _expect(np.array([*(text != "" for text in texts), True])[f])
+    node = np.where(_among(fields["node"].kind, *_TEXTUAL), fields["node"].payload, NONE).astype(np.int32)
+    error, time_ns = fields["error"].texts(is_return & (type_ != OK)), fields["time"].numbers(Kind.NIL)
     value = np.where(is_call | (is_return & (type_ == OK)), fields["value"].payload, NONE)
-    order, nothing = np.cumsum(client) - 1, np.full(len(client), NONE, np.int64)
+    order, final = np.cumsum(client) - 1, fields["final?"].kind == Kind.TRUE
+    calls, returns = np.flatnonzero(is_call), np.flatnonzero(is_return)
     # An operation without a name is a transaction. That name gets the index after the last text.
     names, codes = _names((*texts, TRANSACTION), np.where(f < 0, len(texts), f), client)
-    columns = {
-        "join_key": process,
-        "order": order,
-        "time_ns": fields["time"].numbers(Kind.NIL),
-        "f": codes,
-        "node": np.where(_among(fields["node"].kind, *_TEXTUAL), fields["node"].payload, NONE).astype(
-            np.int32
+    nothing = np.full(len(returns), NONE, np.int64)
+    return Events(
+        calls=CallEvents(
+            join_key=process[calls],
+            process=process[calls],
+            f=codes[calls],
+            args=np.where(value[calls] < 0, 0, value[calls]),
+            arity=(value[calls] >= 0).astype(np.uint16),
+            time_ns=time_ns[calls],
+            node=node[calls],
+            final=final[calls],
+            order=order[calls],
         ),
-        "final": fields["final?"].kind == Kind.TRUE,
-        "process": process,
-        "args": np.maximum(value, 0),
-        "arity": (value >= 0).astype(np.uint16),
-        "outcome": type_.astype(np.uint8),
-        "value": value,
-        "error": fields["error"].texts(is_return & (type_ != OK)),
-        "epoch": nothing,
-        "offset": nothing,
-        "degraded": np.zeros_like(client),
-    }
-    skipped, nemesis = int((~client).sum()), _nemesis(found, client, order)
-    return Events(*_split(columns, is_call, is_return), names, found.values, skipped, nemesis)
-
-
-def _split(columns: Mapping[str, Any], is_call: Mask, is_return: Mask) -> tuple[CallEvents, ReturnEvents]:
-    """Split columns that have a row for each map into the columns of the calls and those of the returns."""
-    calls, returns = np.flatnonzero(is_call), np.flatnonzero(is_return)
-    called = CallEvents(*(columns[name][calls] for name in CallEvents.__struct_fields__))
-    return called, ReturnEvents(*(columns[name][returns] for name in ReturnEvents.__struct_fields__))
+        returns=ReturnEvents(
+            join_key=process[returns],
+            f=codes[returns],
+            outcome=type_[returns].astype(np.uint8),
+            value=value[returns],
+            time_ns=time_ns[returns],
+            node=node[returns],
+            error=error[returns],
+            epoch=nothing,
+            offset=nothing,
+            degraded=np.zeros(len(returns), np.bool_),
+            final=final[returns],
+            order=order[returns],
+        ),
+        names=names,
+        values=found.values,
+        skipped=int((~client).sum()),
+        nemesis=_nemesis(found, client, order),
+    )
 
 
 def _nemesis(found: ScannedMaps, client: Mask, order: Ints) -> tuple[NemesisEvent, ...]:
@@ -222,7 +242,9 @@ def _codes(found: NDArray[np.int32], texts: Sequence[str], codes: Mapping[str, i
     return of_text[found]
 
 
-def _names(texts: Sequence[str], f: NDArray[Any], among: Mask) -> tuple[tuple[str, ...], NDArray[np.uint16]]:
+def _names(
+    texts: Sequence[str], f: NDArray[np.int32] | Ints, among: Mask | slice = slice(None)
+) -> tuple[tuple[str, ...], NDArray[np.uint16]]:
     """Return the names of the operations that `among` selects, and the code of every operation's name."""
     used = np.zeros(len(texts), np.bool_)
     used[f[among]] = True

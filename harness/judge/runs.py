@@ -151,13 +151,14 @@ def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult
     scenario, state, early = recording.scenario, recording.state, _judge_before_cut(run, recording)
     facts = tuple(dict.fromkeys(premises.of_run(run, recording)))
     measured = figures.measure(run.history, run.workload, run.episodes, state)
+    optional = {number for number, step in enumerate(recording.steps) if step.optional}
     sound = soundness.judge(
         state,
         run.episodes,
         acknowledged=measured.by_clients,
         premises=facts,
         planned=len(recording.steps),
-        optional={number for number, step in enumerate(recording.steps) if step.optional},
+        optional=optional,
         drawn=scenario.drawn,
         recovery_expected=run.recovery_expected,
         killed=killed,
@@ -172,11 +173,11 @@ def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult
         answered = partial(expectations.check, scenario.expect, results=tuple(checks))
         checks.append(guarded("expectations", partial(undeclared.judged, answered, run)))
     result = _conclude(scenario, state or RunState(), measured, checks, run)
-    if result.verdict is Verdict.HOLDS and (
-        why := next((each.text for each in facts if not each.applies), "")
-    ):
+    why = next((each.text for each in facts if not each.applies), "")
+    if why and result.verdict is Verdict.HOLDS:
         result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)
-    return replace(result, premises=facts, failovers=expectations.count_failovers(run))
+    faults = soundness.tally(scenario.faults, run.episodes, optional)
+    return replace(result, faults=faults, premises=facts, failovers=expectations.count_failovers(run))
 
 
 def _conclude(
@@ -193,7 +194,6 @@ def _conclude(
         with_checks(unjudged(scenario, state, verdict), checks),
         acknowledged=measured.acknowledged,
         clients_s=0.0 if state.started_ns is None else max(0, run.stopped_ns - state.started_ns) / 1e9,
-        faults=soundness.tally(scenario.faults, run.episodes),
         failed=measured.failed,
         unknown=measured.unknown,
         rto=measured.rto,

@@ -10,7 +10,7 @@ idle, provided that another fault had an effect.
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
-from harness.api.checker import CheckResult, Finding, doubt
+from harness.api.checker import CheckResult, Finding, doubt, result_of
 from harness.api.episode import Effect, Episode, Proof
 from harness.api.machine import describe_deaths
 from harness.api.system import OPERATOR_WAITS
@@ -18,7 +18,6 @@ from harness.record.result import Fact, FaultTally
 from harness.record.run_state import RunState
 from harness.scenario.scenario import FaultStep
 from harness.text import plural
-from harness.verdict import Verdict, merge
 
 NAME = "soundness"
 
@@ -48,42 +47,36 @@ def judge(
         *_of_recovery(state, expected=recovery_expected),
     )
     faults = [episode for episode in episodes if not episode.compared]
-    healed = sum(episode.injection_proven and episode.heal_proven for episode in faults)
+    healed = sum(map(_is_proved, faults))
     idle = sum(episode.idle for episode in faults)
     sound = f"{plural(acknowledged, 'write')} of clients, {plural(healed, 'fault')} with evidence"
     if idle:
         sound += f", {idle} idle"
     summary = findings[0].title if findings else sound
-    return CheckResult(
-        checker=NAME,
-        verdict=merge((Verdict.HOLDS, *(finding.verdict for finding in findings))),
-        summary=summary if len(findings) < 2 else f"{summary}, and {len(findings) - 1} more",
-        findings=findings,
-        figures={
-            "acknowledged_by_clients": acknowledged,
-            "episodes": len(episodes),
-            "proved": healed,
-            "idle": idle,
-        },
-    )
+    if len(findings) > 1:
+        summary += f", and {len(findings) - 1} more"
+    counts = {"episodes": len(episodes), "proved": healed, "idle": idle}
+    return result_of(NAME, summary, findings, figures={"acknowledged_by_clients": acknowledged, **counts})
 
 
-def tally(planned: Sequence[FaultStep], episodes: Sequence[Episode]) -> FaultTally:
-    """Return what became of the planned faults."""
+def tally(
+    planned: Sequence[FaultStep], episodes: Sequence[Episode], optional: Collection[int] = ()
+) -> FaultTally:
+    """Return what became of the planned faults. The plan foresees that the `optional` episodes may be idle."""
     faults = [each for each in episodes if not each.compared and not _never_struck(each)]
     declined = [each for each in episodes if _never_struck(each) and OPERATOR_WAITS in str(each.error)]
     missing = Counter(step.fault for step in planned) - Counter(each.fault for each in (*faults, *declined))
     return FaultTally(
         waited=bool(declined),
-        proved=sum(episode.injection_proven and episode.heal_proven for episode in faults),
+        proved=sum(map(_is_proved, faults)),
         skipped=tuple(missing.elements()),
-        idle=tuple(episode.fault for episode in faults if episode.idle),
-        unproved=tuple(
-            each.fault
-            for each in faults
-            if not each.idle and not (each.injection_proven and each.heal_proven)
-        ),
+        idle=tuple(each.fault for each in faults if each.idle and each.id not in optional),
+        unproved=tuple(each.fault for each in faults if not (each.idle or _is_proved(each))),
     )
+
+
+def _is_proved(episode: Episode) -> bool:
+    return episode.injection_proven and episode.heal_proven
 
 
 def _never_struck(episode: Episode) -> bool:

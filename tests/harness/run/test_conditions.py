@@ -10,6 +10,7 @@ from harness.api.episode import Episode
 from harness.api.events import Applied, Elected
 from harness.history.operation import Outcome
 from harness.record.recording import Recording
+from harness.record.result import FaultTally
 from harness.run import running
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Condition, FaultStep, Scenario
@@ -97,3 +98,13 @@ def test_a_step_strikes_during_a_catch_up_or_after_it(tmp_path: Path, condition:
     reached = applied("n3", strike.from_ns)
     assert not strike.detail and reached > applied("n3", absence.injected_ns)
     assert (reached >= applied("n1", absence.healing_ns)) is (condition is Condition.CAUGHT_UP)
+
+
+def test_an_optional_kill_of_a_dead_node_is_not_reported_as_missing(tmp_path: Path) -> None:
+    text = """
+    {name: x, mode: quorum, machines: sim, time_limit_s: 1, workload: {rate: 20},
+     faults: [{kill: {}, target: n2, at_s: 0.3}, {kill: {}, target: n2, at_s: 0.6, optional: true}]}
+    """
+    result = running.perform(Recording(tmp_path, scenario_file.parse(text, "x")))
+    assert result.episodes[1].idle
+    assert (result.verdict, result.faults) == (Verdict.HOLDS, FaultTally(proved=1))

@@ -51,6 +51,7 @@ _PREMISE: Readers = {
     "count": fields.integer(0, 10**9),
     "seconds": fields.number(least=0),
 }
+_ABOUT_A_NODE = (Claim.SUCCESSOR, Claim.RETURNED, Claim.RAN, Claim.CAUGHT_UP, Claim.REBUILDING)
 _ATTRIBUTES = {"as": "bind", "or": "otherwise"}
 """The attributes of FaultStep for keys that are Python keywords."""
 
@@ -114,13 +115,7 @@ def _read_premises(premises: YamlNode, validator: Validator) -> Iterator[Premise
     for node in premises.elements:
         values = validator.table(node, _PREMISE)
         validator.require(node, "that", f"allowed: {', '.join(Claim)}")
-        if values.get("that") in (
-            Claim.SUCCESSOR,
-            Claim.RETURNED,
-            Claim.RAN,
-            Claim.CAUGHT_UP,
-            Claim.REBUILDING,
-        ):
+        if values.get("that") in _ABOUT_A_NODE:
             validator.require(node, "of", "name the step that struck that node")
         if "that" in values:
             yield Premise(**values)
@@ -191,12 +186,18 @@ def _repetitions(recurring: Sequence[tuple[FaultStep, Sequence[float]]]) -> list
         repeats = bisect.bisect_right(named.get(token, ()), at_s)
         return f"{token}.{repeats + 1}" if repeats else token
 
+    def renamed(premise: Premise, at_s: float) -> Premise:
+        names = {"of": premise.of, "since": premise.since, "after": premise.after}
+        return replace(premise, **{key: latest(f"${name}", at_s)[1:] for key, name in names.items() if name})
+
     later = [
         replace(
             step,
             at_s=at_s,
             bind=step.bind and f"{step.bind}.{number}",
             target=step.target and "+".join(latest(token, at_s) for token in _tokens(step.target)),
+            before=tuple(renamed(each, at_s) for each in step.before),
+            during=tuple(renamed(each, at_s) for each in step.during),
         )
         for step, times in recurring
         for number, at_s in enumerate(times, start=2)

@@ -642,6 +642,15 @@ def test_steps_recur_in_whole_rounds_and_names_refer_to_their_own_round() -> Non
     assert scenario_file.parse(scenario_file.dump(scenario), "s.yaml") == scenario
 
 
+@pytest.mark.parametrize("field", ["before", "during"])
+def test_the_premises_of_a_recurring_step_refer_to_their_own_round(field: str) -> None:
+    text = RECURRING.replace("at_s: 7", f"at_s: 7, {field}: [{{that: ran, of: paused, after: paused}}]")
+    names = [
+        each.names for step in scenario_file.parse(text, "s.yaml").faults for each in getattr(step, field)
+    ]
+    assert names == [("paused", "paused"), ("paused.2", "paused.2")]
+
+
 def test_a_step_cannot_recur_without_bounds() -> None:
     with pytest.raises(ScenarioError, match="every_s: a step can recur at most"):
         scenario_file.parse(RECURRING.replace("every_s: 10", "every_s: 0.000001"), "s.yaml")

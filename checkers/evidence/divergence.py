@@ -14,10 +14,9 @@ from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.steps import fault_step, last_fault, write_steps
+from checkers.evidence.steps import last_fault, with_story, write_steps
 from checkers.evidence.text import listed
 from harness.api import Diagnosis, StoryStep, decisive
-from harness.api.diagnosis import in_order
 from harness.history.history import OK
 from harness.text import plural
 
@@ -126,24 +125,18 @@ def _of_writes(
         _LACKS: f"{node} lacks {write.element}, which is on {others}",
     }[flaws[0].kind]
     faults = last_fault(facts.run.episodes, [node], facts.run.stopped_ns)
-    return Diagnosis(
+    diagnosis = Diagnosis(
         clause="same-data",
         title=title,
         sentence=_sentence(facts, wrong),
-        steps=in_order(
-            (
-                *write_steps(facts, write),
-                *map(fault_step, faults),
-                decisive(facts.read_ns(write.key), wrong, kind),
-            )
-        ),
-        episodes=tuple(each.id for each in faults),
         operations=[flaw.write.id for flaw in flaws],
         follows=("durability/exactly-once",)
         if kind == _REPEATS
         else ("durability/unique-epochs", "truncation"),
         through=[(flaw.write.id,) for flaw in flaws if flaw.kind == flaws[0].kind],
     )
+    read = decisive(facts.read_ns(write.key), wrong, kind)
+    return with_story(diagnosis, *write_steps(facts, write), *faults, read)
 
 
 def _of_values(facts: RunFacts, title: str, key: str, views: Views) -> Diagnosis:

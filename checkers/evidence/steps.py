@@ -4,10 +4,13 @@ import textwrap
 from collections import Counter
 from collections.abc import Collection, Iterable
 
+from msgspec.structs import replace
+
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.text import at, listed, names
-from harness.api import Cause, Effect, Elected, Episode, Outcome, StoryStep
+from harness.api import Cause, Diagnosis, Effect, Elected, Episode, Outcome, StoryStep
+from harness.api.diagnosis import in_order
 
 _EFFECTS = {
     (Effect.KILLED, Effect.DISK_LOST): ("{} loses its disk", "{} lose their disks"),
@@ -38,6 +41,13 @@ _PLAIN = (
 
 LINKS = 3
 """A step lists at most this many groups of blocked links."""
+
+
+def with_story(diagnosis: Diagnosis, *story: Episode | StoryStep) -> Diagnosis:
+    """Return a diagnosis with the episodes and the steps of a story. The steps get sorted by time."""
+    steps = (fault_step(each) if isinstance(each, Episode) else each for each in story)
+    episodes = tuple(each.id for each in story if isinstance(each, Episode))
+    return replace(diagnosis, steps=in_order(steps), episodes=episodes)
 
 
 def fault_step(episode: Episode) -> StoryStep:

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.incidents import FOREVER
-from checkers.evidence.steps import becomes_primary, fault_step, last_fault
+from checkers.evidence.steps import becomes_primary, last_fault, with_story
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at, seconds
 from harness.api import (
     CheckResult,
@@ -27,7 +27,6 @@ from harness.api import (
     not_judged,
     undecided,
 )
-from harness.api.diagnosis import in_order
 from harness.history.history import FAIL, OK
 from harness.text import plural
 
@@ -155,21 +154,15 @@ def miss_diagnosis(
     if write.return_ns <= read.call_ns:
         since = f", which {acknowledger} had acknowledged {seconds(read.call_ns - write.return_ns)} earlier"
         written = StoryStep(write.return_ns, f"{acknowledger} acknowledges {write}")
-    return Diagnosis(
+    diagnosis = Diagnosis(
         clause=clause,
         title=f"{plural(len(ids), 'read')} {what}",
         sentence=f"At {at(answered_ns)} {node} answered {role} without {write}{since}.",
-        steps=in_order(
-            (
-                *map(fault_step, faults),
-                *(StoryStep(each.at_ns, becomes_primary(each)) for each in elections[-1:]),
-                written,
-                StoryStep(read.call_ns, f"a client reads {write.key}"),
-                decisive(answered_ns, f"{node} answers {role} without the write", kind),
-            )
-        ),
-        episodes=tuple(each.id for each in faults),
         operations=ids,
         follows=("convergence", "durability/list-order", "durability/atomicity", "recency", *early),
         through=[(each.id, missed.id) for each, missed in misses],
     )
+    elected = (StoryStep(each.at_ns, becomes_primary(each)) for each in elections[-1:])
+    asked = StoryStep(read.call_ns, f"a client reads {write.key}")
+    answer = decisive(answered_ns, f"{node} answers {role} without the write", kind)
+    return with_story(diagnosis, *faults, *elected, written, asked, answer)

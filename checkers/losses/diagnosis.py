@@ -13,12 +13,11 @@ from checkers.evidence.fates import CopyLoss
 from checkers.evidence.holders import count_copies
 from checkers.evidence.incidents import FOREVER
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.steps import becomes_primary, fault_name, fault_step
+from checkers.evidence.steps import becomes_primary, fault_name, with_story
 from checkers.evidence.text import at, listed, seconds
 from checkers.losses.classification import Breach, Classification, LossStatus
 from checkers.losses.classifier import LostElement
 from harness.api import Cause, Diagnosis, Elected, Episode, Started, Stored, StoryStep, Truncated, decisive
-from harness.api.diagnosis import in_order
 from harness.api.episode import POWER_LOST, Effect, only_planned_work
 from harness.api.system import LEAST_ADVANCED
 from harness.text import lost_of, plural
@@ -55,12 +54,10 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         sentence += f" Writes of {plural(more, 'later epoch')} were lost in the same way."
     follows, through = _explained_by(found, ids, reports=facts.run.reports)
     faults = list(dict.fromkeys(filter(None, (last, *faults, *destroyers(facts, first)))))
-    return Diagnosis(
+    diagnosis = Diagnosis(
         clause=f"{found.status}-loss",
         title=f"{lost_of(len(ids), ledger.operations(ledger.acknowledged()))}, and {ruling}",
         sentence=sentence,
-        steps=in_order((*map(fault_step, faults), *steps)),
-        episodes=tuple(each.id for each in faults),
         operations=sorted(ids, key=lambda id_: id_ != first.write.id),
         lost=True,
         lost_ns=_certain_ns(facts, first),
@@ -68,6 +65,7 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         through=through,
         consequence=(len(ids), "acknowledged write was lost", "acknowledged writes were lost"),
     )
+    return with_story(diagnosis, *faults, *steps)
 
 
 def destroyers(facts: RunFacts, lost: LostElement) -> list[Episode]:

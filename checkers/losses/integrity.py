@@ -10,10 +10,9 @@ from msgspec.structs import replace
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.sightings import Sighting, Sightings
-from checkers.evidence.steps import fault_step, last_fault, write_steps
+from checkers.evidence.steps import last_fault, with_story, write_steps
 from checkers.evidence.text import at
 from harness.api import Diagnosis, Finding, Operation, Outcome, StoryStep, decisive, violation
-from harness.api.diagnosis import in_order
 from harness.history.history import FAIL, INFO
 from harness.text import plural
 
@@ -66,22 +65,16 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
         facts.contract.nodes,
         first.write.end_ns if first.write and clause == "failed-writes" else read_ns,
     )
-    return Diagnosis(
+    diagnosis = Diagnosis(
         clause=clause,
         title=title.format(plural(len(ids or damages), "write")),
         sentence=f"At {at(read_ns)} {read} showed {first.what}.",
-        steps=in_order(
-            (
-                *(write_steps(facts, first.write) if first.write else ()),
-                *map(fault_step, faults),
-                decisive(read_ns, f"{read} shows {first.what}"),
-            )
-        ),
-        episodes=tuple(each.id for each in faults),
         operations=ids or [each.read.id for each in damages if each.read],
         follows=("convergence", "durability/exactly-once") if clause == "list-order" else (),
         through=list(zip(ids)),
     )
+    written = write_steps(facts, first.write) if first.write else ()
+    return with_story(diagnosis, *written, *faults, decisive(read_ns, f"{read} shows {first.what}"))
 
 
 def _resurrected(facts: RunFacts, seen: Sightings) -> Iterator[_Damage]:

@@ -22,7 +22,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import NODE_READS
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.sightings import Sighting, Sightings
-from checkers.evidence.steps import fault_step, last_fault, write_steps
+from checkers.evidence.steps import last_fault, with_story, write_steps
 from checkers.evidence.terms import SAMPLE_NS, Terms
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at
 from checkers.losses.classification import LossStatus
@@ -48,7 +48,6 @@ from harness.api import (
     result_of,
     undecided,
 )
-from harness.api.diagnosis import in_order
 from harness.history.history import INFO, OK
 from harness.text import plural
 
@@ -214,27 +213,19 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
     what = "had seen unacknowledged writes that were lost" if unanswered else "had seen the lost writes"
     before = last_fault(facts.run.episodes, [seen.node], seen.return_ns)
     faults = [each for each in facts.run.episodes if each.id in found.episodes[:1] or each in before]
-    return Diagnosis(
+    diagnosis = Diagnosis(
         clause=f"{found.status}-dirty-read",
         title=f"{plural(reads, 'read')} showed {plural(len(ids), 'write')} that did not last",
         sentence=f"At {at(seen.return_ns)} {seen.read} showed {write.element}, which "
         f"{'was never acknowledged and ' * unanswered}is missing from the final state.{_CURE * curable}",
-        steps=in_order(
-            (
-                *write_steps(facts, write),
-                decisive(seen.return_ns, f"{seen.read} shows the write", found.how),
-                *map(fault_step, faults),
-                StoryStep(
-                    facts.read_ns(write.key), f"the final read of {facts.run.survivor} lacks the write"
-                ),
-            )
-        ),
-        episodes=tuple(each.id for each in faults),
         operations=ids,
         follows=(f"durability/{found.status}-loss", "convergence"),
         through=_with_predecessors(facts, writes) if unanswered else list(zip(ids)),
         consequence=(reads, f"read {what}", f"reads {what}"),
     )
+    shown = decisive(seen.return_ns, f"{seen.read} shows the write", found.how)
+    missing = StoryStep(facts.read_ns(write.key), f"the final read of {facts.run.survivor} lacks the write")
+    return with_story(diagnosis, *write_steps(facts, write), shown, *faults, missing)
 
 
 def _with_predecessors(facts: RunFacts, writes: Sequence[LedgerRow]) -> list[tuple[int, ...]]:

@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.steps import becomes_primary, fault_step, last_fault
+from checkers.evidence.steps import becomes_primary, last_fault, with_story
 from checkers.evidence.text import at, names
 from checkers.losses.classification import LossStatus
 from checkers.losses.classifier import LossClassifier
@@ -36,7 +36,6 @@ from harness.api import (
     result_of,
     violation,
 )
-from harness.api.diagnosis import in_order
 from harness.text import plural
 
 
@@ -107,21 +106,16 @@ def _reused(facts: RunFacts, title: str, first: Elected, second: Elected, kind: 
     """Diagnose an epoch number that was used again. Nodes can't tell the entries of the two epochs apart."""
     faults, ledger = last_fault(facts.run.episodes, second.heard, second.at_ns), facts.ledger
     unanswered = (ledger.epoch < 0) & (ledger.call_ns >= first.at_ns)
-    return Diagnosis(
+    diagnosis = Diagnosis(
         clause="unique-epochs",
         title=title,
         sentence=f"At {at(second.at_ns)} {second.node} became primary of epoch {second.epoch}, although "
         f"{first.node} had begun epoch {first.epoch} at {at(first.at_ns)}; epoch numbers must grow.",
-        steps=in_order(
-            (
-                StoryStep(first.at_ns, f"{becomes_primary(first)}, in epoch {first.epoch}"),
-                *map(fault_step, faults),
-                decisive(second.at_ns, f"{becomes_primary(second)}, in epoch {second.epoch}", kind),
-            )
-        ),
-        episodes=tuple(each.id for each in faults),
         operations=ledger.id[np.isin(ledger.epoch, (first.epoch, second.epoch)) | unanswered].tolist(),
     )
+    began = StoryStep(first.at_ns, f"{becomes_primary(first)}, in epoch {first.epoch}")
+    again = decisive(second.at_ns, f"{becomes_primary(second)}, in epoch {second.epoch}", kind)
+    return with_story(diagnosis, began, *faults, again)
 
 
 def _gaps(facts: RunFacts) -> Iterator[Finding]:

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.shortfalls import DISK_ERROR
-from checkers.evidence.steps import fault_step, last_fault
+from checkers.evidence.steps import last_fault, with_story
 from checkers.evidence.text import at
 from harness.api import (
     Applied,
@@ -39,7 +39,6 @@ from harness.api import (
     result_of,
     violation,
 )
-from harness.api.diagnosis import in_order
 from harness.api.episode import POWER_LOST, UNSOUND_DISK
 from harness.text import plural
 
@@ -81,7 +80,6 @@ class _DurableLog:
         self._episodes = [episode for episode in run.episodes if node in episode.targets]
         self._sealed = run.sealed or not run.strangers
         self._deaths_ns = [death.at_ns for death in run.deaths if run.strangers and death.node == node]
-        self._error_ns = run.clock_error_ns
         self._identity: str | None = None
         self._ranges: list[tuple[int, int, int, int]] = []
         """(epoch, first offset, last offset, time of the report), by offset and without overlaps."""
@@ -103,20 +101,10 @@ class _DurableLog:
                     yield from self._lacking(event)
                 self._identity = event.identity
                 self._ranges.clear()
-            case Damaged(at_ns=at_ns, reason=reason):
+            case Damaged(at_ns=at_ns):
                 self.restarts += 1
                 if not self._struck(at_ns, UNSOUND_DISK):
-                    title = f"{self._node} refused its disk, though no fault had damaged it"
-                    yield Finding(
-                        verdict=self._refused(at_ns),
-                        title=title,
-                        lines=(f"{at(at_ns)}: {reason}",),
-                        diagnosis=self._refusal(title, event),
-                    )
-
-    def _refused(self, at_ns: int) -> Verdict:
-        sound = self._sealed and all(death_ns > at_ns for death_ns in self._deaths_ns)
-        return Verdict.VIOLATED if sound else Verdict.INCONCLUSIVE
+                    yield self._refusal(event)
 
     def _lacking(self, started: Started) -> Iterator[Finding]:
         if not self._ranges or self._may_forget(started.at_ns):
@@ -132,56 +120,47 @@ class _DurableLog:
             diagnosis=self._shortened(started),
         )
 
-    def _refusal(self, title: str, event: Damaged) -> Diagnosis:
-        faults = last_fault(self._episodes, [self._node], event.at_ns)
-        failed = self._struck(event.at_ns, (Effect.DISK_FAILED,))
-        return Diagnosis(
+    def _refusal(self, event: Damaged) -> Finding:
+        kind = DISK_ERROR if self._struck(event.at_ns, (Effect.DISK_FAILED,)) else ""
+        diagnosis = Diagnosis(
             clause="readable-disk",
-            title=title,
+            title=f"{self._node} refused its disk, though no fault had damaged it",
             sentence=f"At {at(event.at_ns)} {self._node} could not use its own files: {event.reason}.",
-            steps=in_order(
-                (
-                    *self._last_report(),
-                    *map(fault_step, faults),
-                    decisive(
-                        event.at_ns,
-                        f"{self._node} refuses its disk: {event.reason}",
-                        DISK_ERROR if failed else "",
-                    ),
-                )
-            ),
-            episodes=tuple(each.id for each in faults),
-            follows=(f"copies/ack/{DISK_ERROR}",) if failed else (),
+            follows=(f"copies/ack/{kind}",) if kind else (),
+        )
+        sound = self._sealed and all(death_ns > event.at_ns for death_ns in self._deaths_ns)
+        return Finding(
+            verdict=Verdict.VIOLATED if sound else Verdict.INCONCLUSIVE,
+            title=diagnosis.title,
+            lines=(f"{at(event.at_ns)}: {event.reason}",),
+            diagnosis=self._with_story(diagnosis, event.at_ns, f"refuses its disk: {event.reason}", kind),
         )
 
     def _shortened(self, started: Started) -> Diagnosis:
         node, ledger, (epoch, last) = self._node, self._facts.ledger, self._end()
-        faults = last_fault(self._episodes, [node], started.at_ns)
         end = f"entry {started.log_offset} of epoch {started.log_epoch}"
         log = f"a log that ends with {end}" if started.log_offset else "an empty log"
         gone = (ledger.epoch <= epoch) & (ledger.offset > started.log_offset) & (ledger.offset <= last)
         kind = next((kind for effect, kind in _AFTER.items() if self._struck(started.at_ns, (effect,))), "")
-        return Diagnosis(
+        diagnosis = Diagnosis(
             clause="durable-entries",
             title=f"{node} restarted without entries that it had reported as durable",
             sentence=f"At {at(started.at_ns)} {node} started with {log}, although it had reported entry {last} "
             f"of epoch {epoch} on its disk.",
-            steps=in_order(
-                (
-                    *self._last_report(),
-                    *map(fault_step, faults),
-                    decisive(started.at_ns, f"{node} starts with {log}", kind),
-                )
-            ),
-            episodes=tuple(each.id for each in faults),
             operations=ledger.id[gone].tolist(),
             follows=("copies",),
             through=[ledger.id[gone].tolist()],
         )
+        return self._with_story(diagnosis, started.at_ns, f"starts with {log}", kind)
 
-    def _last_report(self) -> Iterator[StoryStep]:
-        for epoch, _, last, at_ns in self._ranges[-1:]:
-            yield StoryStep(at_ns, f"{self._node} reports entry {last} of epoch {epoch} on its disk")
+    def _with_story(self, diagnosis: Diagnosis, at_ns: int, deed: str, kind: str) -> Diagnosis:
+        """Add the story: the node's last report, its last fault, and what it did then."""
+        reports = (
+            StoryStep(reported_ns, f"{self._node} reports entry {last} of epoch {epoch} on its disk")
+            for epoch, _, last, reported_ns in self._ranges[-1:]
+        )
+        faults = last_fault(self._episodes, [self._node], at_ns)
+        return with_story(diagnosis, *reports, *faults, decisive(at_ns, f"{self._node} {deed}", kind))
 
     def _end(self) -> tuple[int, int]:
         epoch, _, last, _ = self._ranges[-1]
@@ -203,7 +182,5 @@ class _DurableLog:
 
     def _struck(self, at_ns: int, effects: Sequence[Effect]) -> list[Episode]:
         """Return the faults with one of these effects that may have struck the node by this time."""
-        by_ns = at_ns + self._error_ns
-        return [
-            episode for episode in self._episodes if episode.has_effect(*effects) and episode.from_ns <= by_ns
-        ]
+        by_ns = at_ns + self._facts.tolerance_ns
+        return [each for each in self._episodes if each.has_effect(*effects) and each.from_ns <= by_ns]

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import increments
-from checkers.evidence.steps import fault_step, last_fault
+from checkers.evidence.steps import last_fault, with_story
 from checkers.evidence.text import NO_FINAL_STATE
 from checkers.histories.bank import Bank
 from checkers.histories.isolation import ModelOptions
@@ -33,7 +33,6 @@ from harness.api import (
     doubt,
     result_of,
 )
-from harness.api.diagnosis import in_order
 from harness.history.history import History
 from harness.text import plural
 
@@ -109,8 +108,6 @@ def _wrong_balances(run: RecordedRun, wrong: Mapping[str, tuple[Any, int]]) -> I
         clause="whole-transfers",
         title=title,
         sentence=f"In the end {cases[0]}.",
-        steps=in_order((*map(fault_step, faults), read)),
-        episodes=tuple(each.id for each in faults),
         follows=("durability/exactly-once", "convergence"),
     )
-    yield from with_examples(Verdict.VIOLATED, title, cases, len(cases), diagnosis)
+    yield from with_examples(Verdict.VIOLATED, title, cases, len(cases), with_story(diagnosis, *faults, read))

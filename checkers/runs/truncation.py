@@ -15,7 +15,7 @@ the entries that the snapshot lacks. Compaction, a new disk and a power cut are 
 from checkers.arrays import Mask
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.lineage import Lineage
-from checkers.evidence.steps import fault_step, last_fault, write_steps
+from checkers.evidence.steps import last_fault, with_story, write_steps
 from checkers.evidence.text import at
 from harness.api import (
     Checker,
@@ -32,7 +32,6 @@ from harness.api import (
     result_of,
     violation,
 )
-from harness.api.diagnosis import in_order
 from harness.text import plural
 
 STORIES = 10
@@ -108,15 +107,10 @@ def _wrong(facts: RunFacts, cut: Truncated, primary: Elected, taken: Mask) -> Fi
         title=title,
         sentence=f"At {at(cut.at_ns)} {_what(cut)} to follow {primary.node}, "
         "although a node may delete only what its primary lacks.",
-        steps=in_order((*write_steps(facts, write), *map(fault_step, faults), decisive(cut.at_ns, deletes))),
-        episodes=tuple(each.id for each in faults),
         operations=facts.ledger.id[taken].tolist(),
     )
-    return violation(
-        title,
-        *tuple(f"{at(time_ns)}: {what}" for time_ns, what in sorted(story)),
-        diagnosis=diagnosis,
-    )
+    diagnosis = with_story(diagnosis, *write_steps(facts, write), *faults, decisive(cut.at_ns, deletes))
+    return violation(title, *(f"{at(at_ns)}: {what}" for at_ns, what in sorted(story)), diagnosis=diagnosis)
 
 
 def _what(cut: Truncated) -> str:

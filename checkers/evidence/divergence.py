@@ -52,9 +52,8 @@ def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[lis
     for key, found in flaws.items():
         sound = {repr(view) for node, view in views[key].items() if node not in worst}
         nodes = [flaw.node for flaw in found] or (list(worst) if len(sound) <= 1 else [])
-        groups.setdefault(min((worst[node].kind for node in nodes), key=_KINDS.index, default=""), []).append(
-            key
-        )
+        kind = min((worst[node].kind for node in nodes), key=_KINDS.index, default="")
+        groups.setdefault(kind, []).append(key)
     for kind, keys in groups.items():
         title = f"the nodes ended with different data in {plural(len(keys), 'key')}"
         own = sorted((flaw for key in keys for flaw in flaws[key]), key=_rank)
@@ -144,16 +143,10 @@ def _of_values(facts: RunFacts, title: str, key: str, views: Views) -> Diagnosis
     other, second = next(((node, view) for node, view in rest if view != first), rest[0])
     reordered = Counter(map(repr, first)) == Counter(map(repr, second))
     wrong = f"the elements of {key} in another order" if reordered else f"another value of {key}"
-    return Diagnosis(
-        clause="same-data",
-        title=title,
-        sentence=_sentence(facts, f"{other} holds {wrong} than {one}"),
-        steps=(
-            StoryStep(facts.run.stopped_ns, "the clients stop, and the nodes get time to catch up"),
-            decisive(
-                facts.read_ns(key),
-                f"{other} shows {wrong} than {one}",
-                "other-order" if reordered else "other-value",
-            ),
-        ),
+    kind = "other-order" if reordered else "other-value"
+    steps = (
+        StoryStep(facts.run.stopped_ns, "the clients stop, and the nodes get time to catch up"),
+        decisive(facts.read_ns(key), f"{other} shows {wrong} than {one}", kind),
     )
+    sentence = _sentence(facts, f"{other} holds {wrong} than {one}")
+    return Diagnosis(clause="same-data", title=title, sentence=sentence, steps=steps)

@@ -63,11 +63,9 @@ def failovers(run: RecordedRun) -> tuple[Takeover, ...]:
     if any(sample.role is Role.PRIMARY for sample in run.statuses):
         return _between(facts, _by_samples(run, run.survivor))
     found = _between(facts, _by_status(run, run.survivor))
-    return (
-        found
-        if any(each.doubt is None for each in found)
-        else _between(facts, _by_replies(facts, run.survivor))
-    )
+    if any(each.doubt is None for each in found):
+        return found
+    return _between(facts, _by_replies(facts, run.survivor))
 
 
 def _behind_endpoints(facts: RunFacts) -> Iterator[Takeover]:
@@ -98,9 +96,8 @@ def _between(facts: RunFacts, terms: Iterable[_Term]) -> tuple[Takeover, ...]:
             doubt = _doubt(facts, former, term, until_ns)
             found.append(Takeover(former=former.node, successor=term.node, at_ns=term.at_ns, doubt=doubt))
             if doubt is not None and not term.followed:
-                resumed = (
-                    term.node
-                )  # it may have kept its data, so the failovers since its last term show nothing
+                # It may have kept its data, so the failovers since its last term show nothing.
+                resumed = term.node
         elif former.node == resumed and facts.run.statuses:
             resumed = None
         until_ns = term.at_ns

@@ -96,10 +96,8 @@ def _of_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> Iterator[
             if incident is None:
                 yield index, copy
             elif _destroys(incident, copy, offset):
-                yield (
-                    index,
-                    replace(copy, loss=incident.loss, lost_ns=incident.from_ns, episode=incident.episode),
-                )
+                lost = replace(copy, loss=incident.loss, lost_ns=incident.from_ns, episode=incident.episode)
+                yield index, lost
                 disk[index] = memory[index] = NEVER
 
 

@@ -96,23 +96,12 @@ def _copies(run: RecordedRun) -> Copies:
     rows = np.flatnonzero(acknowledged)
     rows = rows[np.lexsort((ledger.offset[rows], ledger.epoch[rows]))]
     reached, reach = _reached(facts, rows)
-    columns = [
-        _state(
-            facts, rows, node, judged[rows], np.array([node in nodes for nodes in reach], np.bool_)[reached]
-        )
-        for node in contract.nodes
-    ]
+    within = {node: np.array([node in nodes for nodes in reach], np.bool_) for node in contract.nodes}
+    columns = {node: _state(facts, rows, node, judged[rows], within[node][reached]) for node in within}
     primary, primaries = _primaries(facts, rows)
     demand, demands = _demands(facts, rows)
-    first, code = _distinct([*columns, primary, demand], len(rows))
-    patterns = tuple(
-        _holders(
-            {node: int(column[row]) for node, column in zip(contract.nodes, columns, strict=True)},
-            primary=primaries[primary[row]],
-            demand=demands[demand[row]],
-        )
-        for row in first
-    )
+    first, code = _distinct([*columns.values(), primary, demand], len(rows))
+    patterns = tuple(_holders(columns, row, primaries[primary[row]], demands[demand[row]]) for row in first)
     proved = np.array([holders.enough(contract) for holders in patterns], np.bool_)
     possible = np.array([holders.perhaps_enough(contract) for holders in patterns], np.bool_)
     short, unproved = np.zeros_like(judged), np.zeros_like(judged)
@@ -166,18 +155,13 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
     ledger, reach = facts.ledger, facts.run.derived(Reach)
     changes_ns = sorted({*reach.changes_ns, *facts.run.derived(Terms).changes_ns})
     times = [np.searchsorted(changes_ns, each[rows], "right") for each in (ledger.call_ns, ledger.return_ns)]
-    held = {
-        node: mask.astype(np.int64)
-        for node in facts.contract.nodes
-        if (mask := _unflushed(facts, rows, node)).any()
-    }
+    masks = ((node, _unflushed(facts, rows, node)) for node in facts.contract.nodes)
+    held = {node: mask.astype(np.int64) for node, mask in masks if mask.any()}
     first, code = _distinct([*times, ledger.node[rows] + 1, *held.values()], len(rows))
     within, table = reach.reached if facts.run.reports else reach.confirmed, []
     for index in first:
-        write, unflushed = (
-            ledger.write(int(rows[index])),
-            frozenset(node for node in held if held[node][index]),
-        )
+        write = ledger.write(int(rows[index]))
+        unflushed = frozenset(node for node in held if held[node][index])
         origins = _origins(facts, write.node, write.call_ns, write.end_ns)
         found = (within(origin, write.call_ns, write.end_ns) for origin in origins)
         own = {write.node} if write.node and len(origins) > 1 else set()
@@ -233,12 +217,7 @@ def _first_report(facts: RunFacts, rows: Ints, node: str, medium: Medium) -> Int
 def _primaries(facts: RunFacts, rows: Ints) -> tuple[Ints, tuple[str | None, ...]]:
     """Return the node that acknowledged each row, as codes and a table of names."""
     ledger, elections = facts.ledger, facts.lineage.elections
-    primaries = (
-        *ledger.nodes,
-        *(election.node for election in elections.values()),
-        _only_primary(facts),
-        None,
-    )
+    primaries = (*ledger.nodes, *(each.node for each in elections.values()), _only_primary(facts), None)
     unnamed = ledger.node[rows] < 0
     codes = np.where(unnamed, len(primaries) - 1, ledger.node[rows])
     codes[unnamed & (ledger.return_ns[rows] < facts.disturbed_ns)] = len(primaries) - 2
@@ -277,9 +256,9 @@ def _demand(facts: RunFacts, write: LedgerRow) -> Demand:
     return tuple(dict.fromkeys(frozenset(nodes) for nodes in states)) or (frozenset(),)
 
 
-def _holders(states: Mapping[str, int], *, primary: str | None, demand: Demand) -> Holders:
+def _holders(states: Mapping[str, Ints], row: int, primary: str | None, demand: Demand) -> Holders:
     disk, memory, unknown, unflushed = (
-        frozenset(node for node, state in states.items() if state & bit)
+        frozenset(node for node, state in states.items() if state[row] & bit)
         for bit in (_DISK, _MEMORY, _UNKNOWN, _UNFLUSHED)
     )
     return Holders(

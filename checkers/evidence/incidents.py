@@ -75,13 +75,8 @@ def _destruction(
 
 
 def _cut_during(lie: Episode, node: str, episodes: Sequence[Episode]) -> bool:
-    return any(
-        episode.has_effect(*POWER_LOST)
-        and node in episode.targets
-        and episode.from_ns <= _first(lie.until_ns)
-        and _first(episode.until_ns) >= lie.from_ns
-        for episode in episodes
-    )
+    active = active_episodes(episodes, since_ns=lie.from_ns, until_ns=_first(lie.until_ns))
+    return any(each.has_effect(*POWER_LOST) and node in each.targets for each in active)
 
 
 class LyingDisk(Struct, frozen=True, kw_only=True):
@@ -115,9 +110,8 @@ def perhaps_alone(run: RecordedRun) -> list[tuple[int, int]]:
     if not run.contract.shrinks:
         return []
     joined_ns = [each.at_ns for each in run.statuses if each.role is Role.PRIMARY and not each.degraded]
-    leaving = [
-        (each.at_ns - _NOTICED_NS, each.at_ns) for each in run.deaths
-    ]  # a server leaves before it aborts
+    # A server leaves before it aborts.
+    leaving = [(each.at_ns - _NOTICED_NS, each.at_ns) for each in run.deaths]
     for each in run.episodes:
         if each.has_effect(Effect.SHUT_DOWN, Effect.STOP_TIMED_OUT, Effect.FORCED):
             leaving.append((each.from_ns, _first(each.injected_ns)))
@@ -159,11 +153,7 @@ def crashed(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[str]:
 
 def active_episodes(episodes: Iterable[Episode], *, since_ns: int, until_ns: int = FOREVER) -> list[Episode]:
     """Return the episodes that were active during the interval. Any of them may have caused a failover."""
-    return [
-        episode
-        for episode in episodes
-        if episode.from_ns <= until_ns and _first(episode.until_ns) >= since_ns
-    ]
+    return [each for each in episodes if each.from_ns <= until_ns and _first(each.until_ns) >= since_ns]
 
 
 def suspects(

@@ -18,19 +18,11 @@ _WRONG_DATA = ("durability", "convergence", "dirty-read", "recency", "sessions")
 
 def connected(run: RecordedRun, result: CheckResult) -> CheckResult:
     """Let the findings of a search for an order follow from the wrong writes and reads that they contain."""
-    diagnoses = {
-        id(each.diagnosis): each.diagnosis for each in result.findings if each.diagnosis is not UNSET
-    }
-    diagnoses = {
-        key: replace(each, follows=(*_WRONG_DATA, *each.follows), through=_involved(run, each.through))
-        for key, each in diagnoses.items()
-    }
-    return replace(
-        result,
-        findings=tuple(
-            replace(each, diagnosis=diagnoses.get(id(each.diagnosis), UNSET)) for each in result.findings
-        ),
-    )
+    shared = {id(each.diagnosis): each.diagnosis for each in result.findings if each.diagnosis is not UNSET}
+    for key, old in shared.items():
+        shared[key] = replace(old, follows=(*_WRONG_DATA, *old.follows), through=_involved(run, old.through))
+    findings = (replace(each, diagnosis=shared.get(id(each.diagnosis), UNSET)) for each in result.findings)
+    return replace(result, findings=tuple(findings))
 
 
 def _involved(run: RecordedRun, groups: Sequence[Sequence[int]]) -> list[tuple[int, ...]]:

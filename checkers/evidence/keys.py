@@ -57,12 +57,6 @@ class KeyAccess(Struct, frozen=True, kw_only=True):
         )
 
 
-def _model_of(accesses: Iterable[KeyAccess]) -> str | None:
-    """Return the model that knows all operations on a key, or None."""
-    called = {part.f for each in accesses for part in each.parts}
-    return next((model for model, known in _ALLOWED.items() if called <= known), None)
-
-
 def keys(run: RecordedRun) -> Iterator[Mapping[str, Sequence[KeyAccess]]]:
     """Yield the operations that may have happened on each key, in the order of the history.
 
@@ -134,8 +128,8 @@ def calls_by_model(read: Mapping[str, Sequence[KeyAccess]]) -> Iterable[tuple[Mo
     """Yield each model with the calls on its keys. A key that one transaction touches twice needs `Composed`."""
     groups: dict[tuple[str, bool], dict[str, Sequence[KeyAccess]]] = {}
     for key, accesses in read.items():
-        model = _model_of(accesses)
-        if model is not None:
+        called = {part.f for each in accesses for part in each.parts}
+        if model := next((model for model, known in _ALLOWED.items() if called <= known), None):
             together = any(len(each.parts) > 1 for each in accesses)
             groups.setdefault((model, together), {})[key] = accesses
     for (model, together), group in groups.items():

@@ -16,19 +16,8 @@ from checkers.arrays import Ints, Mask
 from harness.api import Element, Operation, RecordedRun, is_final_read
 from harness.history.history import OK, OUTCOMES
 
-_COLUMNS = (
-    "key",
-    "value",
-    "id",
-    "process",
-    "call_ns",
-    "return_ns",
-    "outcome",
-    "epoch",
-    "offset",
-    "node",
-    "degraded",
-)
+_OF_REPLY = ("return_ns", "outcome", "epoch", "offset", "node", "degraded")
+_COLUMNS = ("key", "value", "id", "process", "call_ns", *_OF_REPLY)
 _CODES = {outcome: code for code, outcome in enumerate(OUTCOMES)}
 
 
@@ -155,18 +144,8 @@ def read_ledger(run: RecordedRun) -> Ledger:
         if elements := run.workload.writes(op):
             lists.update(appended_keys(op))
             node = None if op.node is None else nodes.setdefault(op.node, len(nodes))
-            fields = (
-                op.id,
-                op.process,
-                op.call_ns,
-                op.return_ns,
-                _CODES[op.outcome],
-                op.epoch,
-                op.offset,
-                node,
-                op.degraded,
-            )
-            shared = [-1 if field is None else field for field in fields]
+            reply = (op.return_ns, _CODES[op.outcome], op.epoch, op.offset, node, op.degraded)
+            shared = [op.id, op.process, op.call_ns, *[-1 if field is None else field for field in reply]]
             for key, value in elements:
                 cells.fromlist([keys.setdefault(key, len(keys)), value, *shared])
         elif is_final_read(op, node=run.survivor, stopped_ns=run.stopped_ns):
@@ -210,15 +189,15 @@ def _compare(
     codes: Mapping[str, int], key: Ints, value: Ints, final: Mapping[str, tuple[int, ...]]
 ) -> tuple[Mask, tuple[Element, ...]]:
     """Return which written elements the final state contains, and which other elements. O(n log n)."""
-    shown_key, shown_value, names = array("q"), array("q"), tuple(final)
-    for index, name in enumerate(names):
-        shown_key.extend([codes.get(name, len(codes) + index)] * len(final[name]))
+    shown_key, shown_value = array("q"), array("q")
+    label = {codes.get(name, len(codes) + index): name for index, name in enumerate(final)}
+    for code, name in label.items():
+        shown_key.extend([code] * len(final[name]))
         shown_value.extend(final[name])
     values = np.array(shown_value, np.int64)
     distinct, ranks = np.unique(np.concatenate([value, values]), return_inverse=True)
     pairs = np.concatenate([key, np.array(shown_key, np.int64)]) * len(distinct) + ranks
     written, shown_pairs = pairs[: len(key)], pairs[len(key) :]
-    label = {codes.get(name, len(codes) + index): name for index, name in enumerate(names)}
     unwritten = tuple(
         (label[shown_key[place]], shown_value[place])
         for place in np.flatnonzero(~np.isin(shown_pairs, written)).tolist()

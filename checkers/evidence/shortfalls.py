@@ -12,16 +12,7 @@ from checkers.evidence.incidents import FOREVER, active_episodes
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.steps import fault_step
 from checkers.evidence.text import at, listed
-from harness.api import (
-    Degraded,
-    Diagnosis,
-    Effect,
-    Medium,
-    Restored,
-    SteppedDown,
-    StoryStep,
-    decisive,
-)
+from harness.api import Degraded, Diagnosis, Effect, Medium, Restored, SteppedDown, StoryStep, decisive
 from harness.api.diagnosis import in_order
 from harness.text import share_of
 
@@ -45,7 +36,7 @@ def shortfalls(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask, Diagnosi
         if covered[kind][copies.short].all():
             yield copies.short, _diagnosis(facts, copies, copies.short, step)
             return
-    own = _where(copies, [_lacks(each, each.primary) for each in copies.patterns])
+    own = _where(copies, [each.primary not in each.perhaps_disk for each in copies.patterns])
     held = _where(copies, [_is_shown_by_hold(facts, each) for each in copies.patterns])
     rest = copies.short & ~held
     for mask in (held & own, held & ~own, rest & own, rest & ~own):
@@ -68,7 +59,7 @@ def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[StoryStep, Ma
     ledger = facts.ledger
     for episode in facts.run.episodes:
         if episode.has_effect(Effect.DISK_FAILED):
-            lacking = [any(_lacks(each, node) for node in episode.targets) for each in copies.patterns]
+            lacking = [not each.perhaps_disk.issuperset(episode.targets) for each in copies.patterns]
             step = StoryStep(
                 episode.from_ns, f"the disk of {listed(episode.targets)} begins to report errors", DISK_ERROR
             )
@@ -84,19 +75,13 @@ def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[StoryStep, Ma
             if facts.contract.degrades:
                 yield StoryStep(event.at_ns, text, "degraded-but-not-marked"), rows & ~ledger.degraded
             else:
-                yield (
-                    StoryStep(event.at_ns, f"{text}, against its settings", "degraded-but-not-allowed"),
-                    rows,
-                )
+                text += ", against its settings"
+                yield StoryStep(event.at_ns, text, "degraded-but-not-allowed"), rows
 
 
 def _is_shown_by_hold(facts: RunFacts, holders: Holders) -> bool:
     """Return whether only held flushes show that a write had too few copies."""
     return not facts.run.reports and replace(holders, unflushed=frozenset()).perhaps_enough(facts.contract)
-
-
-def _lacks(holders: Holders, node: str | None) -> bool:
-    return node not in holders.perhaps_disk
 
 
 def _where(copies: Copies, patterns: Sequence[bool]) -> Mask:
@@ -122,7 +107,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
     elif not facts.run.reports:
         away = set(contract.nodes) - holders.unknown
         kind, state = "acknowledged-while-cut-off", f"although {listed(away)} could not have confirmed a copy"
-    elif _lacks(holders, holders.primary):
+    elif holders.primary not in holders.perhaps_disk:
         kind, state = "primary-not-flushed", "before the write was on its own disk"
     elif holders.unknown:  # these nodes may have had a copy, so "only" would claim too much
         on_disk = contract.medium is Medium.DISK

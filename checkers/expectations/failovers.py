@@ -49,16 +49,16 @@ def fenced(run: RecordedRun) -> Answer:
         for write, election in late
         if not lease_only or write.call_ns > election.at_ns + facts.tolerance_ns
     ]
-    residual_ns = max(((write.return_ns or 0) - election.at_ns for write, election in late), default=0)
+    residual_ns = max((write.end_ns - election.at_ns for write, election in late), default=0)
     if stale:
         write, election = stale[0]
         return broken(
             f"a former primary acknowledged {plural(len(stale), 'write')} that the surviving history lacks",
-            f"{write.element}: called at {at(write.call_ns)}, acknowledged at {at(write.return_ns or 0)}",
+            f"{write.element}: called at {at(write.call_ns)}, acknowledged at {at(write.end_ns)}",
             f"{election.node} had become primary of epoch {election.epoch} at {at(election.at_ns)}",
             residual_s=residual_ns / 1e9,
         )
-    who = ", ".join(sorted({former for former, _ in returned}))
+    who = names({former for former, _ in returned})
     summary = f"{who} came back and acknowledged nothing that the surviving history lacks"
     if late:
         summary = f"{who} came back; its last acknowledgement was {seconds(residual_ns)} after the election"

@@ -21,6 +21,8 @@ from harness.text import lost_of, plural
 
 Value = TypeVar("Value", During, Ratio)
 
+_NOT_MET = (1, "expectation of the scenario is not met", "expectations of the scenario are not met")
+
 
 def _one_of(*choices: str) -> Callable[[str, Any], str]:
     """Return a reader of one of these words."""
@@ -58,17 +60,13 @@ def _read(kind: type[Value], name: str, given: Mapping[str, Any]) -> Value:
         raise SettingError(f"{name}.{error.field}", str(error), error.allowed) from error
 
 
-def _figure(results: Results, checker: str, figure: str) -> int | None:
-    """Return a figure from a checker's result, or None if the result lacks it."""
-    for result in results:
-        if result.checker == checker and figure in result.figures:
-            return int(result.figures[figure])
-    return None
+def _figures(results: Results, checker: str) -> Mapping[str, Any]:
+    return next((result.figures for result in results if result.checker == checker), {})
 
 
 def _loss(choice: str, run: RecordedRun, results: Results) -> Answer:
     figures = ("acknowledged", "looked_for", "lost", "permitted")
-    acknowledged, looked_for, lost, permitted = (_figure(results, "durability", figure) for figure in figures)
+    acknowledged, looked_for, lost, permitted = map(_figures(results, "durability").get, figures)
     if lost is None:
         return not_shown("no acknowledged write was looked for in the end")
     seen = f"{plural(lost, 'acknowledged write')} lost, {permitted} of them permitted"
@@ -88,19 +86,8 @@ def _because(answer: Answer, results: Results, checker: str, name: str, title: s
     for finding in (each for result in results if result.checker == checker for each in result.findings):
         diagnosis = finding.diagnosis
         if diagnosis is not UNSET and (diagnosis.lost or name != "loss"):
-            consequence = (
-                1,
-                "expectation of the scenario is not met",
-                "expectations of the scenario are not met",
-            )
-            diagnosis = replace(
-                diagnosis,
-                clause=name,
-                title=title,
-                follows=(f"{checker}/{diagnosis.clause}",),
-                through=(),
-                consequence=consequence,
-            )
+            own = replace(diagnosis, clause=name, title=title, consequence=_NOT_MET)
+            diagnosis = replace(own, follows=(f"{checker}/{diagnosis.clause}",), through=())
             return replace(answer, lines=(finding.title, *finding.lines), diagnosis=diagnosis)
     return answer
 
@@ -109,7 +96,7 @@ def _counted(
     choice: str, run: RecordedRun, results: Results, *, what: str, checker: str, figure: str
 ) -> Answer:
     """Answer `shown` and `none` from another checker's figure."""
-    count = _figure(results, checker, figure)
+    count = _figures(results, checker).get(figure)
     if count is None:
         return not_shown(f"{figure} were not counted")
     seen = plural(count, what)

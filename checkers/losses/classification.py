@@ -4,6 +4,7 @@ import enum
 from collections.abc import Iterable
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from checkers.evidence.fates import Copy
 from harness.api import Elected, Permit
@@ -50,6 +51,10 @@ class Classification(Struct, frozen=True, kw_only=True):
     election: Elected | None = None
     copies: tuple[Copy, ...] = ()
     episodes: tuple[int, ...] = ()
+
+    def overruled(self, status: LossStatus, reason: str) -> "Classification":
+        """Return the same evidence with another status, which no clause permits."""
+        return replace(self, status=status, permit=None, reason=reason)
 
 
 def permitted(permit: Permit, reason: str) -> Classification:

@@ -26,7 +26,7 @@ _AT_ONCE = 50_000
 """The number of writes whose copies are looked up together. Each takes half a kilobyte."""
 
 
-class LostElement(Struct, frozen=True, kw_only=True):
+class LostElement(Struct, frozen=True):
     """One lost element and its classification."""
 
     write: LedgerRow
@@ -51,10 +51,7 @@ class LossClassifier:
         if promise := self._facts.run.promise:
             for lost in self._classify(rows):
                 reason = f"the scenario promises that {promise}; {lost.classification.reason}"
-                classification = replace(
-                    lost.classification, status=LossStatus.FORBIDDEN, permit=None, reason=reason
-                )
-                yield replace(lost, classification=classification)
+                yield LostElement(lost.write, lost.classification.overruled(LossStatus.FORBIDDEN, reason))
             return
         if self._at_worst is None:
             yield from self._classify(rows)
@@ -65,22 +62,14 @@ class LossClassifier:
 
     def classify_trace(self, trace: WriteTrace) -> Classification:
         """Classify a write whose log entry is unknown."""
-        classification = self._unreported(trace)
-        return (
-            classification
-            if self._at_worst is None
-            else self._doubted(classification, self._at_worst.classify_trace(trace))
-        )
+        found = self._unreported(trace)
+        return self._doubted(found, self._at_worst.classify_trace(trace)) if self._at_worst else found
 
-    def _doubted(self, classification: Classification, at_worst: Classification) -> Classification:
+    def _doubted(self, found: Classification, at_worst: Classification) -> Classification:
         """Turn forbidden into unproved if a fault without declared effects may excuse the loss."""
-        if (
-            self._doubt
-            and classification.status is LossStatus.FORBIDDEN
-            and at_worst.status is not LossStatus.FORBIDDEN
-        ):
-            return replace(classification, status=LossStatus.UNPROVED, reason=self._doubt)
-        return classification
+        if self._doubt and found.status is LossStatus.FORBIDDEN and at_worst.status is not found.status:
+            return found.overruled(LossStatus.UNPROVED, self._doubt)
+        return found
 
     def _classify(self, rows: Iterable[int]) -> Iterator[LostElement]:
         ledger = self._facts.ledger
@@ -93,11 +82,8 @@ class LossClassifier:
                 untraced.append(row)
         for epoch in sorted(by_epoch):
             yield from self._of_epoch(epoch, by_epoch[epoch])
-        for row in untraced:
-            write = ledger.write(row)
-            yield LostElement(
-                write=write, classification=self._unreported(WriteTrace.of(write, self._facts.contract))
-            )
+        for write in map(ledger.write, untraced):
+            yield LostElement(write, self._unreported(WriteTrace.of(write, self._facts.contract)))
 
     def _unreported(self, trace: WriteTrace) -> Classification:
         facts, loss = self._facts, UnreportedLoss(self._facts, trace)
@@ -133,10 +119,8 @@ class LossClassifier:
         found = found[np.argsort(ledger.offset[found], kind="stable")]
         for first in range(0, len(found), _AT_ONCE):
             some = found[first : first + _AT_ONCE]
-            for row, copies in zip(
-                some.tolist(), fates(self._facts, epoch, ledger.offset[some]), strict=True
-            ):
-                write = ledger.write(row)
+            writes = map(ledger.write, some.tolist())
+            for write, copies in zip(writes, fates(self._facts, epoch, ledger.offset[some]), strict=True):
                 reported = self._by_reports.classify(write, copies)
                 if reported.election:
                     until_ns = reported.election.at_ns + self._facts.tolerance_ns

@@ -61,10 +61,8 @@ def apply_clauses(dropped: DroppedWrite) -> Classification:
     if objection := _wrong_log(dropped):
         return objection
     if dropped.short:
-        return forbidden(
-            Breach.TOO_FEW_COPIES,
-            "the write was acknowledged with fewer copies than promised, so nothing excuses it",
-        )
+        reason = "the write was acknowledged with fewer copies than promised, so nothing excuses it"
+        return forbidden(Breach.TOO_FEW_COPIES, reason)
     if dropped.election.cause is Cause.OPERATOR and not dropped.compared:
         reason = f"an operator promoted {dropped.election.node}, which did not hold the write"
         return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, reason)
@@ -92,23 +90,13 @@ def _wrong_log(dropped: DroppedWrite) -> Classification | None:
     verb = "should have had" if cut else "had"
     mistake = f"; {names(cut)} truncated the write, and no election justified that" if cut else ""
     if election.node in holders:
-        return forbidden(
-            Breach.WINNER_HELD,
-            f"{election.node} {verb} the write when it became primary of epoch {election.epoch}{mistake}",
-        )
+        reason = f"{election.node} {verb} the write when it became primary of epoch {election.epoch}"
+        return forbidden(Breach.WINNER_HELD, reason + mistake)
+    who = f"the election of {election.node} for epoch {election.epoch} heard {names(holders)}, which"
     if dropped.compared:
-        return forbidden(
-            Breach.VOTER_HELD,
-            f"an operator compared the logs of {names(dropped.compared)} and promoted {election.node} as the most "
-            f"advanced, but {names(holders)} {verb} the write{mistake}",
-            holders,
-        )
-    return forbidden(
-        Breach.VOTER_HELD,
-        f"the election of {election.node} for epoch {election.epoch} heard {names(holders)}, "
-        f"which {verb} the write{mistake}",
-        holders,
-    )
+        compared = f"an operator compared the logs of {names(dropped.compared)}"
+        who = f"{compared} and promoted {election.node} as the most advanced, but {names(holders)}"
+    return forbidden(Breach.VOTER_HELD, f"{who} {verb} the write{mistake}", holders)
 
 
 def _after_a_failover(dropped: DroppedWrite) -> Classification:
@@ -124,10 +112,8 @@ def _after_a_failover(dropped: DroppedWrite) -> Classification:
         return dropped.precedent
     own = [copy for copy in dropped.gone if copy.node == dropped.primary and copy.loss in DISK_GONE]
     if own and Permit.PRIMARY_DISK_LOST in dropped.contract.permits:
-        return permitted(
-            Permit.PRIMARY_DISK_LOST,
-            f"a fault destroyed or damaged the disk of {dropped.primary}, and {_unheard(dropped)}",
-        )
+        reason = f"a fault destroyed or damaged the disk of {dropped.primary}, and {_unheard(dropped)}"
+        return permitted(Permit.PRIMARY_DISK_LOST, reason)
     if dropped.primary in dropped.lied_to:
         return disks_lied(dropped.contract, {dropped.primary})
     if election.node == dropped.primary:

@@ -13,11 +13,12 @@ from checkers.evidence.fates import CopyLoss
 from checkers.evidence.holders import count_copies
 from checkers.evidence.incidents import FOREVER
 from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.positions import position_at
 from checkers.evidence.steps import becomes_primary, fault_name, with_story
 from checkers.evidence.text import at, listed, seconds
 from checkers.losses.classification import Breach, Classification, LossStatus
 from checkers.losses.classifier import LostElement
-from harness.api import Cause, Diagnosis, Elected, Episode, Started, Stored, StoryStep, Truncated, decisive
+from harness.api import Cause, Diagnosis, Elected, Episode, StoryStep, decisive
 from harness.api.episode import POWER_LOST, Effect, only_planned_work
 from harness.api.system import LEAST_ADVANCED
 from harness.text import lost_of, plural
@@ -35,11 +36,8 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         LossStatus.UNPROVED: f"the evidence does not show whether {mode} permits it",
         LossStatus.PERMITTED: f"{mode} permits it",
     }[found.status]
-    if (
-        found.status is LossStatus.PERMITTED
-        and only_planned_work(facts.run.episodes)
-        and not facts.run.deaths
-    ):
+    no_failure = only_planned_work(facts.run.episodes) and not facts.run.deaths
+    if found.status is LossStatus.PERMITTED and no_failure:
         ruling += ", although no machine failed"
     alone = None if found.copies or found.election else _acknowledged_alone(facts, ids)
     first = replace(first, write=alone or first.write)
@@ -205,16 +203,7 @@ def _dropped(
 
 def _behind(facts: RunFacts, election: Elected, voter: str) -> str:
     """Compare the winner's log with the log that a voter had reported by then."""
-    end = 0
-    for event in facts.run.events:
-        if event.node == voter and event.at_ns < election.at_ns - facts.tolerance_ns:
-            match event:
-                case Stored():
-                    end = max(end, event.last)
-                case Truncated():
-                    end = min(end, event.first - 1)
-                case Started():
-                    end = event.log_offset
+    end = position_at(facts.run, voter, election.at_ns - facts.tolerance_ns - 1).memory
     if (gap := end - election.log_offset) > 0:
         return f"its log was {gap:,} {'entry' if gap == 1 else 'entries'} shorter than that of {voter}"
     return f"its log lacked acknowledged writes that had reached {voter}"

@@ -32,19 +32,14 @@ class _Damage(Struct, frozen=True):
 
 def integrity_violations(facts: RunFacts) -> Iterator[Finding]:
     """Yield the violations that no mode excuses."""
-    seen = facts.run.derived(Sightings)
-    for clause, title, damages in (
-        (
-            "failed-writes",
-            "{} took effect after the client had reported a failure",
-            _resurrected(facts, seen),
-        ),
-        ("only-written-values", "reads showed {} that no client had made", _invented(facts, seen)),
-        ("exactly-once", "{} took effect more than once", _repeated(facts, seen)),
-        ("atomicity", "{} of several keys took effect only in part", _torn(facts)),
-        ("list-order", "reads of lists skipped or misplaced {}", _disordered(facts, seen)),
+    for clause, title, find in (
+        ("failed-writes", "{} took effect after the client had reported a failure", _resurrected),
+        ("only-written-values", "reads showed {} that no client had made", _invented),
+        ("exactly-once", "{} took effect more than once", _repeated),
+        ("atomicity", "{} of several keys took effect only in part", _torn),
+        ("list-order", "reads of lists skipped or misplaced {}", _disordered),
     ):
-        if found := list(damages):
+        if found := list(find(facts)):
             diagnosis = _diagnosis(facts, clause, title, found)
             yield from (replace(each.finding, diagnosis=diagnosis) for each in found[:STORIES])
             if more := len(found[STORIES:]):
@@ -54,17 +49,12 @@ def integrity_violations(facts: RunFacts) -> Iterator[Finding]:
 
 def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Damage]) -> Diagnosis:
     first, ids = damages[0], list(dict.fromkeys(each.write.id for each in damages if each.write))
-    read, read_ns = (
-        f"the final read of {facts.run.survivor}",
-        facts.read_ns(first.key) or facts.run.stopped_ns,
-    )
+    read = f"the final read of {facts.run.survivor}"
+    read_ns = facts.read_ns(first.key) or facts.run.stopped_ns
     if first.read:
         read, read_ns = first.read.read, first.read.return_ns
-    faults = last_fault(
-        facts.run.episodes,
-        facts.contract.nodes,
-        first.write.end_ns if first.write and clause == "failed-writes" else read_ns,
-    )
+    by_ns = first.write.end_ns if first.write and clause == "failed-writes" else read_ns
+    faults = last_fault(facts.run.episodes, facts.contract.nodes, by_ns)
     diagnosis = Diagnosis(
         clause=clause,
         title=title.format(plural(len(ids or damages), "write")),
@@ -77,7 +67,7 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
     return with_story(diagnosis, *written, *faults, decisive(read_ns, f"{read} shows {first.what}"))
 
 
-def _resurrected(facts: RunFacts, seen: Sightings) -> Iterator[_Damage]:
+def _resurrected(facts: RunFacts) -> Iterator[_Damage]:
     """Find failed writes that took effect."""
     ledger, although = facts.ledger, "although the client had reported that this write certainly failed"
     for write in ledger.writes((ledger.outcome == FAIL) & ledger.present):
@@ -87,17 +77,18 @@ def _resurrected(facts: RunFacts, seen: Sightings) -> Iterator[_Damage]:
             f"the final state of {facts.run.survivor} shows it",
         )
         yield _Damage(finding, write.key, write, f"{write.element}, {although}")
-    for (key, value), sighting in seen.refused.items():
+    for (key, value), sighting in facts.run.derived(Sightings).refused.items():
         if value not in ledger.final.get(key, ()):
             finding = violation(f"{key}={value} was refused, but a read returned it", str(sighting))
             yield _Damage(finding, key, facts.write_of(key, value), f"{key}={value}, {although}", sighting)
 
 
-def _invented(facts: RunFacts, seen: Sightings) -> Iterator[_Damage]:
+def _invented(facts: RunFacts) -> Iterator[_Damage]:
     """Find elements that nobody wrote."""
     for key, value in facts.ledger.unwritten:
         finding = violation(f"{key}={value} is in the final state, but nobody wrote it")
         yield _Damage(finding, key, None, f"{key}={value}, which no client wrote")
+    seen = facts.run.derived(Sightings)
     written = facts.ledger.absent() if seen.absent else {}
     for (key, value), sighting in seen.absent.items():
         if (key, value) not in written:
@@ -105,9 +96,9 @@ def _invented(facts: RunFacts, seen: Sightings) -> Iterator[_Damage]:
             yield _Damage(finding, key, None, f"{key}={value}, which no client wrote", sighting)
 
 
-def _repeated(facts: RunFacts, seen: Sightings) -> Iterator[_Damage]:
+def _repeated(facts: RunFacts) -> Iterator[_Damage]:
     """Find elements that a list shows twice."""
-    for (key, value), sighting in seen.repeated.items():
+    for (key, value), sighting in facts.run.derived(Sightings).repeated.items():
         finding = violation(
             f"{key}={value} was written once, and is in its list more than once", str(sighting)
         )
@@ -128,12 +119,9 @@ def _torn(facts: RunFacts) -> Iterator[_Damage]:
     read = np.logical_and.reduceat(ledger.covered, starts)
     some = np.logical_or.reduceat(ledger.present, starts)
     every = np.logical_and.reduceat(ledger.present, starts)
-    sizes = np.diff(np.append(starts, len(ledger.id)))
+    ends = np.append(starts[1:], len(ledger.id))
     partial = np.flatnonzero(read & some & ~every)
-    groups = [
-        tuple(map(ledger.write, range(start, start + size)))
-        for start, size in zip(starts[partial].tolist(), sizes[partial].tolist(), strict=True)
-    ]
+    groups = [tuple(map(ledger.write, range(starts[each], ends[each]))) for each in partial]
     reads = ledger.last_reads({write.key for writes in groups for write in writes})
     for writes in groups:
         present = [write for write in writes if ledger.present[write.row]]
@@ -160,9 +148,9 @@ def _missed(
     )
 
 
-def _disordered(facts: RunFacts, seen: Sightings) -> Iterator[_Damage]:
+def _disordered(facts: RunFacts) -> Iterator[_Damage]:
     """Find reads of lists that the final list contradicts."""
-    for disorder in seen.disorders:
+    for disorder in facts.run.derived(Sightings).disorders:
         how = "without" if disorder.missing else "before"
         finding = violation(
             f"a read of {disorder.key} showed {disorder.second} {how} {disorder.first}",

@@ -35,7 +35,7 @@ def loss_story(facts: RunFacts, lost: LostElement) -> Finding:
     episodes = [episode for episode in facts.run.episodes if episode.id in ids]
     events = [
         (lost.write.call_ns, f"called: {lost.write.element}"),
-        (lost.write.return_ns or lost.write.call_ns, _acknowledged(facts, lost)),
+        (lost.write.end_ns, _acknowledged(facts, lost)),
     ]
     events += _copies(lost.classification.copies)
     events += [(episode.from_ns, _fault(episode)) for episode in episodes]
@@ -66,15 +66,11 @@ def _copies(copies: Iterable[Copy]) -> Iterator[tuple[int, str]]:
         by_node.setdefault(copy.node, []).append(copy)
     for node, each in by_node.items():
         own = sorted(each, key=lambda copy: copy.memory_ns)
-        shown = own
-        if len(own) > COPIES:
-            shown = [*own[: COPIES - 1], own[-1]]
-            between = own[COPIES - 1 : -1]
-            yield (
-                between[0].memory_ns,
-                f"{node} stored and lost the write again, {plural(len(between), 'time')}",
-            )
-        for copy in shown:
+        if between := own[COPIES - 1 : -1]:
+            again = f"{node} stored and lost the write again, {plural(len(between), 'time')}"
+            yield between[0].memory_ns, again
+            del own[COPIES - 1 : -1]
+        for copy in own:
             yield from _copy(copy)
 
 

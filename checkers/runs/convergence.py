@@ -190,11 +190,8 @@ def _differ(facts: RunFacts, key: str, views: Mapping[str, Sequence[Any]], unkno
 
 def _only_unknown(views: Mapping[str, Any], unknown: Collection[int]) -> bool:
     """Return whether the nodes differ only in elements whose writes may still be under way."""
-    without = {
-        node: [element for element in _elements(view) if element not in unknown]
-        for node, view in views.items()
-    }
-    return all(view == next(iter(without.values())) for view in without.values())
+    known = [[element for element in _elements(view) if element not in unknown] for view in views.values()]
+    return all(view == known[0] for view in known)
 
 
 def _views(views: Mapping[str, Any]) -> Iterator[str]:

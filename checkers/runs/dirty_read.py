@@ -107,9 +107,7 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
             classification = replace(classifier.classify_trace(trace), how=_UNACKNOWLEDGED)
             if (promise := facts.run.promise) is Promise.READS_LAST:
                 reason = f"the scenario promises that {promise}"
-                classification = replace(
-                    classification, status=LossStatus.FORBIDDEN, permit=None, reason=reason
-                )
+                classification = classification.overruled(LossStatus.FORBIDDEN, reason)
             yield LostElement(write=write, classification=classification)
     yield from classifier.classify(acknowledged)
 

@@ -36,7 +36,7 @@ from harness.api import (
     result_of,
     violation,
 )
-from harness.text import plural
+from harness.text import first_few, plural
 
 
 class Durability(Checker[RecordedRun]):
@@ -53,13 +53,8 @@ class Durability(Checker[RecordedRun]):
         totals = LossTotals(run.episodes, LossClassifier(facts).classify(rows))
         rivals = tuple(_rivals(facts))
         others = (*integrity_violations(facts), *_gaps(facts))
-        findings = (
-            *rivals,
-            *totals.findings(
-                partial(loss_story, facts), partial(loss_diagnosis, facts), what="acknowledged and lost"
-            ),
-            *others,
-        )
+        story, diagnose = partial(loss_story, facts), partial(loss_diagnosis, facts)
+        findings = (*rivals, *totals.findings(story, diagnose, what="acknowledged and lost"), *others)
         figures = {
             "acknowledged": ledger.operations(ledger.acknowledged()),
             "degraded": ledger.operations(ledger.acknowledged() & ledger.degraded),
@@ -68,13 +63,8 @@ class Durability(Checker[RecordedRun]):
         if figures["looked_for"]:
             figures |= {**totals.counts(), **totals.rpo()}
         summary = _summary(run, figures) + _gone(facts, rows) + _besides((*rivals, *others))
-        return result_of(
-            self.name,
-            summary,
-            findings,
-            figures=figures,
-            applies=bool(findings or figures["looked_for"]),
-        )
+        applies = bool(findings or figures["looked_for"])
+        return result_of(self.name, summary, findings, figures=figures, applies=applies)
 
 
 def _rivals(facts: RunFacts) -> Iterator[Finding]:
@@ -84,13 +74,9 @@ def _rivals(facts: RunFacts) -> Iterator[Finding]:
             lost = facts.lost_its_disk(before, after)
             why = f"{names(after.heard)} elected it" if lost else "no fault destroyed its disk in between"
             title = f"{after.node} began epoch {after.epoch} {twice}"
-            yield violation(
-                title,
-                f"at {at(before.at_ns)} and at {at(after.at_ns)}: {why}",
-                diagnosis=_reused(
-                    facts, title, before, after, "forgotten-with-the-disk" if lost else "forgotten"
-                ),
-            )
+            kind = "forgotten-with-the-disk" if lost else "forgotten"
+            when = f"at {at(before.at_ns)} and at {at(after.at_ns)}"
+            yield violation(title, f"{when}: {why}", diagnosis=_reused(facts, title, before, after, kind))
     for first, second in facts.lineage.rivals:
         forgetful = facts.lied_to(since_ns=0, until_ns=second.at_ns + facts.tolerance_ns)
         title = f"epoch {first.epoch} had two primaries, {first.node} and {second.node}"
@@ -130,8 +116,7 @@ def _gaps(facts: RunFacts) -> Iterator[Finding]:
     elif unread := ledger.operations(acknowledged & ~ledger.covered):
         title = f"the final reads of {survivor} left out the keys of {plural(unread, 'acknowledged write')}"
         keys = sorted({write.key for write in ledger.writes(acknowledged & ~ledger.covered)})
-        lines = (f"keys {names(keys[:10])}" + (f" and {len(keys) - 10} more" if len(keys) > 10 else ""),)
-        yield doubt(title, *lines)
+        yield doubt(title, f"keys {first_few(keys, 10)}")
 
 
 def _summary(run: RecordedRun, figures: dict[str, Any]) -> str:
@@ -145,12 +130,9 @@ def _summary(run: RecordedRun, figures: dict[str, Any]) -> str:
         summary += f", {looked_for} of them looked for"
     summary += f", {figures['lost']} lost"
     if figures["lost"]:
-        summary += ": " + ", ".join(
-            f"{figures[str(status)]} {status}" for status in LossStatus if figures[str(status)]
-        )
-        summary += (
-            "" if run.reports else ", by roles and faults alone, since the system does not report its copies"
-        )
+        summary += ": " + ", ".join(f"{figures[status]} {status}" for status in LossStatus if figures[status])
+        if not run.reports:
+            summary += ", by roles and faults alone, since the system does not report its copies"
     return summary
 
 

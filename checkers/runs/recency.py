@@ -94,8 +94,5 @@ def _findings(
     role, what = "as the primary", "of the primary missed a write that had been acknowledged"
     diagnosis = miss_diagnosis(run, misses, clause="fresh-reads", what=what, role=role, kind=kind)
     for read, write in misses[:STORIES]:
-        yield violation(
-            f"a read of {write.key} missed {write}",
-            *describe_miss(read, write, role=role),
-            diagnosis=diagnosis,
-        )
+        story = describe_miss(read, write, role=role)
+        yield violation(f"a read of {write.key} missed {write}", *story, diagnosis=diagnosis)

@@ -210,13 +210,8 @@ def _diagnosis(run: RecordedRun, breaches: Sequence[tuple[Operation, _Breach]]) 
     """Diagnose reads that went back in time, or reads with a gap. One read often breaks several guarantees."""
     misses, first = [(read, breach.missed) for read, breach in breaches], breaches[0][1]
     if first.later is not None:
-        return miss_diagnosis(
-            run,
-            misses,
-            clause="no-gaps",
-            what="showed a write but missed an earlier one",
-            role=f"with the later write {first.later} but",
-        )
+        what, role = "showed a write but missed an earlier one", f"with the later write {first.later} but"
+        return miss_diagnosis(run, misses, clause="no-gaps", what=what, role=role)
     what = "missed what the same client had written or read before"
     return miss_diagnosis(run, misses, clause="own-past", what=what, role="as the primary")
 

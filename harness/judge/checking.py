@@ -145,16 +145,11 @@ def judge_history(
             results[name] = guarded(name, partial(_check, checker, limited))
         except SettingError as error:
             raise _refusal(f"--{error.field}", error) from error
-    judgement = Judgement.of(
-        tuple(results.values()),
-        operations=len(evidence.history),
-        chosen=tuple(each.name for each in chosen),
-    )
-    return (
-        judgement
-        if evidence.history.timed
-        else replace(judgement, causes=tuple(map(_untimed, judgement.causes)))
-    )
+    names = tuple(each.name for each in chosen)
+    judgement = Judgement.of(tuple(results.values()), operations=len(evidence.history), chosen=names)
+    if evidence.history.timed:
+        return judgement
+    return replace(judgement, causes=tuple(map(_untimed, judgement.causes)))
 
 
 def _untimed(cause: RootCause) -> RootCause:

@@ -1,17 +1,18 @@
 """Checks a run against the expectations of its scenario."""
 
 from collections.abc import Mapping
+from itertools import starmap
 from typing import Any
 
-from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
-from harness.api.checker import CheckResult, Finding, RecordedRun
+from harness.api.checker import CheckResult, Finding, RecordedRun, result_of
 from harness.api.diagnosis import Diagnosis
 from harness.api.expectation import Answer, Results
 from harness.judge.folding import steps_of
 from harness.scenario import assembly
 from harness.text import plural
-from harness.verdict import Verdict, merge
+from harness.verdict import Verdict
 
 
 def check(expect: Mapping[str, Any], run: RecordedRun, results: Results) -> CheckResult:
@@ -21,31 +22,19 @@ def check(expect: Mapping[str, Any], run: RecordedRun, results: Results) -> Chec
         for name, (expectation, value) in assembly.expectations(expect).items()
     }
     as_expected = sum(answer.verdict is Verdict.HOLDS for answer in answers.values())
-    return CheckResult(
-        checker="expectations",
-        verdict=merge((Verdict.HOLDS, *(answer.verdict for answer in answers.values()))),
-        summary=f"{as_expected} of {plural(len(answers), 'expectation')} met",
-        findings=tuple(
-            Finding(
-                verdict=answer.verdict,
-                title=f"{name}: {answer.seen}",
-                lines=answer.lines,
-                diagnosis=_diagnosis(name, answer),
-            )
-            for name, answer in answers.items()
-        ),
-        figures={figure: value for answer in answers.values() for figure, value in answer.figures.items()},
-    )
+    figures = {figure: value for answer in answers.values() for figure, value in answer.figures.items()}
+    summary = f"{as_expected} of {plural(len(answers), 'expectation')} met"
+    return result_of("expectations", summary, starmap(_finding, answers.items()), figures=figures)
 
 
-def _diagnosis(name: str, answer: Answer) -> Diagnosis | UnsetType:
+def _finding(name: str, answer: Answer) -> Finding:
+    finding = Finding(verdict=answer.verdict, title=f"{name}: {answer.seen}", lines=answer.lines)
     if answer.verdict is Verdict.HOLDS:
-        return UNSET
+        return finding
     outcome = "contradicts" if answer.verdict is Verdict.VIOLATED else "does not show"
     sentence = f"The run {outcome} what the scenario expects under '{name}'."
-    return answer.diagnosis or Diagnosis(
-        clause=name, title=answer.seen, sentence=sentence, steps=steps_of(answer.lines)
-    )
+    plain = Diagnosis(clause=name, title=answer.seen, sentence=sentence, steps=steps_of(answer.lines))
+    return replace(finding, diagnosis=answer.diagnosis or plain)
 
 
 def count_failovers(run: RecordedRun) -> int:

@@ -119,10 +119,8 @@ def _explanation(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | 
     """Return the symptom from which this one follows, or None if any part of it is unexplained."""
     if symptom.verdict is not Verdict.VIOLATED:  # several checks may lack the same evidence
         for other in symptoms[: symptoms.index(symptom)]:
-            if not other.diagnosis.clause and (other.verdict, other.diagnosis.title) == (
-                symptom.verdict,
-                symptom.diagnosis.title,
-            ):
+            alike = other.verdict is symptom.verdict and other.diagnosis.title == symptom.diagnosis.title
+            if alike and not other.diagnosis.clause:
                 return other
     candidates = [
         other

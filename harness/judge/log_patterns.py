@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from harness.api.checker import CheckResult, doubt, violation
+from harness.api.checker import CheckResult, doubt, result_of, violation
 from harness.api.machine import LOG_CUT
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
@@ -15,7 +15,6 @@ from harness.masking import Mask
 from harness.record import node_reports
 from harness.record.run_folder import LOGS
 from harness.text import plural
-from harness.verdict import Verdict
 
 NAME = "log-patterns"
 
@@ -54,14 +53,9 @@ def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]
             doubt(f"{plural(len(cut), 'log')} not complete: the missing lines were not searched", *cut)
         )
     found = sum(counts.values())
-    return CheckResult(
-        checker=NAME,
-        verdict=findings[0].verdict if findings else Verdict.HOLDS,
-        summary=f"{plural(lines, 'line')} of {plural(len(logs), 'log')}: {found} found",
-        findings=tuple(findings),
-        figures={"lines": lines, "found": counts},
-        anomalies=("log-pattern",) if found else (),
-    )
+    summary = f"{plural(lines, 'line')} of {plural(len(logs), 'log')}: {found} found"
+    anomalies = ("log-pattern",) if found else ()
+    return result_of(NAME, summary, findings, figures={"lines": lines, "found": counts}, anomalies=anomalies)
 
 
 def compiled(patterns: Sequence[str]) -> tuple[re.Pattern[str], ...]:

@@ -48,14 +48,12 @@ class _Outcome(Struct, frozen=True, kw_only=True):
 
 def kept_in(root: Path) -> Sequence[KeptRun]:
     """Return the runs in a folder of results, oldest first."""
-    return sorted(_kept_in(root), key=lambda run: (run.started, run.folder))
-
-
-def _kept_in(root: Path) -> Iterator[KeptRun]:
+    runs = []
     for folder in root.iterdir():
         started = _started(folder.name)
         if started and not folder.is_symlink() and (Manifest(folder).original or run_folder.info_of(folder)):
-            yield describe(folder, started)
+            runs.append(describe(folder, started))
+    return sorted(runs, key=lambda run: (run.started, run.folder))
 
 
 def describe(folder: Path, started: datetime) -> KeptRun:

@@ -15,8 +15,8 @@ from harness.history import json_lines
 from harness.history.history import History
 from harness.history.reading.read import read_recorded
 from harness.masking import Mask
-from harness.record import episode_log, node_reports, run_state, status_samples
-from harness.record.run_folder import EPISODES_FILE, HISTORY_FILE, SCENARIO_FILE
+from harness.record import episode_log, node_reports, run_state
+from harness.record.run_folder import EPISODES_FILE, HISTORY_FILE, SCENARIO_FILE, STATUS_FILE
 from harness.record.run_state import RunState
 from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep, Scenario, files_named
@@ -112,7 +112,8 @@ class Recording:
     @cached_property
     def statuses(self) -> tuple[StatusSample, ...]:
         """The samples of the nodes' status, in the order of time. Most simulated runs have none."""
-        return status_samples.read(self.folder)
+        path = self.folder / STATUS_FILE
+        return tuple(sample for _, sample in json_lines.read(path, StatusSample)) if path.exists() else ()
 
     def refuse_code(self) -> None:
         """Raise UsageError if judging the run would execute files that the folder names."""

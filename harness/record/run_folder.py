@@ -34,6 +34,7 @@ LATEST = "latest"
 SCENARIO_FILE = "scenario.json"
 HISTORY_FILE = "history.jsonl"
 EPISODES_FILE = "episodes.jsonl"
+STATUS_FILE = "status.jsonl"
 ERROR_FILE = "error.txt"
 CONTRACT_FILE = "contract.json"
 

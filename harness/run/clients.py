@@ -75,10 +75,10 @@ class ClientRunner:
         """
         loop = asyncio.get_running_loop()
         self._over = loop.create_future()
-        sessions = {
-            asyncio.create_task(self._work(worker, session)): session
-            for worker, session in enumerate(map(self._session, range(self._workers)))
-        }
+        sessions, timeout_s = {}, self._run.scenario.operation_timeout_s
+        for worker in range(self._workers):
+            session = Session(self._run, itertools.count(worker, self._workers), timeout_s)
+            sessions[asyncio.create_task(self._work(worker, session))] = session
         self._running = set(sessions)
         for task in sessions:
             task.add_done_callback(self._ended)
@@ -97,11 +97,6 @@ class ClientRunner:
         for task in sessions:
             if task.done() and not task.cancelled():
                 task.result()
-
-    def _session(self, worker: int) -> Session:
-        return Session(
-            self._run, itertools.count(worker, self._workers), self._run.scenario.operation_timeout_s
-        )
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
@@ -147,12 +142,8 @@ class ClientRunner:
         """Send a write to a pinned node. Reads keep their route, because a named node may serve stale ones."""
         pins = self._run.world.pins
         turn = worker if self._workers > 1 else self.calls  # somebody must write to the successor
-        if (
-            not pins
-            or turn % PINNED_EVERY > 1
-            or invocation.node
-            or not self._run.workload.writes(invocation)
-        ):
+        steered = pins and turn % PINNED_EVERY <= 1
+        if not steered or invocation.node or not self._run.workload.writes(invocation):
             return invocation
         if turn % PINNED_EVERY:  # all clients might stay with an old primary that still answers them
             return replace(invocation, node=self._successor({pin.node for pin in pins}))

@@ -13,16 +13,7 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from harness import ownership, plugins
-from harness.api import (
-    Cluster,
-    ClusterConfig,
-    Death,
-    Fault,
-    Invocation,
-    Operation,
-    OwnTime,
-    System,
-)
+from harness.api import Cluster, ClusterConfig, Death, Fault, Invocation, Operation, OwnTime, System
 from harness.api.observer import Observer, StatusSample
 from harness.api.system import NodeStatus
 from harness.errors import AckedError

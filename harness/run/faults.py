@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
@@ -50,7 +51,6 @@ _MISSED = {
 _UNITS = {"s": "s", "ms": "ms", "kb": "KiB", "kbps": "kbit/s"}
 
 T = TypeVar("T")
-OnNode = Callable[[str], Coroutine[Any, Any, None]]
 
 
 @dataclass
@@ -70,7 +70,7 @@ class FaultSchedule:
     wait_for: Callable[[Condition], Coroutine[Any, Any, None]]
     patience_s: float = 0.0
     first_id: int = 0
-    on_promoted: OnNode | None = None
+    on_promoted: Callable[[str], Coroutine[Any, Any, None]] | None = None
     meets: Callable[[Premise, Episode], bool] | None = None
     rest: Callable[[], contextlib.AbstractAsyncContextManager[None]] = contextlib.nullcontext
     """Keeps the clients from calling, while a quiet step strikes."""
@@ -93,10 +93,7 @@ class FaultSchedule:
             if step.for_s is not None:
                 moments[id_, "heal"] = _heal_at_s(step)
         self._order = StepOrder(moments, now_s=now_s)
-        self._tasks = [
-            asyncio.create_task(self._whole_episode(id_, step, fault, start_ns))
-            for id_, (step, fault) in self._steps.items()
-        ]
+        self._tasks = [asyncio.create_task(self._whole_episode(id_, start_ns)) for id_ in self._steps]
 
     async def wait_for_faults(self, *, due_by_s: float) -> None:
         """Wait until each fault that is due has struck or failed."""
@@ -126,9 +123,9 @@ class FaultSchedule:
         for injection in self._injections:
             injection.cancel()
 
-    async def _whole_episode(self, id_: int, step: FaultStep, fault: Fault, start_ns: int) -> None:
+    async def _whole_episode(self, id_: int, start_ns: int) -> None:
         try:
-            await self._episode(id_, step, fault, start_ns)
+            await self._episode(id_, *self._steps[id_], start_ns)
         finally:
             self._struck[id_].set()
             self._order.end((id_, "inject"))
@@ -158,7 +155,7 @@ class FaultSchedule:
             aim = fault.target() if step.target is None else step.target
             draws = Draws(derive(self.seed, "targets", id_))
             with refuse_stray_cancellation("the search for targets"):
-                found = await unless(self._ending.wait(), _find(aim, fault, self.world, self.targets, draws))
+                found = await unless(self._ending.wait(), self._find(aim, fault, draws))
         except Interrupted:
             self.log.record(_never_struck(blank, "the run ended before its targets were found"))
             return
@@ -187,13 +184,11 @@ class FaultSchedule:
             if episode.injected_ns is not None:
                 self._struck[id_].set()
                 self._order.end((id_, "inject"))
-                if (
-                    episode.has_effect(Effect.PROMOTED) and episode.injection_proven
-                ):  # an act, which does not last
-                    await _after_promotion(episode, self.on_promoted, self._ending)
+                if episode.has_effect(Effect.PROMOTED) and episode.injection_proven:
+                    await self._after_promotion(episode)  # an act, which does not last
                 elif Effect.SWITCHED_OVER not in (blank.effects or ()):
                     await self._ends_before(_heal_at_s(step), step.for_s)
-                episode = await _prove(await self._hold(episode, step), fault, self.world, self._inject_s)
+                episode = await self._prove(await self._hold(episode, step), fault)
         finally:
             await self._heal(episode, fault)
 
@@ -224,6 +219,30 @@ class FaultSchedule:
             return episode
         except Exception as error:
             return replace(episode, error=f"until: {_text(error)}")
+
+    async def _find(self, aim: str | None, fault: Fault, draws: Draws) -> ResolvedTargets:
+        async def is_alive(name: str) -> bool:
+            return bool(await self.world.machine(name).alive())
+
+        if not plugins.implements(fault, Fault.suits):
+            return await self.targets.resolve(aim, draws, is_alive)
+        found = await self.targets.resolve(aim, draws, suits := partial(fault.suits, self.world))
+        await self.targets.until_able(found.nodes, suits)
+        return found
+
+    async def _prove(self, episode: Episode, fault: Fault) -> Episode:
+        search = partial(fault.evidence, self.world, episode.targets)
+        try:
+            proofs = await _within(self._inject_s, search, "the search for evidence")
+        except Exception as error:
+            return replace(episode, error=f"evidence: {_text(error)}")
+        return _without_spared(replace(episode, injected=(*episode.injected, *proofs)))
+
+    async def _after_promotion(self, episode: Episode) -> None:
+        with contextlib.suppress(Interrupted):
+            for node in episode.targets:
+                if self.on_promoted:
+                    await unless(self._ending.wait(), self.on_promoted(node))
 
     async def _inject(self, episode: Episode, fault: Fault) -> Episode:
         injection = asyncio.create_task(
@@ -276,37 +295,6 @@ class FaultSchedule:
         except TimeoutError:
             return False
         return True
-
-
-async def _find(
-    aim: str | None, fault: Fault, world: World, targets: Targets, draws: Draws
-) -> ResolvedTargets:
-    async def suits(name: str) -> bool:
-        if plugins.implements(fault, Fault.suits):
-            return await fault.suits(world, name)
-        return bool(await world.machine(name).alive())
-
-    found = await targets.resolve(aim, draws, suits)
-    if plugins.implements(fault, Fault.suits):
-        await targets.until_able(found.nodes, suits)
-    return found
-
-
-async def _prove(episode: Episode, fault: Fault, world: World, limit_s: float) -> Episode:
-    try:
-        proofs = await _within(
-            limit_s, lambda: fault.evidence(world, episode.targets), "the search for evidence"
-        )
-    except Exception as error:
-        return replace(episode, error=f"evidence: {_text(error)}")
-    return _without_spared(replace(episode, injected=(*episode.injected, *proofs)))
-
-
-async def _after_promotion(episode: Episode, hook: OnNode | None, ending: asyncio.Event) -> None:
-    with contextlib.suppress(Interrupted):
-        for node in episode.targets:
-            if hook:
-                await unless(ending.wait(), hook(node))
 
 
 def _describe_options(step: FaultStep, fault: Fault) -> Iterator[str]:

@@ -7,14 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from harness import files, host, ownership, plugins
-from harness.api import (
-    ConfigurableSystem,
-    Generator,
-    Machine,
-    System,
-    runbook,
-    wait_for_roles,
-)
+from harness.api import ConfigurableSystem, Generator, Machine, System, runbook, wait_for_roles
 from harness.api.generators import by_turns, rate, time_limit
 from harness.api.machine import LOG_CUT
 from harness.api.system import STATUS_S, find_unready, primary_of, set_up

@@ -108,6 +108,7 @@ class ProgressLog(Observer):
         left_s = max(0.0, scenario.time_limit_s - (now_ns - self._phase_ns) / 1e9)
         recent = sorted(took_ns / 1e9 for at_ns, took_ns in self._latencies if at_ns >= now_ns - _WINDOW_NS)
         p50, p99 = (recent[int(share * len(recent))] if recent else None for share in (0.5, 0.99))
+        faults = (f"{each.fault} of {'+'.join(each.targets)}" for each in self._faults.values())
         line = RunProgress(
             name=scenario.name,
             phase=self._phase,
@@ -117,10 +118,8 @@ class ProgressLog(Observer):
             failed=self._writes[Outcome.FAIL],
             unknown=self._writes[Outcome.INFO],
             latency=Latency(p50=p50, p99=p99 if len(recent) >= P99_WRITES else None),
-            faults=tuple(map(_describe, self._faults.values())),
-            nodes=tuple(
-                self._nodes[node] for node in sorted(self._nodes, key=lambda name: (len(name), name))
-            ),
+            faults=tuple(each.removesuffix(" of ") for each in faults),
+            nodes=tuple(sorted(self._nodes.values(), key=lambda each: (len(each.node), each.node))),
         )
         with contextlib.suppress(FolderError):
             self._file.append(msgspec.json.encode(line))
@@ -131,7 +130,3 @@ class ProgressLog(Observer):
             self._done_at.popleft()
         since_ns, before = self._done_at[0]
         return round((self._done - before) / max(EVERY_S, (now_ns - since_ns) / 1e9), 1)
-
-
-def _describe(episode: Episode) -> str:
-    return f"{episode.fault} of {'+'.join(episode.targets)}" if episode.targets else episode.fault

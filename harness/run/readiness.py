@@ -10,6 +10,8 @@ from collections import deque
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from harness import plugins
 from harness.api.contract import Failover
 from harness.api.system import STATUS_S, NodeStatus, Role, System, primary_of
@@ -71,9 +73,7 @@ async def write_until_acknowledged(
                     break
                 if (primary := primary_of(statuses)) is not None and writes:
                     answer = await session.perform(writes.popleft())
-                    flaw = _flaw(answer, primary)
-                    if flaw is None and not degraded:
-                        flaw = _degradation(answer, primary, statuses[primary])
+                    flaw = _flaw(answer, primary, statuses[primary], degraded=degraded)
                     if flaw is None:
                         return primary
                     complaint = flaw
@@ -122,17 +122,8 @@ async def _why_unseen(run: RunContext, element: Element, node: str) -> str:
                 raise
             except Exception as error:  # the system's code may raise anything
                 return str(error) or type(error).__name__
-            seen = Operation(
-                id=0,
-                process=0,
-                f=read.f,
-                args=read.args,
-                call_ns=0,
-                return_ns=0,
-                outcome=Outcome.OK,
-                value=value,
-            )
-            if element in run.workload.sees(seen):
+            call = Operation(id=0, process=0, f=read.f, args=read.args, call_ns=0)
+            if element in run.workload.sees(replace(call, return_ns=0, outcome=Outcome.OK, value=value)):
                 return ""
     return "`peek` did not return it" if reads else ""
 
@@ -157,21 +148,16 @@ async def _awaits_operator(run: RunContext, statuses: Mapping[str, NodeStatus]) 
     return others.issubset(await dead_nodes(run))
 
 
-def _flaw(answer: CallResult, primary: str) -> str | None:
+def _flaw(answer: CallResult, primary: str, status: NodeStatus, *, degraded: bool) -> str | None:
     """Return why a write does not count, or None if `primary` acknowledged it."""
     reply = answer.reply
     if answer.outcome is not Outcome.OK or reply is None:
         return f"the last write: {answer.error}"
     if reply.node not in (None, primary):
         return f"the last write was acknowledged by {reply.node}, while {primary} was the primary"
-    return None
-
-
-def _degradation(answer: CallResult, primary: str, status: NodeStatus) -> str | None:
-    """Return why an acknowledged write may lack copies, or None."""
-    if answer.reply is not None and answer.reply.degraded:
+    if reply.degraded and not degraded:
         return "the last write was acknowledged as degraded"
-    if status.degraded:
+    if status.degraded and not degraded:
         return f"{primary} said that it goes on with fewer copies"
     return None
 

@@ -20,10 +20,10 @@ from harness.errors import AckedError, FolderError, NodeError
 from harness.history.spool import Spool
 from harness.judge import checking
 from harness.judge.runs import analyse, unjudged
-from harness.record import run_state, starvation, status_samples
+from harness.record import run_state, starvation
 from harness.record.recording import Recording
 from harness.record.result import RunResult
-from harness.record.run_folder import RESULTS_FILE, SCENARIO_FILE
+from harness.record.run_folder import RESULTS_FILE, SCENARIO_FILE, STATUS_FILE
 from harness.run import abilities, final_reads, phases, recovery, sampling
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, Interrupts, unless
@@ -178,7 +178,7 @@ async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
     if not (run.observed or any(each.sampled for each in premises)):
         yield
         return
-    samples = sampling.sample(run, spool.open(run.folder / status_samples.FILE))
+    samples = sampling.sample(run, spool.open(run.folder / STATUS_FILE))
     tasks = {"the samples of the nodes' status": asyncio.create_task(samples)}
     if not run.simulated:
         starved = starvation.watch(run.clock, spool.open(run.folder / starvation.FILE))

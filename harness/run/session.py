@@ -75,11 +75,8 @@ class Session:
             reply = await self.call(invocation)
             outcome = Outcome.OK
         except OperationFailed as failure:
-            outcome, error, absent = (
-                Outcome.FAIL,
-                run.mask.text(str(failure)),
-                isinstance(failure, DoesNotExist),
-            )
+            outcome, error = Outcome.FAIL, run.mask.text(str(failure))
+            absent = isinstance(failure, DoesNotExist)
             if absent and nothing is not None:
                 outcome, reply = Outcome.OK, nothing
         except (UsageError, HarnessError):
@@ -123,12 +120,8 @@ class Session:
         if run.observed and outcome is Outcome.OK:
             for key, _ in run.workload.writes(operation):
                 run.written.append(key)
-        if (
-            not run.writing.is_set()
-            and self.process >= 0
-            and outcome is Outcome.OK
-            and run.workload.writes(operation)
-        ):
+        awaited = not run.writing.is_set() and self.process >= 0
+        if awaited and outcome is Outcome.OK and run.workload.writes(operation):
             run.writing.set()
         if outcome is Outcome.INFO:
             self._retire()
@@ -145,9 +138,8 @@ class Session:
                     system.routed_client(self.process) if node is None else system.client(node)
                 )
             method = find_operation(self._clients[node], invocation.f)
-            if (
-                self.process < 0 and not self._run.simulated
-            ):  # a worker is a task already, and can be abandoned
+            # A worker is a task already, and can be abandoned.
+            if self.process < 0 and not self._run.simulated:
                 method = partial(self._run.watchdog.call, invocation.f, method)
             reply = await method(*invocation.args)
         if not isinstance(reply, Reply):
@@ -167,8 +159,7 @@ class Session:
     async def aclose(self) -> None:
         """Close all clients, within about `CLOSE_S`."""
         self._timer.close()
-        for node in tuple(self._clients):
-            self._drop(node)
+        self._drop_clients()
         if self._closing:
             await asyncio.wait(self._closing, timeout=CLOSE_S)
 
@@ -183,13 +174,13 @@ class Session:
                 self._run.warn(
                     f"keep_clients has no effect: {self._run.system.name} has no `reusable_clients`"
                 )
-        for node in tuple(self._clients):
-            self._drop(node)
+        self._drop_clients()
 
-    def _drop(self, node: str | None) -> None:
-        closing = asyncio.ensure_future(self._clients.pop(node).close())
-        self._closing[closing] = asyncio.get_running_loop().call_later(CLOSE_S, closing.cancel)
-        closing.add_done_callback(self._closed)
+    def _drop_clients(self) -> None:
+        for node in tuple(self._clients):
+            closing = asyncio.ensure_future(self._clients.pop(node).close())
+            self._closing[closing] = asyncio.get_running_loop().call_later(CLOSE_S, closing.cancel)
+            closing.add_done_callback(self._closed)
 
     def _closed(self, closing: asyncio.Future[None]) -> None:
         self._closing.pop(closing).cancel()

@@ -39,12 +39,8 @@ def block() -> None:
 
 def _interrupt() -> None:
     # Raise only once, so that a second signal can't interrupt the message about the first.
-    give(_ignore)
+    give(lambda: None)
     raise KeyboardInterrupt
-
-
-def _ignore() -> None:
-    pass
 
 
 def _handle(number: int, frame: FrameType | None) -> None:

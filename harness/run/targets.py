@@ -7,6 +7,7 @@ after an election. If several nodes fit, a seeded draw chooses among those that 
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -40,6 +41,7 @@ SILENT_S = 0.1
 
 _PRIMARY = ("primary", "last-primary")
 
+T = TypeVar("T")
 Suits = Callable[[str], Awaitable[bool]]
 """Returns whether a fault can affect a node."""
 
@@ -136,7 +138,7 @@ class Targets:
     async def _part(self, part: str, draws: Draws, suits: Suits, before: ResolvedTargets) -> ResolvedTargets:
         """Resolve one part of `a+b`. A part that is independent of the primary keeps the primary of `before`."""
         if part.startswith("$"):
-            nodes = await self._bound_to(part[1:])
+            nodes = await _retry(lambda: self._bound_to(part[1:]))
         elif part in self._nodes:
             nodes = (part,)
         elif part == "all":
@@ -150,7 +152,8 @@ class Targets:
         elif part in (MOST_ADVANCED, LEAST_ADVANCED):
             nodes = (draws.choice(await self.extremes(part)),)
         elif part == SUCCESSOR:
-            return await self._successor(draws)
+            await self.statuses()
+            return await _retry(lambda: self._successor(draws))
         elif part in ("next", "others"):
             nodes = (await self._unnamed())[: 1 if part == "next" else None]
         elif part == "new-primary":
@@ -229,22 +232,19 @@ class Targets:
 
         An earlier answer could be wrong: the primary may still send entries, and a silent node may be ahead.
         """
-        loop = asyncio.get_running_loop()
-        end = loop.time() + PRIMARY_WAIT_S
-        while True:
-            down = await self._down()
-            up = tuple(node for node in self._nodes if node not in down)
-            statuses = await ask(self._system, up, silent_s=self._silent_s)
-            replicas = {node: status for node, status in statuses.items() if status.role is Role.REPLICA}
-            others = [node for node in up if node not in replicas and not _is_witness(statuses.get(node))]
-            try:
-                if others or not replicas:
-                    raise NodeError(f"can't determine which node is {role}: {_complaint(others, statuses)}")
-                return await extremes(role, self._system, replicas)
-            except NodeError:
-                if loop.time() >= end:
-                    raise
-            await asyncio.sleep(ASK_EVERY_S)
+        return await _retry(lambda: self._extremes(role))
+
+    async def _extremes(self, role: str) -> tuple[str, ...]:
+        down = await self._down()
+        up = tuple(node for node in self._nodes if node not in down)
+        statuses = await ask(self._system, up, silent_s=self._silent_s)
+        replicas = {node: status for node, status in statuses.items() if status.role is Role.REPLICA}
+        others = [node for node in up if node not in replicas and not _is_witness(statuses.get(node))]
+        if others or not replicas:
+            silent = ", ".join(node for node in others if node not in statuses)
+            why = f"{silent} did not answer" if silent else describe(statuses)
+            raise NodeError(f"can't determine which node is {role}: {why}")
+        return await extremes(role, self._system, replicas)
 
     async def _new_primary(self) -> str:
         """Ask all but the primary that the last step found. That one may still claim its role."""
@@ -255,40 +255,27 @@ class Targets:
         return primary
 
     async def _successor(self, draws: Draws) -> ResolvedTargets:
-        """Return the replica with the longest whole log, once such logs include every acknowledged write."""
-        await self.statuses()
-        loop, contract = asyncio.get_running_loop(), self._system.contract()
-        end, group = loop.time() + PRIMARY_WAIT_S, ReplicaGroup.of(self._system)
-        while True:
-            absent = {self.primary, *await self._down()}
-            statuses = await ask(self._system, tuple(node for node in contract.nodes if node not in absent))
-            whole = {
-                node: status
-                for node, status in statuses.items()
-                if status.role is Role.REPLICA
-                and (node not in self._ruined() if status.counts is None else status.counts)
-            }
-            try:
-                if not contract.meets_holders(whole):
-                    why = f"too few replicas have a whole log ({', '.join(whole) or 'none'})"
-                    raise NodeError(f"{OPERATOR_WAITS} {self.primary}, because {why}")
-                if group:
-                    await group.detach(whole)
-                best = await extremes(MOST_ADVANCED, self._system, whole)
-                chosen = draws.choice([node for node in best if node in contract.members] or best)
-                return ResolvedTargets(nodes=(chosen,), candidates=tuple(whole))
-            except NodeError:
-                if loop.time() >= end:
-                    raise
-            await asyncio.sleep(ASK_EVERY_S)
+        """Return the replica with the longest whole log, if such logs include every acknowledged write."""
+        contract, absent = self._system.contract(), {self.primary, *await self._down()}
+        statuses = await ask(self._system, tuple(node for node in contract.nodes if node not in absent))
+        whole = {
+            node: status
+            for node, status in statuses.items()
+            if status.role is Role.REPLICA
+            and (node not in self._ruined() if status.counts is None else status.counts)
+        }
+        if not contract.meets_holders(whole):
+            why = f"too few replicas have a whole log ({', '.join(whole) or 'none'})"
+            raise NodeError(f"{OPERATOR_WAITS} {self.primary}, because {why}")
+        if group := ReplicaGroup.of(self._system):
+            await group.detach(whole)
+        best = await extremes(MOST_ADVANCED, self._system, whole)
+        chosen = draws.choice([node for node in best if node in contract.members] or best)
+        return ResolvedTargets(nodes=(chosen,), candidates=tuple(whole))
 
     async def _bound_to(self, name: str) -> tuple[str, ...]:
-        loop = asyncio.get_running_loop()
-        end = loop.time() + PRIMARY_WAIT_S
-        while name not in self._bound:
-            if loop.time() >= end:
-                raise NodeError(f"${name} has no targets: the step that binds it did not find any")
-            await asyncio.sleep(ASK_EVERY_S)
+        if name not in self._bound:
+            raise NodeError(f"${name} has no targets: the step that binds it did not find any")
         return self._bound[name]
 
 
@@ -296,9 +283,17 @@ def _is_witness(status: NodeStatus | None) -> bool:
     return status is not None and status.role is Role.WITNESS
 
 
-def _complaint(others: list[str], statuses: Mapping[str, NodeStatus]) -> str:
-    silent = [node for node in others if node not in statuses]
-    return f"{', '.join(silent)} did not answer" if silent else describe(statuses)
+async def _retry(attempt: Callable[[], Awaitable[T]]) -> T:
+    """Repeat an attempt that raises NodeError, for up to `PRIMARY_WAIT_S`."""
+    loop = asyncio.get_running_loop()
+    end = loop.time() + PRIMARY_WAIT_S
+    while True:
+        try:
+            return await attempt()
+        except NodeError:
+            if loop.time() >= end:
+                raise
+        await asyncio.sleep(ASK_EVERY_S)
 
 
 async def _suitable(nodes: Sequence[str], suits: Suits) -> tuple[str, ...]:

@@ -17,11 +17,7 @@ from harness.api.fault import Fault, effects_of
 from harness.api.hosts import Hosts
 from harness.api.machine_kind import MachineKind
 from harness.api.options import is_port
-from harness.api.system import (
-    System,
-    SystemConfig,
-    Timer,
-)
+from harness.api.system import System, SystemConfig, Timer
 from harness.api.workload import Workload
 from harness.errors import SettingError, UsageError
 from harness.scenario import system_file

@@ -95,11 +95,10 @@ def build(
     content: Content, source: str, changes: Sequence[Override] = (), *, base: Path | None = None
 ) -> tuple[Scenario, System, Workload]:
     """Parse a scenario, and return it with the system and the workload that were built to validate it."""
-    root = (
-        yaml_document.read(content, source)
-        if isinstance(content, str)
-        else yaml_document.of_value(content, source)
-    )
+    if isinstance(content, str):
+        root = yaml_document.read(content, source)
+    else:
+        root = yaml_document.of_value(content, source)
     root = overrides.applied(root, changes)
     validator = Validator(root, "a scenario", base or Path())
     scenario = _read_fields(root, validator)

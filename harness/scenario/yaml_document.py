@@ -219,10 +219,8 @@ def _syntax_problem(error: yaml.MarkedYAMLError, text: str, composer: _Composer)
     if error.context_mark and error.context_mark.line != mark.line:
         message += f" ({error.context} that begins in line {error.context_mark.line + 1})"
     line = Mask().broken_line(re.split(f"[{_LINE_BREAKS}]", text[mark.index - mark.column :])[0])
-    before, after = (
-        escape_invisible(line[: mark.column][-_EXCERPT:]),
-        escape_invisible(line[mark.column :][:_EXCERPT]),
-    )
+    before = escape_invisible(line[: mark.column][-_EXCERPT:])
+    after = escape_invisible(line[mark.column :][:_EXCERPT])
     excerpt = (before + after, " " * len(before) + "^") if line.strip() else ()
     return Problem(composer.where(mark), "", message, excerpt)
 

@@ -1,11 +1,15 @@
-"""What the built-in faults share: access to abilities, and proofs from several nodes."""
+"""What the built-in faults share: access to abilities, and the same steps on several nodes."""
 
-from collections.abc import Callable, Coroutine, Iterable
-from typing import Any, TypeVar, cast
+from abc import abstractmethod
+from collections.abc import Awaitable, Callable, Iterable
+from functools import cached_property
+from typing import TypeVar, cast
 
-from harness.api import HarnessError, Proof, together
+from faults.downtime import Downtime
+from harness.api import Fault, HarnessError, PowerControl, Proof, World, together
 
 T = TypeVar("T")
+Proofs = Proof | tuple[Proof, ...]
 
 
 def able(subject: object, ability: Callable[..., T]) -> T:
@@ -15,6 +19,38 @@ def able(subject: object, ability: Callable[..., T]) -> T:
     return cast(T, subject)
 
 
-async def all_proofs(steps: Iterable[Coroutine[Any, Any, tuple[Proof, ...]]]) -> tuple[Proof, ...]:
+async def is_off(world: World, name: str) -> bool:
+    """Return whether a machine has no power."""
+    target = world.machine(name)
+    return isinstance(target, PowerControl) and not await target.powered()
+
+
+class NodeFault(Fault):
+    """A fault that takes each step on all of its targets at the same time."""
+
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        return await all_proofs(self._inject_on(world, name) for name in targets)
+
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        return await all_proofs(self._heal_on(world, name) for name in targets)
+
+    @abstractmethod
+    async def _inject_on(self, world: World, name: str) -> Proofs: ...
+
+    @abstractmethod
+    async def _heal_on(self, world: World, name: str) -> Proofs: ...
+
+    @cached_property
+    def _touched(self) -> set[str]:
+        """The nodes on which the heal has something to undo. Add a node before changing it."""
+        return set()
+
+    @cached_property
+    def _downtime(self) -> Downtime:
+        return Downtime()
+
+
+async def all_proofs(steps: Iterable[Awaitable[Proofs]]) -> tuple[Proof, ...]:
     """Run the steps at the same time, and return their proofs in order."""
-    return tuple(proof for proofs in await together(steps) for proof in proofs)
+    found = await together(steps)
+    return tuple(proof for each in found for proof in (each if isinstance(each, tuple) else (each,)))

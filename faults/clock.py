@@ -6,19 +6,16 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from faults.base import able
+from faults.base import NodeFault, able
 from harness.api import (
     Ability,
-    ClockReading,
     Clocks,
     Draws,
     Effect,
-    Fault,
     Options,
     Proof,
     SettingError,
     World,
-    together,
 )
 from harness.api.planning import ONE, Column, Drawn, Strike, Variant, aimed_at
 
@@ -42,7 +39,7 @@ class _DriftOptions(Options, frozen=True):
     ] = 20_000
 
 
-class ClockDrift(Fault):
+class ClockDrift(NodeFault):
     """Lets all clocks of the targets run too fast or too slow, the monotonic ones and all timers too."""
 
     needs: tuple[Ability, ...] = (Clocks,)
@@ -60,29 +57,22 @@ class ClockDrift(Fault):
         self._ppm = _DriftOptions.read(options).ppm
         if not self._ppm:
             raise SettingError("ppm", "ppm cannot be 0: the clocks would not drift")
-        self._begun: set[str] = set()
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._drift(world, name) for name in targets)
-
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._stop(world, name) for name in targets)
-
-    async def _drift(self, world: World, name: str) -> Proof:
+    async def _inject_on(self, world: World, name: str) -> Proof:
         async with world.alone(name, "clocks"):
             before = await _rate_ppm(world, name)
-            self._begun.add(name)
+            self._touched.add(name)
             await able(world.machine(name), Clocks).set_drift(self.key, self._ppm)
             return _changed(name, await _rate_ppm(world, name) - before, self._ppm)
 
-    async def _stop(self, world: World, name: str) -> Proof:
-        if name not in self._begun:
+    async def _heal_on(self, world: World, name: str) -> Proof:
+        if name not in self._touched:
             return Proof(what=f"{name} had not been touched", shown=True)
         async with world.alone(name, "clocks"):
             before = await _rate_ppm(world, name)
             await able(world.machine(name), Clocks).set_drift(self.key, 0)
             proof = _changed(name, await _rate_ppm(world, name) - before, -self._ppm)
-        self._begun.discard(name)
+        self._touched.discard(name)
         return proof
 
 
@@ -98,7 +88,7 @@ class _JumpOptions(Options, frozen=True):
     ] = 3600
 
 
-class ClockJump(Fault):
+class ClockJump(NodeFault):
     """Sets the wall clocks of the targets forward or back, and at the heal by as much the other way."""
 
     needs: tuple[Ability, ...] = (Clocks,)
@@ -117,22 +107,15 @@ class ClockJump(Fault):
         if abs(by_s) < 0.001:
             raise SettingError("by_s", f"by_s is at least 0.001 seconds, forward or back, not {by_s!r}")
         self._by_ns = round(by_s * _NS)
-        self._jumped: set[str] = set()
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._forth(world, name) for name in targets)
-
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._back(world, name) for name in targets)
-
-    async def _forth(self, world: World, name: str) -> Proof:
-        self._jumped.add(name)
+    async def _inject_on(self, world: World, name: str) -> Proof:
+        self._touched.add(name)
         return await self._jump(world, name, self._by_ns)
 
-    async def _back(self, world: World, name: str) -> Proof:
-        if name not in self._jumped:
+    async def _heal_on(self, world: World, name: str) -> Proof:
+        if name not in self._touched:
             return Proof(what=f"{name} had not been touched", shown=True)
-        self._jumped.discard(name)
+        self._touched.discard(name)
         return await self._jump(world, name, -self._by_ns)
 
     async def _jump(self, world: World, name: str, by_ns: int) -> Proof:
@@ -153,11 +136,7 @@ async def _rate_ppm(world: World, name: str) -> float:
     begin_s, first = loop.time(), await clocks.read_clocks()
     await asyncio.sleep(_MEASURE_S)
     passed_s, last = loop.time() - begin_s, await clocks.read_clocks()
-    return (_passed_s(first, last) / passed_s - 1) * _MILLION
-
-
-def _passed_s(first: ClockReading, last: ClockReading) -> float:
-    return (last.monotonic_ns - first.monotonic_ns) / 1e9
+    return ((last.monotonic_ns - first.monotonic_ns) / 1e9 / passed_s - 1) * _MILLION
 
 
 def _changed(name: str, measured: float, wanted: int) -> Proof:

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 from typing import Annotated, Any
 
-from msgspec import Meta, Struct
+from msgspec import Meta
 
 from faults.base import able
 from harness.api import CrashPoints, Draws, Options, Point, SettingError, World
@@ -20,16 +20,9 @@ class CrashOptions(Options, frozen=True):
     count: Annotated[int, Meta(ge=1, description="at which occurrence of the step")] = 1
     within_s: Annotated[float, Meta(gt=0, lt=30, description="how long to wait for the step")] = 2.0
 
-
-class CrashPoint(Struct, frozen=True, kw_only=True):
-    """A step at which to crash."""
-
-    at: Point
-    count: int
-    within_s: float
-
     async def crash(self, world: World, name: str, *, power: bool) -> Collection[int]:
         """Let a machine crash there; return the ids of the processes that died, none if it was not reached."""
+        assert self.at is not None, "the options name a step"
         target = able(world.machine(name), CrashPoints)
         async with world.alone(name, "steps"):  # a process can have only one tracer
             return await target.crash_at(self.at, count=self.count, power=power, within_s=self.within_s)
@@ -39,18 +32,13 @@ class CrashPoint(Struct, frozen=True, kw_only=True):
         return f"{name} did not reach step {self.at} {self.count} times within {self.within_s:g} s"
 
 
-def read(options: Mapping[str, Any], checked: CrashOptions) -> CrashPoint | None:
-    """Return the step that a fault's `options` name, or None. `checked` is what `Options.read` made of them."""
+def read(options: Mapping[str, Any], checked: CrashOptions) -> CrashOptions | None:
+    """Return `checked`, which `Options.read` made of a fault's `options`, or None if they name no step."""
     if checked.at is not None:
-        return CrashPoint(at=checked.at, count=checked.count, within_s=checked.within_s)
+        return checked
     for name in sorted(options.keys() & {"count", "within_s"}):
         raise SettingError(name, f"{name} needs the option `at`, which names the step", tuple(Point))
     return None
-
-
-def needs(point: CrashPoint | None) -> tuple[type, ...]:
-    """Return the abilities that a crash at this step needs."""
-    return () if point is None else (CrashPoints,)
 
 
 def strike(draws: Draws, nodes: int) -> Strike:

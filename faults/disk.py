@@ -5,18 +5,16 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from faults.base import able, all_proofs
-from faults.downtime import Downtime, revive
+from faults.base import NodeFault, able, is_off
+from faults.downtime import revive
 from faults.faulty_disk import revive_or_replace
 from harness.api import (
     Ability,
     DetachableDisk,
     Draws,
     Effect,
-    Fault,
     NodeError,
     Options,
-    PowerControl,
     Proof,
     RottingDisk,
     WipeableDisk,
@@ -29,7 +27,7 @@ from harness.api.planning import ONE, Column, Drawn, Strike, aimed_at
 from harness.text import plural
 
 
-class DiskLoss(Fault):
+class DiskLoss(NodeFault):
     """Replaces the disks of all targets with blank ones at the same time. The heal starts the system again.
 
     The heal does not restore the data: the system must fetch it from the other nodes.
@@ -40,11 +38,6 @@ class DiskLoss(Fault):
     in_search = Drawn(place=4)
     in_matrix = Column(usual=True, place=4)
 
-    def __init__(self, options: Mapping[str, Any]) -> None:
-        Options.read(options)
-        self._downtime = Downtime()
-        self._begun: set[str] = set()
-
     async def suits(self, world: World, name: str) -> bool:
         """Return True: a disk can be lost whatever runs there."""
         return True
@@ -52,24 +45,21 @@ class DiskLoss(Fault):
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         for name in targets:
             await self._downtime.begin(world, name)
-        return await all_proofs(self._wipe(world, name) for name in targets)
+        return await super().inject(world, targets)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._restart(world, name) for name in targets)
-
-    async def _restart(self, world: World, name: str) -> Proof:
-        if name in self._begun:  # cut short: the machine may be without any disk
+    async def _heal_on(self, world: World, name: str) -> Proof:
+        if name in self._touched:  # cut short: the machine may be without any disk
             await self._replace(world, name)
         return await self._downtime.end(world, name)
 
     async def _replace(self, world: World, name: str) -> None:
         target = able(world.machine(name), WipeableDisk)
-        self._begun.add(name)
+        self._touched.add(name)
         await target.wipe()
-        self._begun.discard(name)
+        self._touched.discard(name)
         self._downtime.confirm(name)
 
-    async def _wipe(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
         target = able(world.machine(name), WipeableDisk)
         async with world.alone(name, "disk"):
             before, ran = await target.disk_identity(), set(await world.machine(name).alive())
@@ -82,7 +72,7 @@ class DiskLoss(Fault):
         )
 
 
-class DiskDetached(Fault):
+class DiskDetached(NodeFault):
     """Pulls out the disks of all targets. The heal puts them back and restarts the machines.
 
     A node may stop when its flushes fail. The restart loses unflushed data, because no file system can continue
@@ -93,22 +83,11 @@ class DiskDetached(Fault):
     effects = (Effect.DISK_FAILED, Effect.RESTARTED)
     in_matrix = Column()
 
-    def __init__(self, options: Mapping[str, Any]) -> None:
-        Options.read(options)
-        self._downtime = Downtime()
-        self._detached: set[str] = set()
-
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._detach(world, name) for name in targets)
-
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         return await together(self._refusals(world, name) for name in targets)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._attach(world, name) for name in targets)
-
-    async def _detach(self, world: World, name: str) -> Proof:
-        self._detached.add(name)
+    async def _inject_on(self, world: World, name: str) -> Proof:
+        self._touched.add(name)
         said = await able(world.machine(name), DetachableDisk).detach_disk()
         return Proof(what=f"{name}: a test of the disk: {said or 'no error'}", shown=bool(said))
 
@@ -116,12 +95,12 @@ class DiskDetached(Fault):
         failed = await able(world.machine(name), DetachableDisk).disk_refusals()
         return Proof(what=f"{name}: {failed} failed flushes", shown=failed > 0)
 
-    async def _attach(self, world: World, name: str) -> Proof:
-        if name in self._detached:
+    async def _heal_on(self, world: World, name: str) -> Proof:
+        if name in self._touched:
             await self._downtime.begin(world, name)
             await able(world.machine(name), DetachableDisk).attach_disk()
             self._downtime.confirm(name)
-            self._detached.discard(name)
+            self._touched.discard(name)
         return await self._downtime.end(world, name)
 
 
@@ -133,7 +112,7 @@ class _RotOptions(Options, frozen=True):
     bits: Annotated[int, Meta(ge=1, description="how many bits flip")] = 1
 
 
-class BitRot(Fault):
+class BitRot(NodeFault):
     """Flips bits of durable data.
 
     The heal does not repair the data. A node may refuse to start on the damaged disk; it then gets a blank one.
@@ -145,35 +124,29 @@ class BitRot(Fault):
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._bits = _RotOptions.read(options).bits
-        self._rotten: set[str] = set()
         self.effects = (Effect.BIT_FLIPPED if self._bits == 1 else Effect.DISK_DAMAGED,)
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._rot(world, name) for name in targets)
-
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(
-            (revive_or_replace if name in self._rotten else revive)(world, name) for name in targets
-        )
-
-    async def _rot(self, world: World, name: str) -> Proof:
+    async def _inject_on(self, world: World, name: str) -> Proof:
         target = able(world.machine(name), RottingDisk)
-        self._rotten.add(name)
+        self._touched.add(name)
         try:
             async with world.alone(name, "disk"):
                 flipped = await target.rot(self._bits)
         except NodeError:
-            if not isinstance(target, PowerControl) or await target.powered():
+            if not await is_off(world, name):
                 raise
-            self._rotten.discard(name)
+            self._touched.discard(name)
             return idle(f"{name} is off, so its disk can't be read", name)
         if not flipped:
-            self._rotten.discard(name)
+            self._touched.discard(name)
             return idle(f"{name} has nothing on its disk", name)
         return Proof(what=f"{name}: {plural(flipped, 'bit')} of its files flipped", shown=True)
 
+    async def _heal_on(self, world: World, name: str) -> Proof:
+        return await (revive_or_replace if name in self._touched else revive)(world, name)
 
-class CacheLoss(Fault):
+
+class CacheLoss(NodeFault):
     """Gives the targets' disks a volatile write cache. The heal cuts the power, which empties the cache.
 
     Every write after the last flush is lost. A system that flushes before it acknowledges loses no acknowledged
@@ -183,39 +156,27 @@ class CacheLoss(Fault):
     needs: tuple[Ability, ...] = (WriteCache,)
     effects: tuple[Effect, ...] = (Effect.RESTARTED,)
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"))
-
-    def __init__(self, options: Mapping[str, Any], *, lost_flushes: int = 0) -> None:
-        if not lost_flushes:
-            Options.read(options)
-        self._lost_flushes = lost_flushes
-        self._downtime = Downtime()
-        self._cached: set[str] = set()
-
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        await together(self._begin(world, name) for name in targets)
-        return ()
+    _lost_flushes = 0
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         return await together(self._taken(world, name) for name in targets)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await all_proofs(self._lose(world, name) for name in targets)
-
-    async def _begin(self, world: World, name: str) -> None:
-        self._cached.add(name)
+    async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
+        self._touched.add(name)
         await able(world.machine(name), WriteCache).begin_caching(lost_flushes=self._lost_flushes)
+        return ()
 
     async def _taken(self, world: World, name: str) -> Proof:
         taken = await able(world.machine(name), WriteCache).cached()
         return Proof(what=f"{name}: the cache has taken {taken} writes and flushes", shown=taken > 0)
 
-    async def _lose(self, world: World, name: str) -> tuple[Proof, ...]:
-        if name not in self._cached:
+    async def _heal_on(self, world: World, name: str) -> tuple[Proof, ...]:
+        if name not in self._touched:
             return (await self._start(world, name),)
         await self._downtime.begin(world, name)
         lost = await able(world.machine(name), WriteCache).lose_cache()
         self._downtime.confirm(name)
-        self._cached.discard(name)
+        self._touched.discard(name)
         what = (
             f"{name}: {plural(lost.writes, 'write')} up to the last flush (number {lost.flushes}) stayed, and "
             f"{plural(lost.forgotten, 'write')} after it went with the power"
@@ -241,7 +202,7 @@ class LostFlush(CacheLoss):
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        super().__init__(options, lost_flushes=_LostFlushOptions.read(options).flushes)
+        self._lost_flushes = _LostFlushOptions.read(options).flushes
 
     async def _start(self, world: World, name: str) -> Proof:
         await super()._start(world, name)

@@ -9,8 +9,8 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from faults.base import T, able, all_proofs
-from faults.downtime import Downtime, revive
+from faults.base import NodeFault, T, able, is_off
+from faults.downtime import revive
 from harness.api import (
     Ability,
     CountsUse,
@@ -18,14 +18,12 @@ from harness.api import (
     DiskProbe,
     Draws,
     Effect,
-    Fault,
     FaultyDisk,
     HoldsFlushes,
     MisplacesWrites,
     NodeError,
     Options,
     OwnTime,
-    PowerControl,
     Proof,
     RepairableDisk,
     WipeableDisk,
@@ -47,48 +45,38 @@ _MET_S = 2.0
 """How long a fault waits until the system has met it."""
 
 
-class BrokenDisk(Fault):
+class BrokenDisk(NodeFault):
     """Breaks the disks of all targets in one way, until the heal.
 
-    The injection returns once the fault has hit the system, or after `within_s`. `shown_by` says whether a probe
+    The injection returns once the fault has hit the system, or after `_within_s`. `_shown_by` says whether a probe
     shows the fault; it is None if no probe can.
     """
 
     needs: tuple[Ability, ...] = (FaultyDisk,)
     fault: DiskFault
     effects: tuple[Effect, ...]
+    in_matrix = Column()
+    _amount = 0
+    _within_s = _MET_S
 
-    def __init__(
-        self,
-        options: Mapping[str, Any],
-        *,
-        amount: int = 0,
-        within_s: float = _MET_S,
-        shown_by: Callable[[DiskProbe], bool] | None = None,
-    ) -> None:
+    def __init__(self, options: Mapping[str, Any]) -> None:
         super().__init__(options)
-        self._amount = amount
-        self._within_s = within_s
-        self._shown_by = shown_by
+        self._shown_by: Callable[[DiskProbe], bool] | None = None
         self._before: dict[str, int] = {}
         self._use: dict[str, int] = {}
         self._seen: set[str] = set()
         self._alone: dict[str, bool] = {}
-        self._downtime = Downtime()
         self._repairing: set[str] = set()
         self.spared: set[str] = set()
         """The nodes on which the fault surely made no difference."""
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        proofs = await all_proofs(self._break(world, name) for name in targets)
+        proofs = await super().inject(world, targets)
         await together(self._met(world, name) for name in targets)
         return proofs
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         return await together(self._proof(world, name) for name in targets)
-
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await all_proofs(self._mend(world, name) for name in targets)
 
     async def restart(self, world: World, name: str) -> tuple[Proof, ...]:
         """Start the system, where the fault may have ended it."""
@@ -98,7 +86,7 @@ class BrokenDisk(Fault):
             await _stays(world, name)  # a real server may still be on its way out after the error
         return (await revive(world, name),)
 
-    async def _break(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
         disk = able(world.machine(name), FaultyDisk)
         self._before[name] = (await disk.disk_bites())[self.fault]
         if isinstance(disk, CountsUse):
@@ -140,10 +128,10 @@ class BrokenDisk(Fault):
         disk = able(world.machine(name), FaultyDisk)
         return isinstance(disk, CountsUse) and await disk.disk_use(self.fault) == self._use[name]
 
-    async def _mend(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def _heal_on(self, world: World, name: str) -> tuple[Proof, ...]:
         alone = await self._withdraw(world, name)
         unseen = Proof(what=f"{name} has no power; its disk was not looked at", shown=True)
-        if await _is_off(world, name) and name not in self._repairing:
+        if await is_off(world, name) and name not in self._repairing:
             return (unseen,)
         repairs = await self._repair(world, name) if alone else ()
         probe = await _probe(world, name)
@@ -170,9 +158,8 @@ class BrokenDisk(Fault):
         self._downtime.confirm(name)
         started = await self._downtime.end(world, name)
         self._repairing.discard(name)
-        return Proof(
-            what=f"{name}: its file system was checked and mounted again: {said}", shown=True
-        ), started
+        what = f"{name}: its file system was checked and mounted again: {said}"
+        return Proof(what=what, shown=True), started
 
     async def _withdraw(self, world: World, name: str) -> bool:
         """End the fault on a node, once; return False if another fault still breaks the disk."""
@@ -187,7 +174,6 @@ class FlushError(BrokenDisk):
     fault = DiskFault.FLUSH_ERROR
     effects = (Effect.DISK_FAILED,)
     in_search = Drawn(place=11)
-    in_matrix = Column()
 
 
 def _strike_long(draws: Draws, nodes: int) -> Strike:
@@ -209,16 +195,12 @@ class DiskFull(BrokenDisk):
     fault = DiskFault.FULL
     effects = (Effect.DISK_FAILED,)
     in_search = Drawn(strike=_strike_long, place=12)
-    in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         full = _FullOptions.read(options)
-        super().__init__(
-            {},
-            amount=full.free_kb * 1024,
-            within_s=full.within_s,
-            shown_by=None if full.free_kb else lambda probe: probe.full,
-        )
+        super().__init__({})
+        self._amount, self._within_s = full.free_kb * 1024, full.within_s
+        self._shown_by = None if full.free_kb else lambda probe: probe.full
 
     async def _unused(self, world: World, name: str) -> bool:
         """Count the room that was left as enough, because the disk has refused nothing."""
@@ -240,11 +222,11 @@ class SlowDisk(BrokenDisk):
     fault = DiskFault.SLOW
     effects = (Effect.SLOWED,)
     in_search = Drawn(strike=_strike_slowly, place=10)
-    in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        delay_ns = round(_SlowOptions.read(options).delay_ms * _MS)
-        super().__init__({}, amount=delay_ns, shown_by=lambda probe: probe.took_ns >= delay_ns)
+        self._amount = round(_SlowOptions.read(options).delay_ms * _MS)
+        super().__init__({})
+        self._shown_by = lambda probe: probe.took_ns >= self._amount
 
 
 def _draw_hold(draws: Draws, nodes: int) -> Strike:
@@ -252,7 +234,7 @@ def _draw_hold(draws: Draws, nodes: int) -> Strike:
     return Strike(target=draws.choice((*ONE, "replicas", "replicas", "all") if nodes > 1 else ("primary",)))
 
 
-class FlushHold(Fault):
+class FlushHold(NodeFault):
     """Lets no flush finish until the heal. A write called and acknowledged meanwhile was not flushed there.
 
     The fault strikes even if the system never flushes. Another fault of the same node may end the hold early, so
@@ -264,15 +246,12 @@ class FlushHold(Fault):
     in_search = Drawn(strike=_draw_hold, place=21)
     in_matrix = Column()
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        await together(able(world.machine(name), HoldsFlushes).hold_flushes(self.key) for name in targets)
+    async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
+        await able(world.machine(name), HoldsFlushes).hold_flushes(self.key)
         return ()
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         return await together(self._proof(world, name) for name in targets)
-
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._release(world, name) for name in targets)
 
     async def _proof(self, world: World, name: str) -> Proof:
         hold = await able(world.machine(name), HoldsFlushes).flushes_held(self.key)
@@ -281,7 +260,7 @@ class FlushHold(Fault):
         what = f"{name}: no flush could finish for {hold.for_ns / _MS:,.0f} ms"
         return Proof(what=". ".join(filter(None, (what, hold.caveat))), shown=True, node=name, hold=hold)
 
-    async def _release(self, world: World, name: str) -> Proof:
+    async def _heal_on(self, world: World, name: str) -> Proof:
         alone = await able(world.machine(name), HoldsFlushes).release_flushes(self.key)
         state = "flushes finish again" if alone else "healed; another fault still holds its flushes"
         return Proof(what=f"{name}: {state}", shown=True)
@@ -304,10 +283,10 @@ class LyingFlush(DamagingFault):
     fault = DiskFault.LYING_FLUSH
     effects = (Effect.FLUSHES_LIED,)
     in_search = Drawn(place=16, covered=False)
-    in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        super().__init__(options, shown_by=lambda probe: not probe.durable)
+        super().__init__(options)
+        self._shown_by = lambda probe: not probe.durable
 
 
 class LostWrite(DamagingFault):
@@ -317,7 +296,6 @@ class LostWrite(DamagingFault):
     fault = DiskFault.LOST_WRITE
     effects = (Effect.FLUSHES_LIED, Effect.DISK_DAMAGED)
     in_search = Drawn(place=17, covered=False)
-    in_matrix = Column()
 
 
 class MisdirectedWrite(DamagingFault):
@@ -327,7 +305,6 @@ class MisdirectedWrite(DamagingFault):
     fault = DiskFault.MISDIRECTED_WRITE
     effects = (Effect.FLUSHES_LIED, Effect.DISK_DAMAGED)
     in_search = Drawn(place=18, covered=False)
-    in_matrix = Column()
 
 
 async def revive_or_replace(world: World, name: str) -> Proof:
@@ -369,12 +346,12 @@ async def _probe(world: World, name: str) -> DiskProbe | None:
 
 async def _unless_off(world: World, name: str, ask: Callable[[], Awaitable[T]]) -> T | None:
     """Return the answer of a machine, or None if it has no power, or loses it meanwhile."""
-    if await _is_off(world, name):
+    if await is_off(world, name):
         return None
     try:
         return await ask()
     except NodeError:
-        if await _is_off(world, name):
+        if await is_off(world, name):
             return None
         raise
 
@@ -385,8 +362,3 @@ def _describe(probe: DiskProbe) -> str:
     room = " found no room; a write that needs none" if probe.full else ""
     kept = "is durable" if probe.durable else "is not durable"
     return f"a test of the disk{room} was flushed in {probe.took_ns / 1e6:.1f} ms and {kept}"
-
-
-async def _is_off(world: World, name: str) -> bool:
-    target = world.machine(name)
-    return isinstance(target, PowerControl) and not await target.powered()

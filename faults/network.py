@@ -121,14 +121,12 @@ class Partition(Fault):
         if self._brief:
             self._proving = asyncio.create_task(self._prove_briefly(world))
             return ()
-        closed = probes.pairs(self._links)
-        others = probes.pairs(itertools.permutations((*nodes, CLIENTS), 2)) - closed
+        others = probes.pairs(itertools.permutations((*nodes, CLIENTS), 2)) - probes.pairs(self._links)
         began_s = asyncio.get_running_loop().time()
-        silent, heard = await asyncio.gather(
-            probes.probe(world, probes.sample(closed, seed=self._seed)),
+        cut, heard = await asyncio.gather(
+            probes.blocked(world, "cut", self._links, seed=self._seed),
             probes.probe_open(world, others, within_s=_OPEN_S, seed=self._seed),
         )
-        cut = probes.proof("cut", {pair: not answered for pair, answered in silent.items()}, self._links)
         return (
             replace(cut, observed_ms=int((asyncio.get_running_loop().time() - began_s) * 1000)),
             *([probes.proof("open", heard)] if heard else []),
@@ -138,12 +136,10 @@ class Partition(Fault):
         return (*(await self._proving if self._proving else ()), *await self._count_dropped(world))
 
     async def _prove_briefly(self, world: World) -> tuple[Proof, ...]:
-        closed = probes.sample(probes.pairs(self._links), seed=self._seed)
         try:
-            answers = await probes.probe(world, closed, timeout_s=_BRIEF_S)
+            return (await probes.blocked(world, "cut", self._links, seed=self._seed, timeout_s=_BRIEF_S),)
         except NodeError:  # the next step may have cut a prober's power; the dropped packets then decide
-            answers = await probes.probe(world, closed, timeout_s=_BRIEF_S)
-        return (probes.proof("cut", {pair: not heard for pair, heard in answers.items()}, self._links),)
+            return (await probes.blocked(world, "cut", self._links, seed=self._seed, timeout_s=_BRIEF_S),)
 
     async def _count_dropped(self, world: World) -> tuple[Proof, ...]:
         now = await able(world.cluster, Switch).dropped()

@@ -223,10 +223,7 @@ class Clog(Fault):
             await clog.clog(self._key(nodes), links_of(world, nodes, clients=self._clients))
             # A link counts from when it was first clogged: by this target or that at its other end.
             self._before = {**await clog.held(), **self._before}
-        answers = await probes.probe(world, probes.sample(probes.pairs(self._links)))
-        return (
-            probes.proof("clogged", {pair: not answered for pair, answered in answers.items()}, self._links),
-        )
+        return (await probes.blocked(world, "clogged", self._links),)
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         now = await able(world.cluster, Cloggable).held()

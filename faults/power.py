@@ -7,11 +7,11 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from faults import crash_point
-from faults.base import able, all_proofs
-from faults.downtime import Downtime
+from faults.base import NodeFault, able
 from harness.api import (
     CLIENTS,
     Ability,
+    CrashPoints,
     DiskFault,
     Effect,
     Fault,
@@ -39,7 +39,7 @@ class _PowerOptions(crash_point.CrashOptions, frozen=True):
     ] = False
 
 
-class PowerCut(Fault):
+class PowerCut(NodeFault):
     """Cuts the power of all targets at the same time, and restores it at the heal."""
 
     effects: tuple[Effect, ...] = (Effect.KILLED, Effect.MEMORY_LOST)
@@ -49,14 +49,12 @@ class PowerCut(Fault):
     def __init__(self, options: Mapping[str, Any]) -> None:
         checked = _PowerOptions.read(options)
         self._point = crash_point.read(options, checked)
-        self.needs: tuple[Ability, ...] = (PowerControl, *crash_point.needs(self._point))
+        self.needs: tuple[Ability, ...] = (PowerControl, CrashPoints) if self._point else (PowerControl,)
         if checked.volatile_cache:
             if self._point:
                 raise SettingError("volatile_cache", "volatile_cache does not go with the option `at`")
             self.needs += (FaultyDisk,)
         self._cached: set[str] = set()
-        self._downtime = Downtime()
-        self._cut: set[str] = set()
 
     async def suits(self, world: World, name: str) -> bool:
         """Return whether the machine has power. A cut at a step also needs a running process."""
@@ -68,13 +66,10 @@ class PowerCut(Fault):
             await self._downtime.begin(world, name)
         if FaultyDisk in self.needs:
             await together(self._add_cache(world, name) for name in targets)
-        return await all_proofs(self._cut_power(world, name) for name in targets)
+        return await super().inject(world, targets)
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._is_off(world, name) for name in targets if name in self._cut)
-
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await all_proofs(self._restore(world, name) for name in targets)
+        return await together(self._is_off(world, name) for name in targets if name in self._touched)
 
     async def _add_cache(self, world: World, name: str) -> None:
         machine = world.machine(name)
@@ -93,14 +88,14 @@ class PowerCut(Fault):
         )
         return Proof(what=what, shown=True, remark="with a volatile disk cache" * (name in self._cached))
 
-    async def _cut_power(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
         target = able(world.machine(name), PowerControl)
         if not await target.powered():
             self._cached.discard(name)
             self._downtime.confirm(name)
             return (idle(f"{name} had no power already", name),)
         ran = len(await world.machine(name).alive())
-        self._cut.add(name)
+        self._touched.add(name)
         struck = await self._strike(world, name)
         if not all(proof.shown for proof in struck):
             return struck
@@ -115,33 +110,29 @@ class PowerCut(Fault):
         if self._point is None:
             await able(world.machine(name), PowerControl).cut_power()
         elif not await self._point.crash(world, name, power=True):
-            self._cut.discard(name)
+            self._touched.discard(name)
             self._downtime.confirm(name)
             return (idle(self._point.missed(name), name),)
         return ()
 
     async def _is_off(self, world: World, name: str) -> Proof:
-        powered, alive = (
-            await able(world.machine(name), PowerControl).powered(),
-            await world.machine(name).alive(),
-        )
+        powered = await able(world.machine(name), PowerControl).powered()
+        alive = await world.machine(name).alive()
         what = f"{name} has {'power' if powered else 'no power'} and {len(alive)} processes"
         return Proof(what=what, shown=not powered and not alive)
 
-    async def _restore(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def _heal_on(self, world: World, name: str) -> tuple[Proof, ...]:
         proofs = []
-        if (
-            name in self._cached - self._cut
-        ):  # the injection was interrupted, and only a cut removes the cache
-            await self._cut_power(world, name)
+        if name in self._cached - self._touched:  # the injection broke off, and only a cut removes the cache
+            await self._inject_on(world, name)
         self._cached.discard(name)
-        if name in self._cut:
+        if name in self._touched:
             target = able(world.machine(name), PowerControl)
             await target.restore_power()
             powered = await target.powered()
             proofs.append(Proof(what=f"{name} has {'power' if powered else 'no power'}", shown=powered))
         proofs.append(await self._downtime.end(world, name))
-        self._cut.discard(name)
+        self._touched.discard(name)
         return tuple(proofs)
 
 

@@ -4,7 +4,8 @@ import asyncio
 import itertools
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from harness.api import CLIENTS, Cloggable, Draws, Link, PowerControl, Proof, Switch, World, together
+from faults.base import is_off
+from harness.api import CLIENTS, Cloggable, Draws, Link, Proof, Switch, World, together
 
 _FIRST_S = 0.5
 """How long the first probe of a pair that should be open may take. After each failure twice as many are sent, and
@@ -28,12 +29,6 @@ def sample(among: Collection[Pair], *, seed: int = 0) -> Sequence[Pair]:
     return sorted(Draws(seed).shuffled(sorted(among))[:_MOST_PROBES])
 
 
-async def probe(world: World, among: Sequence[Pair], *, timeout_s: float = _FIRST_S) -> dict[Pair, bool]:
-    """Return for each pair whether a probe was answered in time."""
-    answers = await together(world.cluster.reach(*pair, timeout_s=timeout_s) for pair in among)
-    return dict(zip(among, answers, strict=True))
-
-
 async def probe_open(world: World, among: set[Pair], *, within_s: float, seed: int = 0) -> dict[Pair, bool]:
     """Probe pairs that should reach each other, until each has answered once or the time is up.
 
@@ -43,16 +38,25 @@ async def probe_open(world: World, among: set[Pair], *, within_s: float, seed: i
     loop = asyncio.get_running_loop()
     end, heard = loop.time() + within_s, dict[Pair, bool]()
     for patience in itertools.count():
-        off, apart = await _without_power(world), await _apart(world)
+        off = {name for name in world.cluster.machines if await is_off(world, name)}
+        apart = await _apart(world)
         wanted = sample({p for p in among - apart if off.isdisjoint(p)}, seed=seed)
         silent = [pair for pair in wanted if not heard.get(pair)]
         answers = await together(
-            probe(world, silent, timeout_s=_FIRST_S * 2**patience) for _ in range(2**patience)
+            _probe(world, silent, timeout_s=_FIRST_S * 2**patience) for _ in range(2**patience)
         )
         heard |= {pair: any(answer[pair] for answer in answers) for pair in silent}
         if all(heard[pair] for pair in wanted) or loop.time() > end:
             return {pair: heard[pair] for pair in wanted}
     raise AssertionError("the loop returns at its deadline")
+
+
+async def blocked(
+    world: World, claim: str, links: Collection[Link], *, seed: int = 0, timeout_s: float = _FIRST_S
+) -> Proof:
+    """Prove that links carry no packets."""
+    answers = await _probe(world, sample(pairs(links), seed=seed), timeout_s=timeout_s)
+    return proof(claim, {pair: not answered for pair, answered in answers.items()}, links)
 
 
 async def reopened(world: World, links: Iterable[Link], *, seed: int = 0) -> Proof:
@@ -70,12 +74,10 @@ def proof(claim: str, claims: Mapping[Pair, bool], cut: Collection[Link] = ()) -
     return Proof(what=f"{claim}, by pings: {_listing(claims)}", shown=True, cut=tuple(sorted(cut)))
 
 
-async def _without_power(world: World) -> set[str]:
-    return {
-        name
-        for name, machine in world.cluster.machines.items()
-        if isinstance(machine, PowerControl) and not await machine.powered()
-    }
+async def _probe(world: World, among: Sequence[Pair], *, timeout_s: float) -> dict[Pair, bool]:
+    """Return for each pair whether a probe was answered in time."""
+    answers = await together(world.cluster.reach(*pair, timeout_s=timeout_s) for pair in among)
+    return dict(zip(among, answers, strict=True))
 
 
 async def _apart(world: World) -> set[Pair]:

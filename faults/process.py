@@ -7,10 +7,11 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from faults import crash_point
-from faults.base import able, all_proofs
-from faults.downtime import Downtime, listing
+from faults.base import NodeFault, able
+from faults.downtime import listing
 from harness.api import (
     Ability,
+    CrashPoints,
     Draws,
     Effect,
     Fault,
@@ -53,7 +54,7 @@ class _KillOptions(crash_point.CrashOptions, frozen=True):
     keep_coordinator: Annotated[bool, Meta(description="spare a coordinator, such as Patroni's etcd")] = False
 
 
-class Kill(_ProcessFault):
+class Kill(_ProcessFault, NodeFault):
     """Kills every process of the targets at once. The heal starts the system again.
 
     Unlike a power cut, a kill keeps the page cache and closes connections. If `process` names a process and
@@ -73,39 +74,32 @@ class Kill(_ProcessFault):
             raise SettingError("keep_coordinator", "this goes with neither process nor at")
         if self._process and self._point:
             raise SettingError("process", "a crash at a step kills all processes: leave out process or at")
-        self.needs: tuple[Ability, ...] = (Killable, *crash_point.needs(self._point))
+        self.needs: tuple[Ability, ...] = (Killable, CrashPoints) if self._point else (Killable,)
         if self._process:
             self.needs += (NamedProcesses,)
             self.effects = (Effect.PARTLY_KILLED, Effect.SLOWED, Effect.NETWORK_CUT)
-        self._downtime = Downtime()
-        self._struck: set[str] = set()
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        kill = self._kill_named if self._process else self._kill
-        return await together(kill(world, name) for name in targets)
+    async def _inject_on(self, world: World, name: str) -> Proof:
+        if not self._process:
+            return await self._kill(world, name)
+        self._touched.add(name)
+        victims = await self._named(world, name, kill=True)
+        if not victims:
+            self._touched.remove(name)
+            return idle(f"no process on {name} is called {self._process}", name)
+        return await _gone(world, name, victims)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._restart(world, name) for name in targets)
-
-    async def _restart(self, world: World, name: str) -> Proof:
-        if name in self._struck:
+    async def _heal_on(self, world: World, name: str) -> Proof:
+        if name in self._touched:
             if pids := await self._named(world, name):
                 return Proof(what=f"{name}: {self._process} runs again, {listing(pids)}", shown=True)
             await self._kill(world, name)
-            self._struck.remove(name)
+            self._touched.remove(name)
         return await self._downtime.end(world, name)
 
     async def _named(self, world: World, name: str, *, kill: bool = False) -> list[int]:
         machine = able(world.machine(name), NamedProcesses)
         return sorted(await machine.find_processes(self._process, kill=kill))
-
-    async def _kill_named(self, world: World, name: str) -> Proof:
-        self._struck.add(name)
-        victims = await self._named(world, name, kill=True)
-        if not victims:
-            self._struck.remove(name)
-            return idle(f"no process on {name} is called {self._process}", name)
-        return await _gone(world, name, victims)
 
     async def _kill(self, world: World, name: str) -> Proof:
         await self._downtime.begin(world, name)
@@ -132,7 +126,7 @@ def _strike_some(draws: Draws, nodes: int) -> Strike:
     return Strike(target=draws.choice((*ONE, "replicas", "minority")))
 
 
-class Stop(_ProcessFault):
+class Stop(_ProcessFault, NodeFault):
     """Shuts the targets' servers down as their service unit does, by default with SIGTERM. The heal starts them.
 
     A coordinator, such as Patroni's etcd, stays up. Slow machines get more time than `grace_s`.
@@ -145,26 +139,8 @@ class Stop(_ProcessFault):
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._grace_s = _StopOptions.read(options).grace_s
-        self._downtime = Downtime()
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._stop(world, name) for name in targets)
-
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await all_proofs(self._start(world, name) for name in targets)
-
-    async def _start(self, world: World, name: str) -> tuple[Proof, ...]:
-        release = await world.system.upgrade(name)
-        started = await self._downtime.end(world, name)
-        if not release:
-            return (started,)
-        try:
-            version = await until(f"the version of {name}", lambda: world.system.version(name))
-        except NodeError:  # the checkers judge a node that stays away
-            return started, Proof(what=f"{name} has got {release}, and does not answer yet", shown=True)
-        return started, Proof(what=f"{name} says that it runs {version} now", shown=release in version)
-
-    async def _stop(self, world: World, name: str) -> Proof:
+    async def _inject_on(self, world: World, name: str) -> Proof:
         await self._downtime.begin(world, name)
         if not (pids := await database_pids(world.system, world.machine(name))):
             proof = idle(f"nothing ran on {name}", name)
@@ -177,6 +153,17 @@ class Stop(_ProcessFault):
             proof = Proof(what=f"{why}, so Acked killed it. {gone.what}", shown=gone.shown, remark=why)
         self._downtime.confirm(name)
         return proof
+
+    async def _heal_on(self, world: World, name: str) -> tuple[Proof, ...]:
+        release = await world.system.upgrade(name)
+        started = await self._downtime.end(world, name)
+        if not release:
+            return (started,)
+        try:
+            version = await until(f"the version of {name}", lambda: world.system.version(name))
+        except NodeError:  # the checkers judge a node that stays away
+            return started, Proof(what=f"{name} has got {release}, and does not answer yet", shown=True)
+        return started, Proof(what=f"{name} says that it runs {version} now", shown=release in version)
 
     async def _shut_down(self, world: World, name: str) -> str | None:
         """Wait until the server has ended by itself, or return why it must be killed."""
@@ -202,7 +189,7 @@ async def _gone(world: World, name: str, victims: Collection[int]) -> Proof:
     return Proof(what=f"{name}: {listing(sorted(victims))} gone", shown=True)
 
 
-class Pause(_ProcessFault):
+class Pause(_ProcessFault, NodeFault):
     """Stops every process of the targets (SIGSTOP) until the heal.
 
     The kernel still accepts packets, and the process acts on them when it wakes. If pauses overlap, the last heal
@@ -216,24 +203,14 @@ class Pause(_ProcessFault):
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         Options.read(options)
-        self._downtime = Downtime()
         self._stopped: dict[str, frozenset[int]] = {}
-
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._pause(world, name) for name in targets)
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         return await together(
             self._is_still_stopped(world, name) for name in targets if name in self._stopped
         )
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await all_proofs(self._wake(world, name) for name in targets)
-
-    async def _wake(self, world: World, name: str) -> tuple[Proof, Proof]:
-        return await _go_on(world, name, by=self), await self._downtime.end(world, name)
-
-    async def _pause(self, world: World, name: str) -> Proof:
+    async def _inject_on(self, world: World, name: str) -> Proof:
         await self._downtime.begin(world, name)
         self._downtime.confirm(name)
         await world.pause(name, self)
@@ -245,6 +222,9 @@ class Pause(_ProcessFault):
         if await able(world.machine(name), Pausable).stopped():
             return Proof(what=f"{name}: {listing(pids)} stopped", shown=True)
         return Proof(what=f"{name}: not all of {listing(pids)} stopped", shown=False)
+
+    async def _heal_on(self, world: World, name: str) -> tuple[Proof, Proof]:
+        return await _go_on(world, name, by=self), await self._downtime.end(world, name)
 
     async def _is_still_stopped(self, world: World, name: str) -> Proof:
         pids = frozenset(await world.machine(name).alive())

@@ -30,7 +30,6 @@ class NodeConnection(asyncio.Protocol):
 
     def __init__(self) -> None:
         self._splitter = FrameSplitter()
-        self._transport: asyncio.Transport | None = None
         self._waiting: dict[int, asyncio.Future[dict[str, Any]]] = {}
         self._numbers = 0
         self.lost = False
@@ -69,7 +68,7 @@ class NodeConnection(asyncio.Protocol):
         Raises TimeoutError at the deadline, and UnknownError if the connection is lost. Raises TypeError or
         ValueError, before anything is sent, if JSON can't represent the request.
         """
-        if self.lost or self._transport is None:
+        if self.lost:
             raise UnknownError("the connection is lost")
         self._numbers += 1
         number = self._numbers
@@ -87,8 +86,7 @@ class NodeConnection(asyncio.Protocol):
 
     def close(self) -> None:
         """Drop the connection."""
-        if self._transport is not None:
-            self._transport.abort()
+        self._transport.abort()
 
 
 class StoreClient:

@@ -16,6 +16,8 @@ from nodes.reference.options import StrictParser, nodes
 NODES_VARIABLE = "ACKED_NODES"
 REFUSED = 1
 UNKNOWN = 2
+_FOR_THE_CLIENT = ("nodes", "node", "on", "timeout", "command")
+"""All other options are fields of the request."""
 
 
 def main(argv: Sequence[str] | None = None, *, program: str = "acked system client") -> int:
@@ -27,11 +29,11 @@ def main(argv: Sequence[str] | None = None, *, program: str = "acked system clie
     options = parser.parse_args(argv)
     if not options.nodes:
         parser.error(f"no nodes given: use --nodes or set {NODES_VARIABLE}")
-    only = _only(options)
+    only = getattr(options, "on", None) or options.node
     if only is not None and only not in options.nodes:
         parser.error(f"no node is called {only!r}; the nodes are {', '.join(options.nodes)}")
     try:
-        answer = asyncio.run(_ask(options))
+        answer = asyncio.run(_ask(options, only))
     except RefusedError as error:
         why = re.sub(r"\[Errno \d+\] Connect call failed", "nothing answers at", str(error))
         sys.stderr.write(f"not done: {why}{asyncio.run(_advice(options))}\n")
@@ -47,14 +49,9 @@ def main(argv: Sequence[str] | None = None, *, program: str = "acked system clie
     return 0
 
 
-async def _ask(options: argparse.Namespace) -> dict[str, Any]:
-    only = _only(options)
-    client = StoreClient(
-        options.nodes,
-        only=only,
-        timeout_s=options.timeout,
-        session=uuid.uuid4().hex if only is None else None,
-    )
+async def _ask(options: argparse.Namespace, only: str | None) -> dict[str, Any]:
+    session = uuid.uuid4().hex if only is None else None
+    client = StoreClient(options.nodes, only=only, timeout_s=options.timeout, session=session)
     try:
         if options.command in ("get", "peek", "status", "bootstrap", "promote", "switchover"):
             return await client.ask(_request(options))
@@ -83,29 +80,9 @@ async def _status(options: argparse.Namespace, name: str) -> dict[str, Any] | No
         await client.close()
 
 
-def _only(options: argparse.Namespace) -> str | None:
-    """Return the node to ask, or None for the current primary."""
-    only: str | None = getattr(options, "on", None) or options.node
-    return only
-
-
 def _request(options: argparse.Namespace) -> dict[str, Any]:
-    request = {"op": options.command}
-    for name in (
-        "key",
-        "to",
-        "value",
-        "old",
-        "new",
-        "element",
-        "by",
-        "ops",
-        "replica",
-        "max_lag_ms",
-        "force",
-    ):
-        if hasattr(options, name):
-            request[name] = getattr(options, name)
+    request = {name: value for name, value in vars(options).items() if name not in _FOR_THE_CLIENT}
+    request["op"] = options.command
     if options.command == "peek":
         request["keys"] = [request.pop("key")]
     return request

@@ -22,21 +22,26 @@ class Meta:
 
 
 @readonly
-class SaveMeta:
+class Effect:
+    """The base class of effects."""
+
+
+@readonly
+class SaveMeta(Effect):
     """Make `meta` durable."""
 
     meta: Meta
 
 
 @readonly
-class WriteLog:
+class WriteLog(Effect):
     """Append frames to the log's file. They reach only the page cache."""
 
     frames: tuple[bytes, ...]
 
 
 @readonly
-class FlushLog:
+class FlushLog(Effect):
     """Flush the log in the background. Ends in `Node.flushed_to`."""
 
     upto: int
@@ -44,19 +49,19 @@ class FlushLog:
 
 
 @readonly
-class FlushNow:
+class FlushNow(Effect):
     """Flush the log, which ends at entry `upto`, before any later effect."""
 
     upto: int
 
 
 @readonly
-class Vouch:
+class Vouch(Effect):
     """Set a marker, which a power cut removes, that this node's log vouches (see `rules`)."""
 
 
 @readonly
-class TruncateLog:
+class TruncateLog(Effect):
     """Durably remove the entries after `after`, and keep their `frames` aside."""
 
     after: int
@@ -64,7 +69,7 @@ class TruncateLog:
 
 
 @readonly
-class Send:
+class Send(Effect):
     """Send a message to a member. The message may be lost."""
 
     to: str
@@ -73,7 +78,7 @@ class Send:
 
 
 @readonly
-class SendReply:
+class SendReply(Effect):
     """Answer a client's request. `until_ns` is the end of the primary's lease, or 0 for no limit.
 
     The process may be paused between its decision and the answer. If the clock has passed `until_ns` by then, the
@@ -86,14 +91,14 @@ class SendReply:
 
 
 @readonly
-class Report:
+class Report(Effect):
     """Report an event to the node's observer, before any effect that results from the event."""
 
     event: dict[str, Any]
 
 
 @readonly
-class SnapshotBegin:
+class SnapshotBegin(Effect):
     """Start a snapshot of the state at `index`. `history` holds the log's ranges up to there."""
 
     index: int
@@ -101,26 +106,26 @@ class SnapshotBegin:
 
 
 @readonly
-class SnapshotRows:
+class SnapshotRows(Effect):
     """Add rows to the snapshot that is being written."""
 
     rows: tuple[list[Any], ...]
 
 
 @readonly
-class SnapshotEnd:
+class SnapshotEnd(Effect):
     """Make the snapshot durable and current. Ends in `Node.snapshot_saved` or `Node.snapshot_failed`."""
 
 
 @readonly
-class Compact:
+class Compact(Effect):
     """Remove the log's files that hold no entry after `upto`."""
 
     upto: int
 
 
 @readonly
-class ReadPart:
+class ReadPart(Effect):
     """Read a part of the current snapshot. Ends in `Node.part_read`."""
 
     to: str
@@ -130,7 +135,7 @@ class ReadPart:
 
 
 @readonly
-class WritePart:
+class WritePart(Effect):
     """Store a part of the snapshot that the primary is sending. Offset 0 starts a new file."""
 
     offset: int
@@ -138,7 +143,7 @@ class WritePart:
 
 
 @readonly
-class InstallSnapshot:
+class InstallSnapshot(Effect):
     """Atomically make the received snapshot current and restart the log after it, with `frames`.
 
     The old log is kept aside. Ends in `Node.installed` or `Node.install_failed`.
@@ -149,32 +154,10 @@ class InstallSnapshot:
 
 
 @readonly
-class Reload:
+class Reload(Effect):
     """Read the current snapshot again. Ends in `Node.reloaded`."""
 
 
 @readonly
-class Stop:
+class Stop(Effect):
     """End the process, once the messages and answers of this batch have left."""
-
-
-Effect = (
-    SaveMeta
-    | WriteLog
-    | FlushLog
-    | FlushNow
-    | Vouch
-    | TruncateLog
-    | Send
-    | SendReply
-    | Report
-    | SnapshotBegin
-    | SnapshotRows
-    | SnapshotEnd
-    | Compact
-    | ReadPart
-    | WritePart
-    | InstallSnapshot
-    | Reload
-    | Stop
-)

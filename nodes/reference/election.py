@@ -9,12 +9,12 @@ from dataclasses import replace
 from nodes.reference import messages as ms
 from nodes.reference.core import NodeCore
 from nodes.reference.log import LogEnd
-from nodes.reference.roles import BecomePrimary, BecomeReplica, RoleChange
+from nodes.reference.roles import BecomePrimary, BecomeReplica, NodeRole, RoleChange
 from nodes.reference.rules import Ballot, newest, obstacle
 from nodes.reference.settings import Failover
 
 
-class Candidate:
+class Candidate(NodeRole):
     """The `NodeRole` of a node that stands for one epoch, until it wins or a random time-out passes."""
 
     def __init__(self, core: NodeCore, now: int, succeeds: int = 0) -> None:
@@ -48,12 +48,6 @@ class Candidate:
             succeeds=self._succeeds,
         )
         self._core.send(peer, request)
-
-    def disconnected(self, peer: str) -> None:
-        """Do nothing: a vote stays valid."""
-
-    def end_batch(self, now: int) -> None:
-        """Do nothing: a candidate takes no entries."""
 
     def wake_at(self) -> int:
         return self._deadline_ns

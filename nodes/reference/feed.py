@@ -91,9 +91,7 @@ class LogSender:
         """Send the entries up to `upto`, as far as the window allows. For `current`, see `Primary.is_current`."""
         core, feed = self.core, self.feeds[peer]
         limit = min(upto, core.commit) if core.settings.third_site(peer) else upto
-        if (
-            feed.sent < core.log.base
-        ):  # the next entry is compacted away: the replica must ask for the snapshot
+        if feed.sent < core.log.base:  # the next entry is compacted away, so the replica needs the snapshot
             feed.stop()
         while feed.stream and feed.in_flight_bytes < core.settings.window_bytes and feed.sent < limit:
             frames = core.log.slice(feed.sent + 1, limit, core.settings.batch_bytes)

@@ -8,7 +8,7 @@ section 3.10). If the replicas take too long, a switchover is called off, and a 
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
 from nodes.reference.core import NodeCore
-from nodes.reference.roles import BecomeReplica
+from nodes.reference.roles import BecomeReplica, NodeRole
 
 SHUTS_DOWN = BecomeReplica(reason="it shuts down")
 
@@ -43,7 +43,7 @@ class Handover:
         return SHUTS_DOWN if self._core.stopping else None
 
 
-class Stopping:
+class Stopping(NodeRole):
     """The last `NodeRole` of a process. It takes no messages, flushes the log, and exits."""
 
     def __init__(self, core: NodeCore, now: int) -> None:
@@ -64,9 +64,3 @@ class Stopping:
 
     def wake_at(self) -> int:
         return self._wake_ns
-
-    def connected(self, peer: str, now: int) -> None:
-        """Do nothing."""
-
-    def disconnected(self, peer: str) -> None:
-        """Do nothing."""

@@ -148,7 +148,6 @@ class PeerLink(asyncio.Protocol):
 
     def __init__(self, links: PeerLinks, splitter: FrameSplitter | None = None) -> None:
         self._links = links
-        self._transport: asyncio.Transport | None = None
         self._splitter = splitter or FrameSplitter()
         self.peer: str | None = None
         self.queue: list[bytes] = []
@@ -186,7 +185,7 @@ class PeerLink(asyncio.Protocol):
 
     def write(self, data: bytes) -> None:
         """Send bytes. Drop the connection if too many are still unsent."""
-        if self._transport is None or self._transport.is_closing():
+        if self._transport.is_closing():
             return
         if self._transport.get_write_buffer_size() > MAX_UNSENT:
             self.close()
@@ -196,5 +195,4 @@ class PeerLink(asyncio.Protocol):
 
     def close(self) -> None:
         """Drop the connection at once."""
-        if self._transport is not None:
-            self._transport.abort()
+        self._transport.abort()

@@ -17,7 +17,7 @@ from nodes.reference import messages as ms
 from nodes.reference import requests
 from nodes.reference.core import NodeCore, Recovered
 from nodes.reference.election import Candidate, vote_refusal, vote_reply
-from nodes.reference.leaving import SHUTS_DOWN, Stopping
+from nodes.reference.leaving import SHUTS_DOWN, Handover, Stopping
 from nodes.reference.log import Log, Range
 from nodes.reference.primary import Primary
 from nodes.reference.replica import Replica, heartbeat_reply
@@ -72,7 +72,7 @@ class Node:
         """Begin a clean shutdown, which ends in the effect `Stop`."""
         self.core.stopping = True
         if isinstance(self.role, Primary):
-            self.role.shut_down(now)
+            self.role.handover = self.role.handover or Handover(self.core, now)  # a switchover goes first
         else:
             self.change_role(SHUTS_DOWN, now)
 

@@ -94,12 +94,8 @@ def settings_from(options: Mapping[str, Any]) -> NodeSettings:
         if (value := options.get(name)) is not None:
             field, factor = _field_of(name)
             fields[field] = value * factor
-    for name, kind in (
-        ("mode", Mode),
-        ("failover", Failover),
-        ("visibility", Visibility),
-        ("sync_set", tuple),
-    ):
+    kinds = {"mode": Mode, "failover": Failover, "visibility": Visibility, "sync_set": tuple}
+    for name, kind in kinds.items():
         if value := options.get(name):
             fields[name] = kind(value)
     return NodeSettings(name=options["name"], members=tuple(options["member"]), **fields)

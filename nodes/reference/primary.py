@@ -15,7 +15,7 @@ from nodes.reference.feed import Feed, LogSender
 from nodes.reference.leaving import Handover
 from nodes.reference.protection import Protection
 from nodes.reference.records import MAX_PAYLOAD, encode
-from nodes.reference.roles import BecomePrimary, BecomeReplica, RoleChange
+from nodes.reference.roles import BecomePrimary, BecomeReplica, NodeRole, RoleChange
 from nodes.reference.settings import Visibility
 from nodes.reference.state import Command, CommandResult
 from nodes.reference.text import own_json
@@ -40,7 +40,7 @@ class PendingWrite:
         return answer | {"degraded": True} if degraded else answer
 
 
-class Primary:
+class Primary(NodeRole):
     """The `NodeRole` of the primary of one epoch. `start` is the index of the empty entry that opens the epoch."""
 
     def __init__(self, core: NodeCore, term: BecomePrimary, now: int) -> None:
@@ -77,10 +77,6 @@ class Primary:
         if self.handover:
             self.handover.give_up(reason)
         core.led_ns = now
-
-    def shut_down(self, now: int) -> None:
-        """Prepare to step down. A switchover that has begun goes first."""
-        self.handover = self.handover or Handover(self._core, now)
 
     def end_handover(self, now: int) -> RoleChange | None:
         """End the handover, if there is one and it is ready or overdue."""

@@ -10,7 +10,7 @@ from nodes.reference import messages as ms
 from nodes.reference.core import NodeCore
 from nodes.reference.election import ineligibility
 from nodes.reference.records import frames_in, position
-from nodes.reference.roles import BecomeCandidate, RoleChange
+from nodes.reference.roles import BecomeCandidate, NodeRole, RoleChange
 from nodes.reference.settings import MS, Mode
 from nodes.reference.wire import ProtocolError
 
@@ -18,7 +18,7 @@ RETRY_NS = 300 * MS
 """A replica repeats an unanswered request after this time or after one lease, whichever is longer."""
 
 
-class Replica:
+class Replica(NodeRole):
     """The `NodeRole` of a node that follows `primary` in one epoch. `primary` is None if no primary is known.
 
     The readable state holds every write that was acknowledged before `fresh_ns`.
@@ -89,9 +89,6 @@ class Replica:
                 stream.received(message, blob, now)
             elif stream.accepted:
                 self._append(message, blob, now)
-
-    def connected(self, peer: str, now: int) -> None:
-        """Do nothing: a primary speaks first."""
 
     def disconnected(self, peer: str) -> None:
         if peer == self.primary:

@@ -5,7 +5,6 @@ A role never replaces itself. It returns a `RoleChange`, and the node carries th
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Protocol
 
 from nodes.reference.rules import Record
 
@@ -43,8 +42,8 @@ class BecomePrimary:
 RoleChange = BecomeReplica | BecomeCandidate | BecomePrimary
 
 
-class NodeRole(Protocol):
-    """The events that a primary, a replica and a candidate each handle in their own way."""
+class NodeRole:
+    """The events that a primary, a replica and a candidate each handle in their own way, or ignore."""
 
     def end_batch(self, now: int) -> None:
         """Write, flush, send and acknowledge whatever the last batch of events made possible."""
@@ -54,6 +53,7 @@ class NodeRole(Protocol):
 
     def wake_at(self) -> int:
         """Return when the next `tick` is due."""
+        raise NotImplementedError
 
     def connected(self, peer: str, now: int) -> None:
         """Handle a new connection to `peer`."""

@@ -45,13 +45,12 @@ class Server:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ns = 0
         self._wake_ns = 0
-        self._ended: asyncio.Future[None] | None = None
         self._stopped = False
 
     async def run(self, host: str, port: int) -> None:
         """Serve until the node has shut down. Raises FatalError, or OSError if the address can't be used."""
         loop = self._loop = asyncio.get_running_loop()
-        self._ended = loop.create_future()
+        self._ended: asyncio.Future[None] = loop.create_future()
         listener = await loop.create_server(lambda: ClientConnection(self), host, port, backlog=512)
         try:
             self.links.start()
@@ -130,7 +129,7 @@ class Server:
 
     def _fail(self, error: BaseException) -> None:
         self._stopped = True
-        if self._ended is not None and not self._ended.done():
+        if not self._ended.done():
             self._ended.set_exception(error)
 
     def _set_timer(self, wake_ns: int) -> None:
@@ -156,7 +155,6 @@ class Server:
             elif type(effect) is fx.SendReply:
                 replies.append(effect)
             elif type(effect) is fx.Stop:
-                assert self._ended is not None, "only a running server drains its node"
                 self._stopped = True
                 self._ended.set_result(None)
             else:
@@ -196,13 +194,9 @@ class ClientConnection(asyncio.Protocol):
     def __init__(self, server: Server) -> None:
         self._server = server
         self._splitter = FrameSplitter()
-        self._transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._transport = None
 
     def data_received(self, data: bytes) -> None:
         try:
@@ -222,20 +216,18 @@ class ClientConnection(asyncio.Protocol):
         hello = ms.decode(header)
         if not isinstance(hello, ms.Hello):
             raise ProtocolError("a connection between nodes begins with Hello")
-        assert self._transport is not None, "data comes from a connection"
         link = self._server.links.accept(self._transport, self._splitter, hello)
         self._transport.set_protocol(link)
         link.receive(rest)
 
     def _reject(self, why: str) -> None:
-        if self._transport is not None:
-            peer = self._transport.get_extra_info("peername")
-            self._server.log(f"cut off {peer[0] if peer else 'a connection'}: {why}")
-            self._transport.abort()
+        peer = self._transport.get_extra_info("peername")
+        self._server.log(f"cut off {peer[0] if peer else 'a connection'}: {why}")
+        self._transport.abort()
 
     def send(self, data: bytes) -> None:
         """Send answers, unless the client has disconnected."""
-        if self._transport is None or self._transport.is_closing():
+        if self._transport.is_closing():
             return
         if self._transport.get_write_buffer_size() > MAX_UNREAD:
             self._reject("it does not read its answers")

@@ -1,6 +1,6 @@
 """The format of a snapshot: a header, batches of rows and a row count, each as JSON with a length and a checksum.
 
-¶ A snapshot is written under a temporary name, flushed and then renamed, so a crash never leaves a partial one.
+A snapshot is written under a temporary name, flushed and then renamed, so a crash never leaves a partial one.
 """
 
 import contextlib

@@ -66,7 +66,8 @@ class KeyValueState:
         try:
             if command["op"] == "txn":
                 return CommandResult(self._transact(command["ops"]))
-            return CommandResult(_WRITES[command["op"]](self, command["key"], *_arguments(command)))
+            arguments = [command[name] for name in _PARAMETERS[command["op"]]]
+            return CommandResult(_WRITES[command["op"]](self, command["key"], *arguments))
         except RejectedError as error:
             return CommandResult(error=str(error))
 
@@ -187,10 +188,6 @@ _MICRO: dict[str, Callable[..., Any]] = _WRITES | {
     "at_least": KeyValueState._at_least,
 }
 _MICRO_ARGUMENTS = {"get": 0, "put": 1, "cas": 2, "add": 1, "append": 1, "increment": 1, "at_least": 1}
-
-
-def _arguments(command: Command) -> list[Any]:
-    return [command[name] for name in _PARAMETERS[command["op"]]]
 
 
 def command_error(command: Command) -> str | None:

@@ -128,7 +128,7 @@ class Storage:
     def install(self, index: int, frames: Sequence[bytes]) -> tuple[KeyValueState, list[Range]]:
         """Make the received snapshot current and restart the log after it with `frames`, durably and atomically.
 
-        ¶ A crash leaves either the old snapshot and log or the new ones. Raises BadSnapshotError if the file is
+        A crash leaves either the old snapshot and log or the new ones. Raises BadSnapshotError if the file is
         not the snapshot at `index`, and OSError if the disk is full; nothing has changed in both cases. Any later
         failure raises FatalError.
         """

@@ -46,7 +46,6 @@ class Wal:
         self._retired: list[int] = []
         self.spare = SpareSegment(folder / "spare", files, segment_bytes)
         self._offset = 0
-        self._flushed = 0
         self.base_number: int | None = None
         """The number of the last recovered segment that a `reset` began, or None."""
         self.found = self._recover()

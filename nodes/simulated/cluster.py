@@ -78,7 +78,7 @@ class SimulatedCluster(PacketNetwork):
             on_line = None if config.on_line is None else partial(config.on_line, name)
             self.machines[name] = SimulatedMachine(kernel, address, tape, on_line)
             self._stations[name] = kernel.station
-            self._net.add(address, kernel.station)
+            self._net.stations[address] = kernel.station
 
     async def up(self) -> None:
         """Do nothing: the machines are up from the start."""
@@ -97,13 +97,8 @@ class SimulatedCluster(PacketNetwork):
                 answer.set_result(True)
 
         if here.powered:
-            send_packet(
-                scheduler,
-                there,
-                beyond,
-                lambda: send_packet(scheduler, back, here, finish, probe=True),
-                probe=True,
-            )
+            send = partial(send_packet, scheduler, probe=True)
+            send(there, beyond, lambda: send(back, here, finish))
         try:
             async with asyncio.timeout(timeout_s):
                 return bool(await answer)

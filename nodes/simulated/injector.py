@@ -4,7 +4,6 @@ import errno
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -19,28 +18,21 @@ _OF_FLUSHES = (DiskFault.LYING_FLUSH, DiskFault.FLUSH_ERROR, DiskFault.SLOW)
 _PROBE = Path("/probe")
 
 
-@dataclass(frozen=True, slots=True)
-class _Active:
-    """An injected fault. For a full disk, `amount` is the disk's capacity."""
-
-    fault: DiskFault
-    amount: int
-
-
 class DiskFaultInjector:
     """The faults of one disk. `tape` draws which bits rot."""
 
     def __init__(self, disk: SimulatedDisk, tape: Tape) -> None:
         self._disk = disk
         self._tape = tape
-        self._active: dict[str, _Active] = {}
+        self._active: dict[str, tuple[DiskFault, int]] = {}
+        """Each fault with its amount. For a full disk, that is the disk's capacity."""
         self._probes = 0
 
     def begin(self, key: str, fault: DiskFault, amount: int) -> None:
         """Inject a fault under `key`."""
         if fault is DiskFault.FULL:
             amount += self._disk.used_bytes
-        self._active[key] = _Active(fault, amount)
+        self._active[key] = fault, amount
         if fault is DiskFault.FLUSH_ERROR:
             self._disk.faults.sync_error = True
         elif fault in _OF_ONE_WRITE:
@@ -50,18 +42,16 @@ class DiskFaultInjector:
 
     def end(self, key: str) -> bool:
         """End the fault of `key`. Return False if another key keeps the same fault active."""
-        gone = self._active.pop(key, None)
-        if gone is None:
+        if key not in self._active:
             return True
-        fault, faults = gone.fault, self._disk.faults
-        if any(active.fault is fault for active in self._active.values()):
-            self._set_lasting()
+        (fault, _), faults = self._active.pop(key), self._disk.faults
+        self._set_lasting()
+        if self._amounts(fault):
             return False
         if fault is DiskFault.FLUSH_ERROR:
             faults.sync_error = False
         elif faults.next_write is Malfunction[fault.name]:
             faults.next_write = None
-        self._set_lasting()
         if fault is DiskFault.LYING_FLUSH:
             self._write_out()
         return True
@@ -91,15 +81,15 @@ class DiskFaultInjector:
             finally:
                 faults.capacity_bytes = capacity
 
+    def _amounts(self, fault: DiskFault) -> list[int]:
+        return [amount for each, amount in self._active.values() if each is fault]
+
     def _set_lasting(self) -> None:
         """Combine the active faults that last until they are ended."""
-        amounts = {
-            fault: [w.amount for w in self._active.values() if w.fault is fault] for fault in DiskFault
-        }
         faults = self._disk.faults
-        faults.lying = bool(amounts[DiskFault.LYING_FLUSH])
-        faults.stall_ns = sum(amounts[DiskFault.SLOW])
-        faults.capacity_bytes = min(amounts[DiskFault.FULL], default=None)
+        faults.lying = bool(self._amounts(DiskFault.LYING_FLUSH))
+        faults.stall_ns = sum(self._amounts(DiskFault.SLOW))
+        faults.capacity_bytes = min(self._amounts(DiskFault.FULL), default=None)
 
     def _rot(self) -> bool:
         """Flip a bit in a random file, weighted by size. Return False if the disk is empty."""

@@ -42,10 +42,6 @@ class Handle(Struct):
     def cancelled(self) -> bool:
         return self.event[CALLBACK] is None
 
-    def when(self) -> float:
-        seconds: float = self.event[0] / 1e9
-        return seconds
-
 
 class VirtualLoop(asyncio.AbstractEventLoop):
     """The event loop. A callback or task belongs to the owner in its `context`, or else to the running process."""

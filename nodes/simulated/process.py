@@ -62,7 +62,7 @@ class SimulatedProcess(Owner):
         self.name = name
         self._on_line = tuple(on_line)
         self.returncode: int | None = None
-        self._ends: list[asyncio.Future[int]] = []
+        self._ended = asyncio.Event()
         self._on_terminate: Callable[[], object] = lambda: kernel.end(self, TERMINATED)
         self._jobs_end_ns = 0
         self._unfinished: list[Callable[[], None]] = []
@@ -75,11 +75,9 @@ class SimulatedProcess(Owner):
 
     async def wait(self) -> int:
         self.awaited = True
-        if self.returncode is not None:
-            return self.returncode
-        end: asyncio.Future[int] = self._loop.create_future()
-        self._ends.append(end)
-        return await end
+        while self.returncode is None:
+            await self._ended.wait()
+        return self.returncode
 
     async def stop(self, *, grace_s: float = 2.0) -> None:
         self.terminate()
@@ -98,20 +96,16 @@ class SimulatedProcess(Owner):
 
     def begin(self, program: Program, argv: Sequence[str]) -> None:
         """Start the program."""
-        self._scheduler.run_as(self, self._main, program, argv)
 
-    def _main(self, program: Program, argv: Sequence[str]) -> None:
         async def main() -> None:
             try:
                 status = await program(self, argv)
-            except asyncio.CancelledError:
-                raise
             except Exception as error:
                 self.log(f"{type(error).__name__}: {error}")
                 status = 1
             self._loop.call_soon(self.kernel.end, self, status)
 
-        self._loop.create_task(main())
+        self._scheduler.run_as(self, lambda: self._loop.create_task(main()))
 
     def exited(self, status: int) -> None:
         """Release the resources of the process, and wake those who wait for it."""
@@ -120,9 +114,7 @@ class SimulatedProcess(Owner):
         self.kernel.last_death_ns = max(self.kernel.last_death_ns, done_ns)
         self._scheduler.end(self)
         self.kernel.disk.release(self.key)
-        for end in self._ends:
-            if not end.done():
-                end.set_result(status)
+        self._ended.set()
 
     # nodes.reference.host.StoreHost
 

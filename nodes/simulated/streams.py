@@ -8,6 +8,7 @@ import asyncio
 import errno
 import itertools
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any
 
 from nodes.links import PacketNetwork
@@ -117,21 +118,19 @@ class Endpoint(asyncio.Transport):
             end.ended(ConnectionResetError(errno.ECONNRESET, "Connection reset by peer"))
 
 
+@dataclass(eq=False)
 class ListeningSocket:
     """A process's listening socket."""
 
-    def __init__(
-        self, net: "TcpNetwork", key: tuple[str, int], owner: Owner, factory: Callable[[], Any]
-    ) -> None:
-        self.owner = owner
-        self.factory = factory
-        self._net = net
-        self._key = key
+    net: "TcpNetwork"
+    address: tuple[str, int]
+    owner: Owner
+    factory: Callable[[], Any]
 
     def close(self) -> None:
         """Stop accepting connections."""
-        if self._net.listeners.get(self._key) is self:
-            del self._net.listeners[self._key]
+        if self.net.listeners.get(self.address) is self:
+            del self.net.listeners[self.address]
 
 
 class TcpNetwork:
@@ -143,14 +142,11 @@ class TcpNetwork:
         self.loop = loop
         self._links = links
         self._station_of = station_of
-        self._stations: dict[str, Station] = {}
+        self.stations: dict[str, Station] = {}
+        """The machines by their addresses."""
         self.listeners: dict[tuple[str, int], ListeningSocket] = {}
         self._endpoints: dict[Owner, dict[Endpoint, None]] = {}
         self._numbers = itertools.count(1)
-
-    def add(self, address: str, station: Station) -> None:
-        """Assign an address to a station."""
-        self._stations[address] = station
 
     def listen(
         self, owner: Owner, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int
@@ -164,11 +160,9 @@ class TcpNetwork:
     async def connect(
         self, source: Owner | None, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int
     ) -> tuple[asyncio.Transport, asyncio.BaseProtocol]:
-        here, there = self._station_of(source), self._stations.get(host)
-        if there is None:
+        if host not in self.stations:
             raise OSError(errno.EHOSTUNREACH, f"no route to {host}")
-        made: asyncio.Future[Endpoint | None] = self.loop.create_future()
-        self._handshake(made, here, there, source, (host, port))
+        made = self._handshake(source, (host, port))
         try:
             endpoint = await made
         except asyncio.CancelledError:
@@ -182,15 +176,10 @@ class TcpNetwork:
         protocol.connection_made(endpoint)
         return endpoint, protocol
 
-    def _handshake(
-        self,
-        made: "asyncio.Future[Endpoint | None]",
-        here: Station,
-        there: Station,
-        source: Owner | None,
-        address: tuple[str, int],
-    ) -> None:
-        """Send SYNs until one is answered. `made` gets the client's end, or None if nobody listens."""
+    def _handshake(self, source: Owner | None, address: tuple[str, int]) -> "asyncio.Future[Endpoint | None]":
+        """Send SYNs until one is answered. The future gets the client's end, or None if nobody listens."""
+        made = self.loop.create_future()
+        here, there = self._station_of(source), self.stations[address[0]]
         scheduler, link = self.loop.scheduler, self._links.between
 
         def wanted() -> bool:
@@ -211,21 +200,16 @@ class TcpNetwork:
             if listener is None or listener.owner.dead:
                 made.set_result(None)
             else:
-                made.set_result(self._establish(here, there, source, listener, address))
+                made.set_result(self._establish(source, listener))
 
         send_syn(SYN_RETRY_NS)
+        return made
 
-    def _establish(
-        self,
-        here: Station,
-        there: Station,
-        source: Owner | None,
-        listener: ListeningSocket,
-        address: tuple[str, int],
-    ) -> Endpoint:
+    def _establish(self, source: Owner | None, listener: ListeningSocket) -> Endpoint:
         """Create both ends of a connection, and return the client's end."""
+        here, there = self._station_of(source), self.stations[listener.address[0]]
         number = next(self._numbers)
-        client = Endpoint(self, here, source, address, number)
+        client = Endpoint(self, here, source, listener.address, number)
         server = Endpoint(self, there, listener.owner, (here.name, 0), number)
         client.pipe = Pipe(self.loop.scheduler, self._links.between(here.name, there.name), there)
         server.pipe = Pipe(self.loop.scheduler, self._links.between(there.name, here.name), here)

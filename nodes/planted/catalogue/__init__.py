@@ -15,7 +15,6 @@ from nodes.planted.catalogue import (
     power,
     published,
     recovery,
-    snapshots,
     wrong_copy,
 )
 
@@ -27,7 +26,6 @@ _FILES = (
     leases,
     exposure,
     recovery,
-    snapshots,
     outcomes,
     power,
     damaged_disk,

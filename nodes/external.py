@@ -14,13 +14,10 @@ from harness.api import Cluster, ClusterConfig, Machine, MachineKind, UsageError
 class ExternalMachine(Machine):
     """A name for an endpoint. Everything that needs a shell raises UsageError."""
 
-    def __init__(self, name: str) -> None:
-        self._name = name
+    name = ""
 
-    @property
-    @override
-    def name(self) -> str:
-        return self._name
+    def __init__(self, name: str) -> None:
+        self.name = name
 
     @override
     async def alive(self) -> Collection[int]:
@@ -47,15 +44,11 @@ class ExternalCluster(Cluster):
     """Endpoints. The clients use the network of the harness's host."""
 
     kind = "external"
+    machines: Mapping[str, Machine] = {}
     missing: Mapping[str, str] = {}
 
     def __init__(self, config: ClusterConfig) -> None:
-        self._machines = {name: ExternalMachine(name) for name in config.names}
-
-    @property
-    @override
-    def machines(self) -> Mapping[str, Machine]:
-        return self._machines
+        self.machines = {name: ExternalMachine(name) for name in config.names}
 
     async def up(self) -> None:
         """Start nothing: the servers run already."""

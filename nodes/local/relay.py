@@ -67,10 +67,8 @@ class Relay:
     def _receive(self) -> None:
         data = self._socket.recv(1 << 17)
         frame = data[_HEADER:]
-        link, probe = (
-            self._network.between(self._names[frame[6:12]], self._names[frame[:6]]),
-            _is_probe(frame),
-        )
+        link = self._network.between(self._names[frame[6:12]], self._names[frame[:6]])
+        probe = _is_probe(frame)
         for at_ns in link.arrivals(time.monotonic_ns(), len(frame), probe=probe):
             heapq.heappush(self._waiting, (at_ns, next(self._order), link, data, probe))
 

@@ -54,9 +54,7 @@ def _serve(chosen: settings.Settings, name: str) -> None:
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(0))
     threading.excepthook = lambda failure: _crash(failure.exc_value)
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[
-        1
-    ]  # each open file of the application takes one of ours
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)  # each open file of the application takes one
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     chosen.data.mkdir(0o700, parents=True, exist_ok=True)
     (WitnessServer(chosen) if name == chosen.witness else SideServer(chosen, name)).run()

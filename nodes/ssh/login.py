@@ -54,8 +54,12 @@ class Login:
         connection = self._connection()
         files = self._key_files(connection)
         try:
-            self._trust(connection, files)
-            _dial_first_hop(connection)
+            hops = [connection]
+            while isinstance(hops[-1].gateway, fabric.Connection):
+                hops.append(hops[-1].gateway)
+            for hop in hops:
+                host_keys.trust(hop.client, files, own=self._known_hosts, accept_new=self._hosts.accept_new)
+            _dial_first_hop(hops[-1])
             connection.open()
         except AckedError as error:
             connection.close()
@@ -103,19 +107,9 @@ class Login:
         usual = [*configured.split(), "/etc/ssh/ssh_known_hosts"]
         return [self._known_hosts, *(Path(name).expanduser() for name in usual)]
 
-    def _trust(self, connection: fabric.Connection, files: list[Path]) -> None:
-        """Set up the check of host keys for the host and for each jump host."""
-        hop: Any = connection
-        while isinstance(hop, fabric.Connection):
-            host_keys.trust(hop.client, files, own=self._known_hosts, accept_new=self._hosts.accept_new)
-            hop = hop.gateway
 
-
-def _dial_first_hop(connection: fabric.Connection) -> None:
+def _dial_first_hop(first: fabric.Connection) -> None:
     """Open the TCP connection ourselves, because paramiko gives up at the first silent address."""
-    first = connection
-    while isinstance(first.gateway, fabric.Connection):
-        first = first.gateway
     sock = _Proxy(first.gateway) if first.gateway else dial(first.host, int(first.port), limit_s=_CONNECT_S)
     first.gateway, first.connect_kwargs = None, {**first.connect_kwargs, "sock": sock}
 

@@ -56,7 +56,8 @@ class SshMachine(AgentMachine):
             with local.open("rb") as file:
                 while chunk := file.read(CHUNK_BYTES):
                     await self.host.upload(upload, chunk)
-                await self.host.put_upload(upload, remote, os.fstat(file.fileno()).st_mode)
+                async with self._without_holds():
+                    await self.host.put_upload(upload, remote, os.fstat(file.fileno()).st_mode)
         except OSError as error:
             raise HarnessError(f"{local}: can't be read: {error.strerror or error}") from error
         except NodeError:

@@ -82,3 +82,13 @@ def test_counts_and_a_pending_wipe_survive_an_outage(machine: VagrantMachine, wi
         assert (await machine.disk_bites())[DiskFault.SLOW] == 4
 
     asyncio.run(outage())
+
+
+def test_an_upload_ends_a_hold_because_it_would_wait_for_its_flush(machine: VagrantMachine) -> None:
+    async def upload() -> None:
+        await machine.hold_flushes("hold")
+        machine.host.put_upload.side_effect = lambda *_: machine.service.release_flushes.assert_awaited()
+        await machine.put(Path(__file__), "/d/file")
+        machine.host.put_upload.assert_awaited()
+
+    asyncio.run(upload())

@@ -16,7 +16,7 @@ from nodes.reference.links import PeerLinks
 from nodes.reference.node import Node
 from nodes.reference.records import DamageError
 from nodes.reference.settings import NodeSettings
-from nodes.reference.storage import Storage
+from nodes.reference.storage import FatalError, Storage
 from nodes.reference.text import is_deeper, own_json
 from nodes.reference.wire import FrameSplitter, ProtocolError, pack
 
@@ -57,6 +57,8 @@ class Server:
             self._disk.prepare_spare()
             self.wake()
             await self._ended
+        except OSError as error:
+            raise FatalError(f"the disk can't be written: {error}") from error
         finally:
             self._stopped = True
             listener.close()

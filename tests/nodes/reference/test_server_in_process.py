@@ -87,22 +87,27 @@ def test_an_exception_in_a_node_handler_ends_the_server(
         asyncio.run(made.use(provoke))
 
 
-def test_a_flush_that_fails_ends_the_node_and_acknowledges_nothing(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("call", "why"), [("sync_data", "flushing the log failed"), ("write", "Input/output error")]
+)
+def test_a_disk_that_fails_ends_the_node_and_acknowledges_nothing(
+    tmp_path: Path, call: str, why: str
+) -> None:
     made = Made(tmp_path)
     answers: list[str] = []
 
     async def write(client: StoreClient) -> None:
-        def failing(_: int) -> None:
+        def failing(*_: object) -> None:
             raise OSError(errno.EIO, "Input/output error")
 
-        made.host.files.sync_data = failing  # type: ignore[method-assign]
+        setattr(made.host.files, call, failing)
         try:
             await client.write({"op": "put", "key": "k", "value": 1})
             answers.append("acknowledged")
         except UnknownError:
             await asyncio.Event().wait()  # the server's end ends this
 
-    with pytest.raises(FatalError, match="flushing the log failed"):
+    with pytest.raises(FatalError, match=why):
         asyncio.run(made.use(write))
     assert not answers
 

@@ -9,6 +9,7 @@ from nodes.reference import effects as fx
 from nodes.reference import messages as ms
 from nodes.reference.core import NodeCore
 from nodes.reference.roles import BecomeReplica, NodeRole
+from nodes.reference.rules import Ballot, obstacle
 
 SHUTS_DOWN = BecomeReplica(reason="it shuts down")
 
@@ -22,11 +23,22 @@ class Handover:
         self._request = request
         self.deadline_ns = now + core.settings.lease_ns + core.settings.election_ns
 
-    def is_ready(self, confirmed: dict[str, int]) -> bool:
-        """Return whether the successor, or else each connected replica, has `confirmed` the whole log."""
+    def obstacle(self, confirmed: dict[str, int]) -> str | None:
+        """Return why the primary can't step down yet, or None.
+
+        The successor, or else each connected replica, must have `confirmed` the whole log. And the connected nodes
+        must be enough to elect a successor, because an election may need more nodes than a write does.
+        """
         core = self._core
         peers = [self._successor] if self._successor else core.connected.keys() & core.settings.data
-        return min([core.commit, *(confirmed.get(peer, 0) for peer in peers)]) >= core.log.last
+        copied = min([core.commit, *(confirmed.get(peer, 0) for peer in peers)]) >= core.log.last
+        if not copied:
+            return "the log was not copied in time"
+        disks = {peer: hello.identity for peer, hello in core.connected.items()}
+        disks[core.name] = core.meta.identity
+        votes = {name: Ballot(identity=disks[name], vouches=True, record=core.record) for name in disks}
+        lacks = obstacle(core.settings, votes) if self._successor else None
+        return lacks and f"an election {lacks}"
 
     def finish(self, epoch: int) -> BecomeReplica:
         """Tell the successor to take over. The primary of `epoch` must step down in the same batch."""

@@ -137,6 +137,10 @@ class Node:
                 self.change_role(BecomeReplica(reason="an operator asked for another primary"), now)
             case ms.TakeOver() if isinstance(role, Replica) and not self.core.reloading:
                 if (role.primary, role.epoch) == (peer, message.epoch):
+                    if (
+                        not self.core.settings.leased
+                    ):  # its voters let it resume with any log after a power cut
+                        self.core.flush_now(now)
                     self.change_role(BecomeCandidate(succeeds=message.epoch), now)
             case ms.Hello():
                 raise ProtocolError("received a second Hello")

@@ -82,11 +82,11 @@ class Primary(NodeRole):
         """End the handover, if there is one and it is ready or overdue."""
         if (handover := self.handover) is None:
             return None
-        ready = handover.is_ready(self.protection.confirmed())
-        if not ready and now < handover.deadline_ns:
+        why_not = handover.obstacle(self.protection.confirmed())
+        if why_not and now < handover.deadline_ns:
             return None
         self.handover = None
-        return handover.finish(self.epoch) if ready else handover.give_up("the log was not copied in time")
+        return handover.give_up(why_not) if why_not else handover.finish(self.epoch)
 
     # The lease
 

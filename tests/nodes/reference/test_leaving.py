@@ -86,3 +86,21 @@ def test_a_replica_flushes_what_it_confirmed_from_memory_before_it_stops() -> No
     world.stop("n2")
     world.until(lambda: world.nodes["n2"] is None, 50 * MS)
     assert disk.flushed == len(disk.frames)
+
+
+def test_a_primary_stays_if_too_few_nodes_are_left_to_elect_its_successor() -> None:
+    world = busy_world(5, mode=Mode.SEMI_SYNC)
+    world.kill("n4")
+    world.kill("n5")
+    world.run(2 * S)
+    assert "needs 4 of 5" in switch_over(world, "n2").get("error", "")
+    assert world.primary() == "n1"
+
+
+def test_a_successor_that_loses_power_during_its_election_resumes_with_the_whole_log() -> None:
+    world = busy_world(2, mode=Mode.SEMI_SYNC_MEMORY, failover=Failover.MANUAL, flush_every_ns=60 * S)
+    voter = world.nodes["n1"].core
+    world.ask("n1", {"op": "switchover", "to": "n2"}, lambda _: None)
+    world.until(lambda: voter.settings.leads("n2", voter.meta.promised), step_ns=MS // 100)
+    world.power_cut("n2")
+    assert not lost(world)

@@ -102,7 +102,7 @@ def test_a_step_strikes_during_a_catch_up_or_after_it(tmp_path: Path, condition:
 
 def test_an_optional_kill_of_a_dead_node_is_not_reported_as_missing(tmp_path: Path) -> None:
     text = """
-    {name: x, mode: quorum, machines: sim, time_limit_s: 1, workload: {rate: 20},
+    {name: x, mode: quorum, machines: sim, time_limit_s: 6, workload: {rate: 20},
      faults: [{kill: {}, target: n2, at_s: 0.3}, {kill: {}, target: n2, at_s: 0.6, optional: true}]}
     """
     result = running.perform(Recording(tmp_path, scenario_file.parse(text, "x")))

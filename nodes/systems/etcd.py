@@ -13,7 +13,6 @@ from msgspec import Meta
 from typing_extensions import override
 
 from harness.api import (
-    Cluster,
     Contract,
     Machine,
     Mode,
@@ -121,7 +120,6 @@ class EtcdSystem(SystemWithBuild):
         self.ports = options.chosen_ports(client=2379, peer=2380)
         election = server_timer(self._parameters, "election-timeout", unit_s=0.001, default=1000)
         self.timers = (election, Timer("the longest drawn election time-out", 2 * election.seconds))
-        self._programs: dict[str, str] = {}
         self._formed = False
 
     def contract(self) -> Contract:
@@ -131,11 +129,6 @@ class EtcdSystem(SystemWithBuild):
     async def settings(self, node: str) -> Sequence[ServerSetting]:
         """Return the flags of the servers."""
         return describe_given(self._parameters, presets={}, defaults=_DEFAULTS)
-
-    async def setup(self, cluster: Cluster) -> None:
-        """Find the server on each machine."""
-        for node, machine in cluster.machines.items():
-            self._programs[node] = await self._build.program(machine, "etcd")
 
     async def start(self, machine: Machine) -> None:
         """Start a member. A node that has lost its disk joins as a new member, if the others have a quorum."""
@@ -155,7 +148,7 @@ class EtcdSystem(SystemWithBuild):
             **self._parameters,
         }
         arguments = (f"--{name}={value}" for name, value in flags.items())
-        await machine.start("etcd", [self._build.current(machine, self._programs[machine.name]), *arguments])
+        await machine.start("etcd", [self._build.current(machine, "etcd"), *arguments])
 
     async def form(self) -> None:
         """Wait until the first node leads."""

@@ -102,7 +102,7 @@ class LitestreamSystem(SystemWithBuild):
     async def setup(self, cluster: Cluster) -> None:
         """Find the programs, create the database, and choose the folder of the replica."""
         machine = self._machine = cluster.machines[self.config.nodes[0]]
-        self._program = await self._build.program(machine, "litestream")
+        await super().setup(cluster)
         sqlite = await Build("sqlite", {}).program(machine, "sqlite3")
         await output_of(machine, sqlite, "-init", "/dev/null", _database(machine), _SCHEMA)
         if isinstance(machine, OwnFiles):
@@ -116,7 +116,7 @@ class LitestreamSystem(SystemWithBuild):
         path, database = f"{machine.directory}/litestream.yml", _database(machine)
         entry = {"path": database, "replica": {"path": self._replica}, **self._parameters}
         await write_file(machine, path, json.dumps({"dbs": [entry]}))
-        self._program = self._build.current(machine, self._program)
+        self._program = self._build.current(machine, "litestream")
         await output_of(machine, self._program, "restore", "-config", path, "-if-db-not-exists", database)
         self._process = await machine.start("litestream", [self._program, "replicate", "-config", path])
 

@@ -22,7 +22,7 @@ from msgspec import Meta, Struct
 
 from harness import host
 from harness.api import System, sharing
-from harness.api.machine import Check, Machine, OwnFiles
+from harness.api.machine import Check, Cluster, Machine, OwnFiles
 from harness.api.servers import ServerOptions, output_of
 from harness.api.system import ServerOrigin
 from harness.errors import AckedError, FolderError, MissingError, NodeError, SettingError
@@ -98,7 +98,7 @@ class Build:
         self._remote_name = f"{system}-{version}" if version else system
         self._upgrade = Build(system, {"version": self.upgrade_to}) if self.upgrade_to else None
         self._upgraded: set[str] = set()
-        self._upgraded_paths: dict[tuple[str, str], str] = {}
+        self._paths: dict[tuple[str, str], str] = {}
         self._copied_to: set[str] = set()
         self._servers: dict[str, tuple[Machine, str]] = {}
         # Look now. Once an ordinary user's run is in its user namespace, root and strangers have the same id.
@@ -134,8 +134,9 @@ class Build:
                 raise MissingError(f"there is no {name} in {folder}, nor in its bin or lib")
             path = f"{await self.folder_on(machine)}/{file.relative_to(folder)}"
         self._servers.setdefault(machine.name, (machine, path))
+        self._paths[machine.name, PurePosixPath(name).name] = path
         if self._upgrade:
-            self._upgraded_paths[machine.name, path] = await self._upgrade.program(machine, name)
+            await self._upgrade.program(machine, name)
         return path
 
     def upgrade(self, node: str) -> str:
@@ -143,11 +144,10 @@ class Build:
         self._upgraded.add(node)
         return self.upgrade_to or ""
 
-    def current(self, machine: Machine, path: str) -> str:
-        """Return a `program`, or its counterpart once the machine is upgraded. Call this at each start."""
-        return (
-            self._upgraded_paths.get((machine.name, path), path) if machine.name in self._upgraded else path
-        )
+    def current(self, machine: Machine, name: str) -> str:
+        """Return the path of a program that `program` has found, in the release that the machine has now."""
+        build = self._upgrade if self._upgrade and machine.name in self._upgraded else self
+        return build._paths[machine.name, name]
 
     async def folder_on(self, machine: Machine) -> str | None:
         """Return the folder of the build on a machine; None without `version` and `build`."""
@@ -233,6 +233,11 @@ class SystemWithBuild(System):
     """A system whose `__init__` chooses a `Build`."""
 
     _build: Build
+
+    async def setup(self, cluster: Cluster) -> None:
+        """Find the server on each machine."""
+        for machine in cluster.machines.values():
+            await self._build.program(machine, SOURCES[self.name].programs[0])
 
     async def origin(self, node: str) -> ServerOrigin:
         """Say where the server came from."""

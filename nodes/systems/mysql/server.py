@@ -54,19 +54,17 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         self._settings = settings
         self._password = password
         self._empty = empty
-        self._paths: dict[str, str] = {}
-        self._version = ""
 
     async def set_up(self) -> None:
         """Find the programs, and create the empty database. Raises MissingError or NodeError."""
         for name in self.programs:
-            self._paths[name] = await self._settings.build.program(self.machine, name)
+            await self._settings.build.program(self.machine, name)
         await self.account.make_home()
-        self._version = (await self._run(self.programs[0], "--version")).partition(" Ver ")[2]
+        version = await self._release()
         lines = self._settings.parameters.lines
-        lines[:] = (line for line in lines if for_version(line.origin, self._version))
+        lines[:] = (line for line in lines if for_version(line.origin, version))
         if (files := self._settings.files) and not files.answers:
-            await self._check_options(files)
+            await self._check_options(files, version)
         await self._unpack_empty()
         await self.account.replace_data("new")
 
@@ -82,12 +80,15 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
     async def _initialize(self, *options: str) -> None:
         """Create the data folder that the options name, and run the file `schema.sql` in it."""
 
-    async def _check_options(self, files: Configuration) -> None:
+    async def _release(self) -> str:
+        return (await self._run(self.programs[0], "--version")).partition(" Ver ")[2]
+
+    async def _check_options(self, files: Configuration, version: str) -> None:
         """Raise NodeError with the server's reason if it refuses the files. It gets no value that is left out."""
         server, folders = self.programs[0], self._folders("")  # or else MariaDB opens the host's own data
         await self._run(server, *folders, *self._parameters(), *self.dry_run)
         listing = await self._run(server, *folders, "--help", "--verbose")
-        names = unlisted_options(self._settings.flavor, files, listing, self._version)
+        names = unlisted_options(self._settings.flavor, files, listing, version)
         try:
             await self._run(server, *(f"--{name}=" for name in names), *folders, *self.dry_run)
         except NodeError as error:
@@ -104,21 +105,22 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
             await self._initialize(*self._folders("new"), *layout)
 
         await self.account.run("rm", "-rf", "new")
-        await self._empty.make(self.account, "new", (self._version, schema, *layout), initialize)
+        await self._empty.make(self.account, "new", (await self._release(), schema, *layout), initialize)
 
     async def _launch(self, folder: str, *options: str) -> Process:
         return await self.account.start(self.programs[0], *self._command(folder), *options)
 
     def _command(self, folder: str) -> tuple[str, ...]:
         return (
-            self._settings.build.current(self.machine, self._paths[self.programs[0]]),
+            self._settings.build.current(self.machine, self.programs[0]),
             *(self._no_files, *self._folders(folder), *self._parameters()),
             f"--server-id={self._settings.contract.nodes.index(self.machine.name) + 1}",
             "--socket=",  # none: after a crash, its lock file may name a process that exists again
         )
 
     async def _run(self, program: str, *options: str, stdin: str = "") -> str:
-        return await self.account.run(self._paths[program], "--no-defaults", *options, stdin=stdin)
+        path = self._settings.build.current(self.machine, program)
+        return await self.account.run(path, "--no-defaults", *options, stdin=stdin)
 
     def _folders(self, data: str) -> tuple[str, str]:
         # Local machines share /tmp and have equal process ids, so temporary tables would collide there.

@@ -92,7 +92,6 @@ class NatsSystem(SystemWithBuild):
         self.timers = (Timer("the longest drawn election time-out", 9.0),) if count > 1 else ()
         self._connect = partial(NatsClient, port=self.ports["client"], batch_reads=options.batch_reads)
         self._draws = Draws(derive(config.seed, "bits"))
-        self._programs: dict[str, str] = {}
         self._processes: dict[str, Process] = {}
 
     def contract(self) -> Contract:
@@ -108,15 +107,14 @@ class NatsSystem(SystemWithBuild):
     async def setup(self, cluster: Cluster) -> None:
         """Find the server on each machine."""
         self._admin = _Admin(cluster.machines, self.ports)
-        for node, machine in cluster.machines.items():
-            self._programs[node] = await self._build.program(machine, "nats-server")
+        await super().setup(cluster)
 
     async def start(self, machine: Machine) -> None:
         """Start a server. After a lost disk it has its old name, and fetches the stream from its peers."""
         path = f"{machine.directory}/nats.conf"
         if not await machine.exists(path):
             await write_file(machine, path, json.dumps(self._configuration(machine), indent=2))
-        argv = [self._build.current(machine, self._programs[machine.name]), "--config", path]
+        argv = [self._build.current(machine, "nats-server"), "--config", path]
         self._processes[machine.name] = await machine.start("nats", argv)
 
     async def form(self) -> None:

@@ -47,19 +47,18 @@ class PostgresNode:
         self.admin = AdminPool(
             machine.name, lambda: PostgresClient(self._conninfo("postgres")), psycopg.Error
         )
-        self._server = ""
         self._settings = settings
         self._password = password
 
     @property
     def programs(self) -> str:
         """The folder of the server's programs."""
-        return self._settings.build.current(self.machine, self._server).rpartition("/")[0]
+        return self._settings.build.current(self.machine, "postgres").rpartition("/")[0]
 
     async def find_programs(self) -> None:
         """Find the folder of the server's programs; raises MissingError."""
         packaged = await packaged_program(self.machine, "postgres")
-        server = self._server = await self._settings.build.program(self.machine, packaged)
+        server = await self._settings.build.program(self.machine, packaged)
         await self.account.make_home()
         version = (await self.account.run(server, "--version")).partition(") ")[2]
         # Before 13 a standby must restart to follow another primary.

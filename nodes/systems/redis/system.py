@@ -137,8 +137,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
 
     async def start(self, machine: Machine) -> None:
         """Start a node in its current role."""
-        server = self._servers[machine.name]
-        server.program = self._build.current(machine, server.program)
+        self._servers[machine.name].program = self._build.current(machine, f"{self.name}-server")
         await self._group.start(machine.name)
 
     async def form(self) -> None:

@@ -288,10 +288,11 @@ def test_only_an_upgraded_node_gets_the_other_release(tmp_path, root):
     install_from_channel(tmp_path)
     (tmp_path / "litestream").touch()
     build = Build("litestream", {"build": str(tmp_path), "upgrade_to": "1.2.3"})
-    old = asyncio.run(build.program(MACHINE, "litestream"))
-    assert build.upgrade("n2") == "1.2.3" and build.current(MACHINE, old) == f"{tmp_path}/litestream"
+    asyncio.run(build.program(MACHINE, "litestream"))
+    assert build.upgrade("n2") == "1.2.3"
+    assert build.current(MACHINE, "litestream") == f"{tmp_path}/litestream"
     build.upgrade("n1")
-    assert build.current(MACHINE, old) == f"{root}/litestream-1.2.3/bin/litestream"
+    assert build.current(MACHINE, "litestream") == f"{root}/litestream-1.2.3/bin/litestream"
     missing = Build("litestream", {"version": "1.2.3", "upgrade_to": "1.2.4"})
     with pytest.raises(MissingError, match=r"install litestream 1\.2\.4"):
         asyncio.run(missing.program(MACHINE, "litestream"))

@@ -1,0 +1,23 @@
+"""What a node of MySQL runs after `upgrade_to`. No server runs."""
+
+import asyncio
+from unittest.mock import AsyncMock, MagicMock, Mock
+
+from nodes.systems.mysql.mysql import MySQLServer
+from nodes.systems.sql.empty_folder import EmptyFolders
+
+
+def test_each_release_makes_its_own_empty_database_once():
+    settings, makers = MagicMock(), []
+
+    async def run(program, *options, stdin=""):
+        if "--initialize-insecure" in options:
+            makers.append(program)
+        return f"mysqld  Ver {program}"
+
+    server = MySQLServer(Mock(), settings, "", EmptyFolders())
+    server.account = AsyncMock(run=run)
+    for release in ("old", "old", "new", "new"):
+        settings.build.current.return_value = release
+        asyncio.run(server.clone(Mock()))
+    assert makers == ["old", "new"]

@@ -24,7 +24,6 @@ from harness.api import (
     NodeError,
     NodeStatus,
     OperationFailed,
-    Process,
     Role,
     ServerSetting,
     SettingError,
@@ -71,7 +70,6 @@ class NatsSystem(SystemWithBuild):
         "add_consumer": (),
         "flip_bit": (Effect.BIT_FLIPPED,),
         "lead_metadata": (),
-        "restart": (),
     }
     switchover_by = "the stream's leader step-down"
     modes = (Mode.ASYNC, Mode.QUORUM)
@@ -92,7 +90,6 @@ class NatsSystem(SystemWithBuild):
         self.timers = (Timer("the longest drawn election time-out", 9.0),) if count > 1 else ()
         self._connect = partial(NatsClient, port=self.ports["client"], batch_reads=options.batch_reads)
         self._draws = Draws(derive(config.seed, "bits"))
-        self._processes: dict[str, Process] = {}
 
     def contract(self) -> Contract:
         """Promise the disks of a majority. Direct gets may be stale."""
@@ -114,8 +111,7 @@ class NatsSystem(SystemWithBuild):
         path = f"{machine.directory}/nats.conf"
         if not await machine.exists(path):
             await write_file(machine, path, json.dumps(self._configuration(machine), indent=2))
-        argv = [self._build.current(machine, "nats-server"), "--config", path]
-        self._processes[machine.name] = await machine.start("nats", argv)
+        await machine.start("nats", [self._build.current(machine, "nats-server"), "--config", path])
 
     async def form(self) -> None:
         """Create the stream and wait for its replicas. Then flush the disks, as if the stream were old."""
@@ -183,15 +179,6 @@ class NatsSystem(SystemWithBuild):
     async def stop(self, node: str) -> None:
         """Send SIGINT, as Debian's service unit does."""
         await self.machines[node].terminate(by=signal.SIGINT)
-
-    async def restart(self, node: str) -> str:
-        """Restart a server in good order, which makes it write snapshots and compact its Raft logs."""
-        if self._processes[node].returncode is not None:
-            raise OperationFailed("the server does not run")
-        await self._processes[node].stop(grace_s=10)
-        await self.start(self.machines[node])
-        report = await until(f"{node} to answer", partial(self._admin.monitor, node, "varz"))
-        return f"was shut down, and runs again since {report['start']}"
 
     async def add_consumer(self, node: str) -> str:
         """Create a durable consumer, which adds an entry to the metadata log."""

@@ -15,8 +15,6 @@ from typing_extensions import override
 
 from harness.api import (
     Cluster,
-    ConfigurableSystem,
-    Contract,
     Deployment,
     Machine,
     Mode,
@@ -26,6 +24,7 @@ from harness.api import (
     Procedure,
     Process,
     Remedy,
+    ReplicaGroup,
     Risk,
     Role,
     ServerSetting,
@@ -41,11 +40,11 @@ from nodes.systems.mysql.client import GaleraClient
 from nodes.systems.mysql.configuration import GALERA, REFUSAL
 from nodes.systems.mysql.galera_settings import GaleraOptions, GaleraSettings, join_options
 from nodes.systems.mysql.mariadb import MariaDBPrograms
-from nodes.systems.releases import SystemWithBuild
 from nodes.systems.sql.account import COMMAND_S
-from nodes.systems.sql.connections import WAIT_S, WorkloadClient
+from nodes.systems.sql.connections import WAIT_S
 from nodes.systems.sql.empty_folder import EmptyFolders
 from nodes.systems.sql.settings import shared_password
+from nodes.systems.sql.system import SqlSystem
 
 _PROVIDER = "/usr/lib/galera/libgalera_smm.so"
 _PROVIDER_DEFAULTS = {"gcache.size": "8M", "gcache.page_size": "8M", "pc.wait_prim_timeout": "PT24H"}
@@ -108,7 +107,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         if not await self.account.has("data"):
             await self._unpack_empty()
             await self.account.replace_data("new")
-        self._marker = await self.machine.start("node-marker", ["sleep", "infinity"])
+        self._marker = await self.machine.start(ReplicaGroup.MARKER, ["sleep", "infinity"])
         self.start(founds=founds)
 
     def start(self, *, founds: bool) -> None:
@@ -190,13 +189,12 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         return [f"--wsrep-start-position={found[1]}"] if found else []
 
 
-class GaleraSystem(SystemWithBuild, ConfigurableSystem):
+class GaleraSystem(SqlSystem[GaleraServer]):
     """MariaDB Galera Cluster. Clients write to one node, as behind a proxy."""
 
     name = "galera"
     controls = controls.GALERA
     modes = (Mode.SEMI_SYNC_MEMORY, Mode.ASYNC)
-    client_class = WorkloadClient
     read_config = GALERA.dialect.read
     refusal = REFUSAL
     failover_by = "Acked's proxy, and Acked's operator once the quorum is gone"
@@ -204,17 +202,13 @@ class GaleraSystem(SystemWithBuild, ConfigurableSystem):
 
     def __init__(self, config: SystemConfig) -> None:
         super().__init__(config)
-        self._options = GaleraOptions.read(config.settings)
-        self._settings = settings = GaleraSettings(config, self._options)
-        self.ports, self.timers, self._build = settings.ports, settings.timers, settings.build
-        self._servers: dict[str, GaleraServer] = {}
+        options = GaleraOptions.read(config.settings)
+        self._settings = GaleraSettings(config, options)
+        self._configure(self._settings, options.isolation)
+        self.timers = self._settings.timers
         self._views: dict[str, set[str]] = {}
         """The members that each node has listed in its last answer. A node that takes no queries lists none."""
         self._writer, self._epoch, self._formed = config.nodes[0], 1, False
-
-    @override
-    def contract(self) -> Contract:
-        return self._settings.contract
 
     @override
     async def setup(self, cluster: Cluster) -> None:
@@ -279,13 +273,6 @@ class GaleraSystem(SystemWithBuild, ConfigurableSystem):
         )
 
     @override
-    def client(self, node: str) -> WorkloadClient:
-        client, isolation = self._servers[node].client(), self._options.isolation
-        return WorkloadClient(
-            node, client, primary=lambda: self._writer, status=self.status, isolation=isolation
-        )
-
-    @override
     async def route(self, turn: int, current: str | None) -> str:
         if self._views.get(self._writer) == set():
             raise OperationFailed("no node has a quorum")
@@ -316,10 +303,6 @@ class GaleraSystem(SystemWithBuild, ConfigurableSystem):
     async def compare(self, one: str, other: str) -> int | None:
         first, second = (await self.status(one)).flushed, (await self.status(other)).flushed
         return None if first is None or second is None else first - second
-
-    @override
-    async def version(self, node: str) -> str:
-        return await self._servers[node].version()
 
     @override
     async def settings(self, node: str) -> Sequence[ServerSetting]:

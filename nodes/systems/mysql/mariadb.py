@@ -70,11 +70,6 @@ class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServe
         await self.account.run("rm", name)
 
     @override
-    async def clone(self, primary: Machine) -> None:
-        await self.back_up(primary, "clone")
-        await self.restore("clone")
-
-    @override
     async def demote(self, successor: Machine) -> int:
         position = await super().demote(successor)
         await self.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from harness.api import (
     ConfigLine,
-    Contract,
     Deployment,
     Failover,
     IsolationLevel,
@@ -30,7 +29,7 @@ from nodes.systems.mysql.configuration import (
     for_version,
 )
 from nodes.systems.releases import Build, ReleaseOptions
-from nodes.systems.sql.settings import FailoverKind
+from nodes.systems.sql.settings import FailoverKind, SqlSettings
 
 CONNECT_RETRY_S = 1
 
@@ -57,11 +56,8 @@ class BinlogOptions(ReleaseOptions, frozen=True):
     isolation: IsolationLevel = "serializable"
 
 
-class BaseSettings:
+class BaseSettings(SqlSettings):
     """The options of a server, however it replicates. Without files, it gets the `presets`."""
-
-    contract: Contract
-    ports: Mapping[str, int]
 
     def __init__(
         self, flavor: Flavor, config: SystemConfig, options: ReleaseOptions, presets: Mapping[str, str]

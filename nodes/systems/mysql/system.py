@@ -26,7 +26,7 @@ from nodes.systems.mysql.risks import LATE_POWER, LATE_RESTART, find_risks
 from nodes.systems.mysql.server import BinlogServer
 from nodes.systems.mysql.settings import BinlogOptions, BinlogSettings
 from nodes.systems.sql.empty_folder import EmptyFolders
-from nodes.systems.sql.system import SqlSystem
+from nodes.systems.sql.system import OperatedSystem
 
 ServerT = TypeVar("ServerT", bound=BinlogServer)
 
@@ -48,7 +48,7 @@ _FAILURES = {
 _OPERATIONS: Mapping[str, Collection[Effect]] = {"stop_applying": ()}
 
 
-class BinlogSystem(SqlSystem[ServerT]):
+class BinlogSystem(OperatedSystem[ServerT]):
     """A subclass names its flavor and the class of its servers."""
 
     operations = _OPERATIONS
@@ -63,8 +63,8 @@ class BinlogSystem(SqlSystem[ServerT]):
         options = BinlogOptions.read(config.settings)
         self._settings = BinlogSettings(self._flavor, config, options)
         self._empty = EmptyFolders()
-        self.ports, self._build = self._settings.ports, self._settings.build
-        self._configure(self._settings.contract, options.failover_after_s, options.isolation)
+        self._configure(self._settings, options.isolation)
+        self._fail_over_after(options.failover_after_s)
         if self._settings.semi_sync:
             timeout = self._settings.of_source("timeout")
             self.timers += (server_timer(self._settings.parameters.values, timeout, unit_s=0.001),)

@@ -13,11 +13,9 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 from msgspec.structs import replace
-from typing_extensions import override
 
 from harness.api import (
     Cluster,
-    ConfigurableSystem,
     Contract,
     Deployment,
     Effect,
@@ -46,9 +44,10 @@ from nodes.systems.postgresql.configuration import NAMES, REFUSAL
 from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, PostgresNode
 from nodes.systems.postgresql.remedy import patroni_procedure
 from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
-from nodes.systems.releases import Build, SystemWithBuild
-from nodes.systems.sql.connections import WAIT_S, WorkloadClient
+from nodes.systems.releases import Build
+from nodes.systems.sql.connections import WAIT_S
 from nodes.systems.sql.settings import require_users
+from nodes.systems.sql.system import SqlSystem
 
 _GET_PATRONI_4 = (
     "Run `/usr/bin/python3 -m venv /opt/patroni && /opt/patroni/bin/pip install 'patroni[etcd3,psycopg3]>=4'`, "
@@ -81,12 +80,10 @@ class _Options(PostgresOptions, frozen=True):
     etcd_api: Annotated[Literal["v2", "v3"], Meta(description="how Patroni talks to etcd")] = "v3"
 
 
-class PatroniSystem(SystemWithBuild, ConfigurableSystem):
+class PatroniSystem(SqlSystem[PostgresNode]):
     """Patroni with `synchronous_mode` (`semi_sync`, `semi_sync_memory`) or without (`async`)."""
 
     name = "patroni"
-    client_class = WorkloadClient
-    key_bytes = 1500
     operations = _OPERATIONS
     read_config = staticmethod(patroni_configuration.read)
     refusal = REFUSAL
@@ -99,7 +96,6 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
         super().__init__(config)
         options, files = _Options.read(config.settings), config.configuration
         self._alone = len(config.nodes) == 1
-        self._isolation = options.isolation
         self._etcd_v2 = options.etcd_api == "v2"
         self._own = patroni_configuration.own_settings(config, options.patroni, options.k, options.parameters)
         self._dynamic = {name: value for name, (value, _) in self._own.items()}
@@ -119,14 +115,13 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
             etcd_peer=2380,
         )
         self._cluster = tuple(self._describe_cluster()) if files else ()
-        self.ports, self._build = self._settings.ports, self._settings.build
+        self._configure(self._settings, options.isolation)
         # The leader renews its key in etcd every loop_wait, and steps down after retry_timeout without etcd.
         self.timers = tuple(
             Timer(f"patroni.{name}", timer_s(self._dynamic, name), 1)
             for name in ("ttl", "retry_timeout", "loop_wait")
         )
         self._password = secrets.token_hex(16)
-        self._nodes: dict[str, PostgresNode] = {}
         self._primary = config.nodes[0]
         self._writable: dict[str, int] = {}  # the timelines of the nodes that last answered as primaries
         self._joining: set[str] = set()  # the nodes that have been silent since Patroni began to copy data
@@ -151,7 +146,7 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
         """Return the settings that Patroni got, and those that PostgreSQL shows."""
-        shown = await self._nodes[node].show()
+        shown = await self._servers[node].show()
         if self._chooses:
             del shown[NAMES]  # it changes during a run
         own = (
@@ -181,12 +176,12 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
                 await Build(program, {}).program(machine, program)
             if self._dynamic["synchronous_mode"] == "quorum":
                 await self._require_quorum_mode(machine)
-            self._nodes[name] = PostgresNode(machine, self._settings, self._password)
-        await together(node.find_programs() for node in self._nodes.values())
+            self._servers[name] = PostgresNode(machine, self._settings, self._password)
+        await together(node.find_programs() for node in self._servers.values())
 
     async def start(self, machine: Machine) -> None:
         """Start etcd and Patroni, which starts PostgreSQL."""
-        node = self._nodes[machine.name]
+        node = self._servers[machine.name]
         self._joining.discard(machine.name)
         etcd_runs = await machine.alive()
         await node.admin.close()
@@ -194,28 +189,28 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
         await node.account.write("patroni.yml", json.dumps(self._configuration(node)))
         # A member of etcd that has lost its votes must stay away. Patroni uses the other members.
         if not self._watchers or (not etcd_runs and await node.account.has("etcd")):
-            machines = (each.machine for each in self._nodes.values())
+            machines = (each.machine for each in self._servers.values())
             await node.account.start("etcd", *_etcd_command(machine, machines, self.ports, v2=self._etcd_v2))
         await node.account.start("patroni", "patroni", "patroni.yml")
 
     async def form(self) -> None:
         """Wait until all standbys stream and the mode is in force, then create the clients' table."""
-        self._watchers = [asyncio.create_task(self._watch(name)) for name in self._nodes]
+        self._watchers = [asyncio.create_task(self._watch(name)) for name in self._servers]
         while True:
             with contextlib.suppress(NodeError):
                 if await self._replicates():
                     break
             await asyncio.sleep(_POLL_S)
-        primary = self._nodes[self._primary]
+        primary = self._servers[self._primary]
         await primary.admin.execute("; ".join(primary.schema()), timeout_s=WAIT_S)
         await together(
-            node.machine.flush(node.account.home, file_system=True) for node in self._nodes.values()
+            node.machine.flush(node.account.home, file_system=True) for node in self._servers.values()
         )
 
     async def status(self, node: str) -> NodeStatus:
         """Ask PostgreSQL, not Patroni: a server that accepts writes is a primary, whoever holds the lock."""
         try:
-            status = await self._nodes[node].status()
+            status = await self._servers[node].status()
         except NodeError:
             self._writable.pop(node, None)
             raise
@@ -229,18 +224,8 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
 
     async def version(self, node: str) -> str:
         """Return the versions of Patroni and of PostgreSQL."""
-        patroni = await self._nodes[node].account.run("patroni", "--version")
-        return f"{patroni.rpartition(' ')[2]} with PostgreSQL {await self._nodes[node].version()}"
-
-    @override
-    def client(self, node: str) -> WorkloadClient:
-        return WorkloadClient(
-            node,
-            self._nodes[node].client(),
-            primary=lambda: self._primary,
-            status=self.status,
-            isolation=self._isolation,
-        )
+        patroni = await self._servers[node].account.run("patroni", "--version")
+        return f"{patroni.rpartition(' ')[2]} with PostgreSQL {await self._servers[node].version()}"
 
     async def route(self, turn: int, current: str | None) -> str:
         """Move all clients to a new primary at once, as a proxy does."""
@@ -264,7 +249,7 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
         """Compare the WAL of two nodes; None if they are on different timelines."""
         statuses = [await self.status(node) for node in (one, other)]
         timelines = {
-            status.epoch or await self._nodes[node].admin.value(_REPLAYED_TIMELINE)
+            status.epoch or await self._servers[node].admin.value(_REPLAYED_TIMELINE)
             for node, status in zip((one, other), statuses, strict=True)
         }
         first, second = (status.flushed or status.applied or 0 for status in statuses)
@@ -272,17 +257,17 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
 
     async def cancel_waits(self, node: str) -> str:
         """Cancel the commits that wait for a standby."""
-        return await self._nodes[node].cancel_waits()
+        return await self._servers[node].cancel_waits()
 
     async def disconnect(self) -> None:
         """Stop watching, and drop the operator's connections."""
         await together(cancel_and_wait(watcher) for watcher in self._watchers)
-        await together(node.admin.close() for node in self._nodes.values())
+        await super().disconnect()
 
     async def _order(self, command: str, candidate: str) -> str:
         """Return the output of `patronictl`, which also exits with 0 if Patroni refuses."""
         arguments = ("--config-file=patroni.yml", command, "--force", f"--candidate={candidate}")
-        return await self._nodes[candidate].account.run("patronictl", *arguments)
+        return await self._servers[candidate].account.run("patronictl", *arguments)
 
     def _describe_cluster(self) -> Iterator[str]:
         """Yield the sentences on roles and names. Raises SettingError if only certain members may confirm."""
@@ -299,12 +284,8 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
 
     async def _require_quorum_mode(self, machine: Machine) -> None:
         """An older Patroni does not know `quorum`, so the cluster would never come up."""
-        version = (
-            (await output_of(machine, "patroni", "--version"))
-            .decode(errors="replace")
-            .strip()
-            .rpartition(" ")[2]
-        )
+        said = await output_of(machine, "patroni", "--version")
+        version = said.decode(errors="replace").strip().rpartition(" ")[2]
         if version.startswith(("1.", "2.", "3.")):
             why = f"synchronous_mode: quorum needs Patroni 4, and {machine.name} has Patroni {version}"
             raise UsageError(f"{self._own['synchronous_mode'][1]}: {why}. {_GET_PATRONI_4}")
@@ -320,14 +301,14 @@ class PatroniSystem(SystemWithBuild, ConfigurableSystem):
 
     async def _replicates(self) -> bool:
         status = await self.status(self._primary)
-        names = await self._nodes[self._primary].admin.value("SHOW synchronous_standby_names")
-        streaming = status.role is Role.PRIMARY and len(status.replicas) == len(self._nodes) - 1
+        names = await self._servers[self._primary].admin.value("SHOW synchronous_standby_names")
+        streaming = status.role is Role.PRIMARY and len(status.replicas) == len(self._servers) - 1
         return streaming and not status.degraded and not (self._chooses and "*" in names)
 
     def _configuration(self, node: PostgresNode) -> dict[str, Any]:
         login = {"username": "postgres", "password": self._password}
         api, server = (endpoint(node.machine, self.ports[name]) for name in ("api", "server"))
-        members = [endpoint(other.machine, self.ports["etcd_client"]) for other in self._nodes.values()]
+        members = [endpoint(other.machine, self.ports["etcd_client"]) for other in self._servers.values()]
         parameters = dict(self._settings.parameters.written)
         if NAMES in parameters:
             parameters[NAMES] = self._settings.standbys.for_fixed_names()

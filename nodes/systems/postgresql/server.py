@@ -89,8 +89,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
 
     @override
     async def clone(self, primary: Machine) -> None:
-        await self.back_up(primary, "clone")
-        await self.restore("clone")
+        await super().clone(primary)
         # A clone hides a commit that was waiting during the backup, until a later transaction ends. So end one.
         source = AdminPool(
             primary.name, lambda: PostgresClient(self._conninfo("postgres", primary)), psycopg.Error

@@ -7,12 +7,13 @@ from typing import Annotated, Literal
 from msgspec import Meta
 from msgspec.structs import replace
 
-from harness.api import Contract, Failover, IsolationLevel, Mode, SettingError, SystemConfig, contract_for
+from harness.api import Failover, IsolationLevel, Mode, SettingError, SystemConfig, contract_for
 from harness.api.servers import timer_s
 from nodes.systems.configuration import ALONE, Dialect, Parameters
 from nodes.systems.postgresql.configuration import DELAY, DIALECT, LEVEL, NAMES, SENDERS, commit_level
 from nodes.systems.postgresql.standby_names import StandbyNames
 from nodes.systems.releases import Build, ReleaseOptions
+from nodes.systems.sql.settings import SqlSettings
 
 _PRESETS = {"wal_receiver_timeout": "5s", "wal_sender_timeout": "5s", "wal_retrieve_retry_interval": "200ms"}
 """Replication resumes soon after a fault is healed."""
@@ -55,7 +56,7 @@ class PostgresOptions(ReleaseOptions, frozen=True):
     isolation: IsolationLevel = "serializable"
 
 
-class PostgresSettings:
+class PostgresSettings(SqlSettings):
     """The checked settings of a scenario; raises SettingError if the parameters contradict the mode.
 
     `ports` are the default ports of the programs that run beside the server. If one of them chooses the standbys,
@@ -102,7 +103,7 @@ class PostgresSettings:
         delay_s = timer(DELAY)
         if level == "off":
             delay_s += 3 * timer("wal_writer_delay") + _IDLE_FLUSH_S
-        self.contract: Contract = replace(
+        self.contract = replace(
             contract_for(
                 mode, config.nodes, k=k, degrades=degrades, gives_up=managed is not None, failover=failover
             ),

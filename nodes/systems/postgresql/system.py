@@ -58,9 +58,9 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         super().__init__(config)
         options = _Options.read(config.settings)
         self._settings = PostgresSettings(config, options, Failover(options.failover))
-        self.ports, self._build = self._settings.ports, self._settings.build
         self._left_out = config.configuration.left_out if config.configuration else {}
-        self._configure(self._settings.contract, options.failover_after_s, options.isolation)
+        self._configure(self._settings, options.isolation)
+        self._fail_over_after(options.failover_after_s)
         self._cluster = tuple(self._name_standbys()) if config.configuration else ()
 
     async def stop(self, node: str) -> None:

@@ -2,12 +2,12 @@
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from harness.api import IsolationLevel, NodeError, NodeStatus, OperationFailed, Reply, Role
+from harness.api import IsolationLevel, NodeError, OperationFailed, Reply, Role, System
 from nodes.systems.sql.transactions import TransactionClient, transact, value_of
 
 Rows = list[dict[str, Any]]
@@ -70,21 +70,12 @@ class AdminPool:
 
 
 class WorkloadClient:
-    """The workloads' operations on one node."""
+    """The workloads' operations on one node. The `route` of the system must lead to its primary."""
 
-    def __init__(
-        self,
-        node: str,
-        client: SqlClient,
-        *,
-        primary: Callable[[], str],
-        status: Callable[[str], Awaitable[NodeStatus]],
-        isolation: IsolationLevel,
-    ) -> None:
+    def __init__(self, node: str, client: SqlClient, system: System, isolation: IsolationLevel) -> None:
         self._node = node
         self._client = client
-        self._primary = primary
-        self._status = status
+        self._system = system
         self._isolation = isolation
 
     async def append(self, key: str, element: int) -> Reply:
@@ -107,7 +98,8 @@ class WorkloadClient:
     async def get_within(self, key: str, max_lag_ms: int) -> Reply:
         """Read a list if the node has applied the log up to the primary's position, which meets every bound."""
         try:
-            primary, own = await self._status(self._primary()), await self._status(self._node)
+            primary = await self._system.status(await self._system.route(0, None))
+            own = await self._system.status(self._node)
         except NodeError as error:
             raise OperationFailed(str(error)) from error
         if primary.role is not Role.PRIMARY or own.epoch != primary.epoch:

@@ -1,13 +1,23 @@
 """The settings and requirements that the SQL systems have in common."""
 
 import secrets
+from collections.abc import Mapping
 from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from harness.api import Cluster, MissingError, UserFolders, sharing
+from harness.api import Cluster, Contract, MissingError, UserFolders, sharing
+from nodes.systems.releases import Build
 
 FailoverKind = Annotated[Literal["manual", "automatic"], Meta(description="who replaces a dead primary")]
+
+
+class SqlSettings:
+    """What follows from a scenario's settings."""
+
+    contract: Contract
+    ports: Mapping[str, int]
+    build: Build
 
 
 def require_users(system: str, cluster: Cluster) -> None:

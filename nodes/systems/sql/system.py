@@ -1,4 +1,4 @@
-"""A SQL system whose failover is the work of a `ReplicaGroup`, with an operator's backups and clones."""
+"""The base of all SQL systems, and of those whose failover, backups and clones are the work of Acked."""
 
 import abc
 from collections.abc import Collection, Mapping
@@ -26,11 +26,11 @@ from harness.api.servers import failover_timers
 from nodes.systems.releases import SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import AdminPool, SqlClient, WorkloadClient
-from nodes.systems.sql.settings import require_users, shared_password
+from nodes.systems.sql.settings import SqlSettings, require_users, shared_password
 
 
-class SqlServer(ReplicatedServer, Demotable, Protocol):
-    """A server that can also report its status."""
+class SqlNode(Protocol):
+    """The server of one node, whoever decides on its role."""
 
     account: ServiceAccount
     admin: AdminPool
@@ -40,6 +40,10 @@ class SqlServer(ReplicatedServer, Demotable, Protocol):
 
     async def version(self) -> str:
         """Return the version of the running server."""
+
+
+class SqlServer(SqlNode, ReplicatedServer, Demotable, Protocol):
+    """A server of a `ReplicaGroup`."""
 
     async def status(self) -> NodeStatus:
         """Return the server's role and positions."""
@@ -54,7 +58,13 @@ class BackedUpServer(SqlServer, Protocol):
     async def restore(self, name: str) -> None:
         """Replace the data of the stopped server by the backup `name`, which is used up."""
 
+    async def clone(self, primary: Machine) -> None:
+        """Restore a fresh backup of the primary."""
+        await self.back_up(primary, "clone")
+        await self.restore("clone")
 
+
+NodeT = TypeVar("NodeT", bound=SqlNode)
 ServerT = TypeVar("ServerT", bound=SqlServer)
 BackedUpT = TypeVar("BackedUpT", bound=BackedUpServer)
 
@@ -65,27 +75,46 @@ BACKUP_OPERATIONS: Mapping[str, Collection[Effect]] = {
 }
 
 
-class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[ServerT]):
-    """Runs the servers that a subclass makes. Its `__init__` calls `_configure`."""
+class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[NodeT]):
+    """A subclass calls `_configure` in its `__init__`, and fills `_servers` in its `setup`."""
 
     client_class = WorkloadClient
     key_bytes = 1500
+
+    def _configure(self, settings: SqlSettings, isolation: IsolationLevel) -> None:
+        self._contract, self.ports, self._build = settings.contract, settings.ports, settings.build
+        self._isolation = isolation
+        self._servers: dict[str, NodeT] = {}
+
+    @override
+    def contract(self) -> Contract:
+        return self._contract
+
+    @override
+    async def version(self, node: str) -> str:
+        return await self._servers[node].version()
+
+    @override
+    def client(self, node: str) -> WorkloadClient:
+        return WorkloadClient(node, self._servers[node].client(), self, self._isolation)
+
+    @override
+    async def disconnect(self) -> None:
+        await together(server.admin.close() for server in self._servers.values())
+
+
+class OperatedSystem(SqlSystem[ServerT]):
+    """Runs its servers as a `ReplicaGroup`. A subclass's `__init__` also calls `_fail_over_after`."""
+
     switchover_by = ReplicaGroup.OPERATOR
 
-    def _configure(self, contract: Contract, silence_s: float, isolation: IsolationLevel) -> None:
-        self._contract = contract
-        self._isolation = isolation
+    def _fail_over_after(self, silence_s: float) -> None:
         self._silence_s = silence_s
-        self.timers = failover_timers(contract.failover, silence_s)
-        self._servers: dict[str, ServerT] = {}
+        self.timers = failover_timers(self._contract.failover, silence_s)
 
     @abc.abstractmethod
     async def _make_server(self, machine: Machine, password: str) -> ServerT:
         """Find the programs on a machine and return its server; raises MissingError."""
-
-    def contract(self) -> Contract:
-        """Return the contract that follows from the settings."""
-        return self._contract
 
     async def setup(self, cluster: Cluster) -> None:
         """Find the programs."""
@@ -111,20 +140,6 @@ class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[ServerT]):
         note = self._group.problems() if status.role is Role.PRIMARY else status.note
         return replace(status, epoch=epoch, counts=counts, joining=self._group.joining(), note=note)
 
-    async def version(self, node: str) -> str:
-        """Ask a server for its version."""
-        return await self._servers[node].version()
-
-    @override
-    def client(self, node: str) -> WorkloadClient:
-        return WorkloadClient(
-            node,
-            self._servers[node].client(),
-            primary=lambda: self._group.primary,
-            status=self.status,
-            isolation=self._isolation,
-        )
-
     async def route(self, turn: int, current: str | None) -> str:
         """Move all clients to a new primary at once, as a proxy does."""
         return self._group.primary
@@ -145,10 +160,10 @@ class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[ServerT]):
         """Stop watching, and drop the operator's connections."""
         if self._servers:
             await self._group.disconnect()
-        await together(server.admin.close() for server in self._servers.values())
+        await super().disconnect()
 
 
-class BackedUpSystem(SqlSystem[BackedUpT]):
+class BackedUpSystem(OperatedSystem[BackedUpT]):
     """Also has an operator's backups and clones."""
 
     operations = BACKUP_OPERATIONS
@@ -177,9 +192,5 @@ class BackedUpSystem(SqlSystem[BackedUpT]):
         if server is primary:
             raise OperationFailed("the primary can't be cloned from itself")
 
-        async def copy() -> None:
-            await server.back_up(primary.machine, "clone")
-            await server.restore("clone")
-
-        position = await self._group.replace_data(node, copy)
+        position = await self._group.replace_data(node, lambda: BackedUpServer.clone(server, primary.machine))
         return f"restarted from a clone of {primary.machine.name}, and answers at position {position}"

@@ -149,12 +149,7 @@ from harness.api.system import (
     status_of,
     wait_for_roles,
 )
-from harness.api.workload import (
-    COUNTER,
-    Element,
-    Workload,
-    is_final_read,
-)
+from harness.api.workload import COUNTER, Element, Workload, is_final_read
 from harness.draws import Draws, derive
 from harness.errors import (
     AckedError,

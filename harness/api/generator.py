@@ -137,11 +137,8 @@ class _InOrder(Struct, frozen=True, kw_only=True):
         while True:
             step, current = current.next(context)
             if step is not None:
-                return step, self._at(index, current)
+                return step, _InOrder(items=self.items, index=index, current=current)
             if index == len(self.items):
                 return None, EMPTY
             current = lift(self.items[index])
             index += 1
-
-    def _at(self, index: int, current: Generator) -> "_InOrder":
-        return _InOrder(items=self.items, index=index, current=current)

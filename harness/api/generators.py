@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from harness.api.generator import EMPTY, Blocked, Context, Generator, Source, Step, Wait, lift
 from harness.history.operation import Invocation
@@ -66,7 +67,7 @@ class _Pace(Struct, frozen=True, kw_only=True):
             start = context.now_ns if next_ns is None else max(next_ns, earliest)
             turn, next_ns = int(start), start + self.interval_ns
         if turn > context.now_ns:
-            return Wait(turn), self._with(self.child, next_ns, {**self.turns, context.worker: turn})
+            return Wait(turn), replace(self, next_ns=next_ns, turns={**self.turns, context.worker: turn})
         step, child = self.child.next(context)
         if step is None:
             return None, EMPTY
@@ -75,10 +76,7 @@ class _Pace(Struct, frozen=True, kw_only=True):
             turns.pop(context.worker, None)
         else:
             turns[context.worker] = turn
-        return step, self._with(child, next_ns, turns)
-
-    def _with(self, child: Generator, next_ns: float | None, turns: Mapping[int, int]) -> "_Pace":
-        return _Pace(child=child, interval_ns=self.interval_ns, next_ns=next_ns, turns=turns)
+        return step, replace(self, child=child, next_ns=next_ns, turns=turns)
 
 
 class _ByTurns(Struct, frozen=True, kw_only=True):

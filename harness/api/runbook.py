@@ -43,28 +43,26 @@ def reason(
     if contract.shrinks and any(episode.compared for episode in episodes):
         return "no member had a quorum"
     if contract.shrinks and (unable := struck(episodes, (Effect.DISK_FAILED,))):
-        return (
-            f"the disk of {_names(unable)} failed, and a member that can't apply a write leaves the cluster"
-        )
+        return f"the disk of {', '.join(unable)} failed, and a member that can't apply a write leaves the cluster"
     if contract.repairs_in_place and failed and set(counted).isdisjoint(contract.nodes):
-        return f"faults struck the disk of {_names(failed)}, and no node is sure to have a whole copy"
+        return f"faults struck the disk of {', '.join(failed)}, and no node is sure to have a whole copy"
     gone = tuple(node for node in struck(episodes, RUINS) if node not in counted)
     if not gone:
         return None
     left = set(contract.nodes).difference(gone).union(counted)
     if contract.degrades and not left.issubset(counted):
-        return f"faults struck the disk of {_names(gone)}, which may have been the only one in sync"
+        return f"faults struck the disk of {', '.join(gone)}, which may have been the only one in sync"
     if contract.limits_lag:
-        return f"faults struck the disk of {_names(gone)}, and the others may lag too far to be promoted"
+        return f"faults struck the disk of {', '.join(gone)}, and the others may lag too far to be promoted"
     if contract.elects(left, last=(last := _last_primary(events))):
         powerless = left.intersection(struck(episodes, POWER_LOST)).difference(counted)
         if contract.elects(left, last=last, doubtful=powerless):
             return None
         return (
-            f"faults struck the disk of {_names(gone)} and the power of {_names(sorted(powerless))}: "
+            f"faults struck the disk of {', '.join(gone)} and the power of {', '.join(sorted(powerless))}: "
             "they may have been the holders"
         )
-    return f"too few members are sure to have kept their disks: faults struck those of {_names(gone)}"
+    return f"too few members are sure to have kept their disks: faults struck those of {', '.join(gone)}"
 
 
 def struck(episodes: Iterable[Episode], effects: Iterable[Effect]) -> tuple[str, ...]:
@@ -86,7 +84,3 @@ def _last_primary(events: Iterable[NodeEvent]) -> str | None:
         elif isinstance(event, Stored):
             begun.add(event.epoch)
     return primaries.get(max(begun))
-
-
-def _names(nodes: Iterable[str]) -> str:
-    return ", ".join(nodes)

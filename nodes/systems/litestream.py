@@ -26,13 +26,7 @@ from harness.api import (
     SystemConfig,
     contract_for,
 )
-from harness.api.servers import (
-    describe_given,
-    output_of,
-    server_parameters,
-    until,
-    write_file,
-)
+from harness.api.servers import describe_given, output_of, server_parameters, until, write_file
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
 _SCHEMA = "PRAGMA journal_mode = WAL; CREATE TABLE elements (list BLOB, element INTEGER);"

@@ -22,9 +22,11 @@ from typing_extensions import override
 
 from harness import api
 from harness.api import Mode, NodeError, NodeStatus, Role, SettingError, UsageError
+from harness.api.servers import WAIT_S
 from nodes.systems.mysql import client as mysql
 from nodes.systems.postgresql import client as postgresql
-from nodes.systems.sql.connections import WAIT_S, AdminPool, SqlClient
+from nodes.systems.sql.connections import AdminPool
+from nodes.systems.sql.transactions import SqlClient
 
 
 class _Dialect(NamedTuple):

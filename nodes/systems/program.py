@@ -115,13 +115,8 @@ class ProgramSystem(System):
             promises = asdict(_Promises.read(self._options.contract))
         except SettingError as error:
             raise SettingError(f"contract.{error.field}", str(error), error.allowed) from error
-        contract = contract_for(
-            self.config.mode,
-            self.config.nodes,
-            k=promises.pop("k"),
-            lossy_switchover=promises.pop("lossy_switchover"),
-            any_majority=promises.pop("any_majority"),
-        )
+        arguments = {name: promises.pop(name) for name in ("k", "lossy_switchover", "any_majority")}
+        contract = contract_for(self.config.mode, self.config.nodes, **arguments)
         if contract.copies > len(contract.nodes):
             raise SettingError(
                 "contract.k", f"k must be less than the number of nodes, {len(contract.nodes)}"

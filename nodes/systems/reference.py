@@ -181,10 +181,10 @@ class ReferenceSystem(System):
         while True:
             try:
                 # Wait long for the answer: after a time-out, the node would refuse a second bootstrap.
-                await self._ask(first, {"op": "bootstrap"}, timeout_s=max(ANSWER_S, deadline - loop.time()))
-            except NodeError:
+                await self._order(first, {"op": "bootstrap"}, max(ANSWER_S, deadline - loop.time()))
+            except (NodeError, OperationFailed) as error:
                 if loop.time() > deadline:
-                    raise
+                    raise NodeError(str(error)) from error
                 await asyncio.sleep(0.02)
             else:
                 return
@@ -288,19 +288,12 @@ class ReferenceSystem(System):
         return answer
 
     async def _order(self, node: str, body: dict[str, Any], timeout_s: float) -> None:
-        try:
-            await self._ask(node, body, timeout_s=timeout_s)
-        except NodeError as error:
-            if isinstance(error.__cause__, RefusedError):
-                raise OperationFailed(str(error)) from error
-            raise
-
-    async def _ask(self, node: str, body: dict[str, Any], *, timeout_s: float = ANSWER_S) -> dict[str, Any]:
         client = StoreClient(self._addresses, only=node, timeout_s=timeout_s)
         try:
-            return await client.ask(body)
+            await client.ask(body)
         except Exception as error:
-            raise NodeError(f"{node}: {body['op']}: {str(error) or type(error).__name__}") from error
+            kind = OperationFailed if isinstance(error, RefusedError) else NodeError
+            raise kind(f"{node}: {body['op']}: {str(error) or type(error).__name__}") from error
         finally:
             await client.close()
 

@@ -31,14 +31,7 @@ from harness.api import (
     contract_for,
     wait_for_roles,
 )
-from harness.api.servers import (
-    asking,
-    describe_given,
-    endpoint,
-    server_parameters,
-    timer_s,
-    write_file,
-)
+from harness.api.servers import asking, describe_given, endpoint, server_parameters, timer_s, write_file
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
 _DEBIAN_JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
@@ -183,10 +176,8 @@ class ZooKeeperSystem(SystemWithBuild):
         report = await self._report(node)
         if "Mode" not in report:
             return NodeStatus(role=Role.UNKNOWN, note="not part of a quorum")
-        role, zxid = (
-            Role.PRIMARY if report["Mode"] in ("leader", "standalone") else Role.REPLICA,
-            int(report["Zxid"], 16),
-        )
+        role = Role.PRIMARY if report["Mode"] in ("leader", "standalone") else Role.REPLICA
+        zxid = int(report["Zxid"], 16)
         return NodeStatus(role=role, epoch=zxid >> 32, applied=zxid)
 
     async def version(self, node: str) -> str:

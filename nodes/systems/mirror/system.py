@@ -225,14 +225,11 @@ class MirrorSystem(System):
             answer = await self._ask(node)
             if answer["copy"] == CopyState.INCONSISTENT:
                 return None
-            record = (
-                WitnessRecord(*answer["record"])
-                if answer["record"] and answer["copy"] != CopyState.BLANK
-                else None
-            )
-            ranks.append(
-                (record.generation, record.primary == self.machines[node].address) if record else (0, False)
-            )
+            if answer["record"] and answer["copy"] != CopyState.BLANK:
+                record = WitnessRecord(*answer["record"])
+                ranks.append((record.generation, record.primary == self.machines[node].address))
+            else:
+                ranks.append((0, False))
         return (ranks[0] > ranks[1]) - (ranks[0] < ranks[1])
 
     async def open_copy(self, node: str) -> None:

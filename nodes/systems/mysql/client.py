@@ -12,8 +12,7 @@ import aiomysql
 
 from harness.api import DoesNotExist, OperationFailed, Reply
 from harness.api.servers import cannot_connect
-from nodes.systems.sql.connections import Rows
-from nodes.systems.sql.transactions import Conflict
+from nodes.systems.sql.transactions import Conflict, Rows
 
 TABLE = "acked_lists"
 CREATE_TABLE = (

@@ -34,14 +34,13 @@ from harness.api import (
     together,
     wait_for_roles,
 )
-from harness.api.servers import endpoint
+from harness.api.servers import WAIT_S, endpoint
 from nodes.systems import controls
 from nodes.systems.mysql.client import GaleraClient
 from nodes.systems.mysql.configuration import GALERA, REFUSAL
 from nodes.systems.mysql.galera_settings import GaleraOptions, GaleraSettings, join_options
 from nodes.systems.mysql.mariadb import MariaDBPrograms
 from nodes.systems.sql.account import COMMAND_S
-from nodes.systems.sql.connections import WAIT_S
 from nodes.systems.sql.empty_folder import EmptyFolders
 from nodes.systems.sql.settings import shared_password
 from nodes.systems.sql.system import SqlSystem

@@ -7,12 +7,12 @@ from typing import Any
 from typing_extensions import override
 
 from harness.api import Machine, NodeError, OperationFailed
+from harness.api.servers import WAIT_S
 from nodes.systems import controls
 from nodes.systems.mysql.configuration import MARIADB
 from nodes.systems.mysql.server import BaseServer, BinlogServer, SettingsT
 from nodes.systems.mysql.settings import BinlogSettings
 from nodes.systems.mysql.system import BinlogSystem
-from nodes.systems.sql.connections import WAIT_S
 from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUpSystem
 
 _OPERATIONS = {**BACKUP_OPERATIONS, **BinlogSystem.operations, "use_file_positions": ()}

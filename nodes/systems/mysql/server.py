@@ -9,11 +9,12 @@ import aiomysql
 from typing_extensions import override
 
 from harness.api import Configuration, Machine, NodeError, NodeStatus, Process, Role
+from harness.api.servers import WAIT_S
 from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
 from nodes.systems.mysql.configuration import for_version, unlisted_options
 from nodes.systems.mysql.settings import CONNECT_RETRY_S, BaseSettings, BinlogSettings
 from nodes.systems.sql.account import ServiceAccount
-from nodes.systems.sql.connections import WAIT_S, AdminPool
+from nodes.systems.sql.connections import AdminPool
 from nodes.systems.sql.empty_folder import EmptyFolders
 from nodes.systems.sql.system import SqlServer
 
@@ -137,10 +138,6 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
     """Starts read-only, and replicates only when asked to."""
 
     @override
-    async def has_data(self) -> bool:
-        return await self.account.has("data")
-
-    @override
     async def start(self, primary: Machine) -> Process:
         await self.admin.close()
         role = () if primary is self.machine else (f"--loose-{self._settings.source}_enabled=0",)
@@ -156,10 +153,8 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
     async def status(self) -> NodeStatus:
         if await self.admin.value("SELECT @@read_only") in (0, "OFF"):
             waits = await self.admin.execute(f"SHOW GLOBAL STATUS LIKE '{self._settings.source}_status'")
-            logged, degraded = (
-                await self._logged(),
-                self._settings.semi_sync and [each["Value"] for each in waits] != ["ON"],
-            )
+            degraded = self._settings.semi_sync and [each["Value"] for each in waits] != ["ON"]
+            logged = await self._logged()
             return NodeStatus(role=Role.PRIMARY, applied=logged, flushed=logged, degraded=degraded)
         if link := await self.link():
             applied, received = await self._replicated(link)

@@ -11,8 +11,7 @@ import psycopg
 
 from harness.api import DoesNotExist, OperationFailed, Reply
 from nodes.systems.postgresql.connection import PostgresConnection
-from nodes.systems.sql.connections import Rows
-from nodes.systems.sql.transactions import Conflict
+from nodes.systems.sql.transactions import Conflict, Rows
 
 TABLE = "acked_lists"
 CREATE_TABLE = "CREATE TABLE {table} (key text PRIMARY KEY, elements bigint[] NOT NULL)"

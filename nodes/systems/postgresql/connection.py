@@ -14,7 +14,7 @@ from psycopg.adapt import PyFormat, Transformer
 from psycopg.pq import ExecStatus
 from psycopg.pq.abc import PGresult
 
-from nodes.systems.sql.connections import Rows
+from nodes.systems.sql.transactions import Rows
 
 
 class PostgresConnection:

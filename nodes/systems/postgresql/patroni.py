@@ -38,14 +38,13 @@ from harness.api import (
     cancel_and_wait,
     together,
 )
-from harness.api.servers import endpoint, output_of, timer_s
+from harness.api.servers import WAIT_S, endpoint, output_of, timer_s
 from nodes.systems.postgresql import patroni_configuration
 from nodes.systems.postgresql.configuration import NAMES, REFUSAL
 from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, PostgresNode
 from nodes.systems.postgresql.remedy import patroni_procedure
 from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
 from nodes.systems.releases import Build
-from nodes.systems.sql.connections import WAIT_S
 from nodes.systems.sql.settings import require_users
 from nodes.systems.sql.system import SqlSystem
 

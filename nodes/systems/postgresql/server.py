@@ -11,10 +11,11 @@ from psycopg import sql
 from typing_extensions import override
 
 from harness.api import Machine, NodeError, Process, sharing
+from harness.api.servers import WAIT_S
 from nodes.systems.postgresql.client import PostgresClient
 from nodes.systems.postgresql.configuration import DELAY, line
 from nodes.systems.postgresql.node import PostgresNode, initdb, packaged_program, prepare_cluster
-from nodes.systems.sql.connections import WAIT_S, AdminPool
+from nodes.systems.sql.connections import AdminPool
 from nodes.systems.sql.empty_folder import EmptyFolders
 from nodes.systems.sql.system import BackedUpServer
 
@@ -27,10 +28,6 @@ class PostgresServer(PostgresNode, BackedUpServer):
 
     _created = False
     _process: Process
-
-    @override
-    async def has_data(self) -> bool:
-        return await self.account.has("data")
 
     @override
     async def start(self, primary: Machine) -> Process:

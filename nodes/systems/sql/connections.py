@@ -3,28 +3,13 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol
+from typing import Any
 
 from msgspec.structs import replace
 
 from harness.api import IsolationLevel, NodeError, OperationFailed, Reply, Role, System
-from nodes.systems.sql.transactions import TransactionClient, transact, value_of
-
-Rows = list[dict[str, Any]]
-
-ANSWER_S = 2.0
-WAIT_S = 20.0
-"""How long an operator waits for a command to take effect."""
-
-
-class SqlClient(TransactionClient, Protocol):
-    """A client of one server. It connects on first use, and again after an error."""
-
-    async def execute(self, statement: str, *arguments: Any) -> Rows:
-        """Send one statement once, and return its rows."""
-
-    async def get(self, key: str) -> Reply:
-        """Read one list."""
+from harness.api.servers import ANSWER_S, WAIT_S
+from nodes.systems.sql.transactions import Rows, SqlClient, transact, value_of
 
 
 class AdminPool:

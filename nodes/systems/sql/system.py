@@ -25,8 +25,9 @@ from harness.api import (
 from harness.api.servers import failover_timers
 from nodes.systems.releases import SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
-from nodes.systems.sql.connections import AdminPool, SqlClient, WorkloadClient
+from nodes.systems.sql.connections import AdminPool, WorkloadClient
 from nodes.systems.sql.settings import SqlSettings, require_users, shared_password
+from nodes.systems.sql.transactions import SqlClient
 
 
 class SqlNode(Protocol):
@@ -44,6 +45,9 @@ class SqlNode(Protocol):
 
 class SqlServer(SqlNode, ReplicatedServer, Demotable, Protocol):
     """A server of a `ReplicaGroup`."""
+
+    async def has_data(self) -> bool:
+        return await self.account.has("data")
 
     async def status(self) -> NodeStatus:
         """Return the server's role and positions."""

@@ -14,16 +14,18 @@ from msgspec.structs import replace
 
 from harness.api import COUNTER, IsolationLevel, OperationFailed, Reply
 
+Rows = list[dict[str, Any]]
+
 
 class Conflict(OperationFailed):
     """The server refused a statement because of another transaction. The connection is still usable."""
 
 
-class TransactionClient(Protocol):
-    """A client of one server. It hangs up after any error but a `Conflict`."""
+class SqlClient(Protocol):
+    """A client of one server. It connects when it has to, and hangs up after any error but a `Conflict`."""
 
-    async def execute(self, statement: str) -> object:
-        """Send one statement once."""
+    async def execute(self, statement: str, *arguments: Any) -> Rows:
+        """Send one statement once, and return its rows."""
 
     async def begin(self, level: str) -> None:
         """Begin a transaction at a level as SQL spells it. This fails on a server that takes no writes."""
@@ -33,6 +35,9 @@ class TransactionClient(Protocol):
 
     async def increment(self, key: str, by: int) -> None:
         """Add to a counter."""
+
+    async def get(self, key: str) -> Reply:
+        """Read one list from a primary."""
 
     async def peek(self, keys: Sequence[str]) -> Reply:
         """Read several lists in one snapshot."""
@@ -44,7 +49,7 @@ class TransactionClient(Protocol):
         """Drop the connection."""
 
 
-async def transact(client: TransactionClient, level: IsolationLevel, steps: Sequence[Sequence[Any]]) -> Reply:
+async def transact(client: SqlClient, level: IsolationLevel, steps: Sequence[Sequence[Any]]) -> Reply:
     """Perform appends, increments and gets in one transaction. The reply has the steps with their answers."""
     try:
         answers = await _before_commit(client, level, steps)
@@ -60,7 +65,7 @@ def value_of(key: str, elements: list[int]) -> list[int] | int | None:
     return next(iter(elements), None) if key.startswith(COUNTER) else elements
 
 
-async def _before_commit(client: TransactionClient, level: str, steps: Sequence[Sequence[Any]]) -> list[Any]:
+async def _before_commit(client: SqlClient, level: str, steps: Sequence[Sequence[Any]]) -> list[Any]:
     try:
         await client.begin(level.replace("-", " "))
         return [[f, key, await _perform(client, f, key, value)] for f, key, value in steps]
@@ -71,7 +76,7 @@ async def _before_commit(client: TransactionClient, level: str, steps: Sequence[
         raise OperationFailed("before COMMIT: " + str(error).partition("\n")[0]) from error
 
 
-async def _perform(client: TransactionClient, f: str, key: str, value: Any) -> Any:
+async def _perform(client: SqlClient, f: str, key: str, value: Any) -> Any:
     if f == "get":
         return value_of(key, (await client.peek([key])).value[0])
     await {"append": client.append, "increment": client.increment}[f](key, value)

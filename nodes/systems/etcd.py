@@ -10,7 +10,6 @@ from typing import Annotated, Any, Literal
 
 import aiohttp
 from msgspec import Meta
-from typing_extensions import override
 
 from harness.api import (
     Contract,
@@ -79,7 +78,6 @@ class EtcdClient:
         return Reply(value=lists, node=self._machine.name)
 
     async def close(self) -> None:
-        """Drop the connection."""
         await self._http.close()
 
     async def call(self, method: str, **request: Any) -> dict[str, Any]:
@@ -167,7 +165,6 @@ class EtcdSystem(SystemWithBuild):
         )
 
     async def version(self, node: str) -> str:
-        """Ask a member for its version."""
         return str((await self._ask(node, "maintenance/status"))["version"])
 
     async def promote(self, node: str, *, force: bool = False) -> None:
@@ -177,7 +174,6 @@ class EtcdSystem(SystemWithBuild):
 
     switch_over = promote
 
-    @override
     def client(self, node: str) -> EtcdClient:
         return EtcdClient(self.machines[node], port=self.ports["client"], guarded=self._guarded)
 

@@ -8,8 +8,6 @@ import json
 from collections.abc import Sequence
 from urllib.parse import quote
 
-from typing_extensions import override
-
 from harness.api import (
     Cluster,
     Contract,
@@ -44,14 +42,12 @@ class SqliteProgramClient:
         return Reply(node=self._machine.name)
 
     async def get(self, key: str) -> Reply:
-        """Read one list."""
         elements = await self.execute(
             f"SELECT element FROM elements WHERE list = {_literal(key)} ORDER BY rowid;"
         )
         return Reply(value=elements, node=self._machine.name)
 
     async def peek(self, keys: Sequence[str]) -> Reply:
-        """Read several lists."""
         return Reply(value=[(await self.get(key)).value for key in keys], node=self._machine.name)
 
     async def close(self) -> None:
@@ -85,7 +81,6 @@ class LitestreamSystem(SystemWithBuild):
         self._process: Process | None = None
 
     def contract(self) -> Contract:
-        """Promise the node's own disk."""
         return contract_for(Mode.ASYNC, self.config.nodes)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
@@ -127,15 +122,12 @@ class LitestreamSystem(SystemWithBuild):
         return NodeStatus(role=Role.PRIMARY, applied=rows)
 
     async def version(self, node: str) -> str:
-        """Ask Litestream for its version."""
         return (await output_of(self._machine, self._program, "version")).decode().strip()
 
-    @override
     def client(self, node: str) -> SqliteProgramClient:
         return SqliteProgramClient(self._machine)
 
     async def disconnect(self) -> None:
-        """Stop Litestream."""
         if self._process is not None:
             await self._process.stop()
 

@@ -18,7 +18,6 @@ import psycopg
 import psycopg.conninfo
 from msgspec import Meta
 from msgspec.structs import replace
-from typing_extensions import override
 
 from harness import api
 from harness.api import Mode, NodeError, NodeStatus, Role, SettingError, UsageError
@@ -122,7 +121,6 @@ class ManagedSystem(api.System):
         """The name and the start of the last server that took writes, and when Acked last asked that server."""
         self._namesake = ""
 
-    @override
     def contract(self) -> api.Contract:
         # MANUAL, because nothing is known about the provider's elections, fencing and timers.
         contract = api.contract_for(self.config.mode, self.config.nodes, failover=api.Failover.MANUAL)
@@ -131,7 +129,6 @@ class ManagedSystem(api.System):
             return contract
         return replace(contract, promise="on every server that can take over")
 
-    @override
     async def setup(self, cluster: api.Cluster) -> None:
         if cluster.kind != "external":
             raise UsageError("the system managed starts no server: set machines: external")
@@ -144,17 +141,14 @@ class ManagedSystem(api.System):
     async def start(self, machine: api.Machine) -> None:
         """Start nothing: the service runs already."""
 
-    @override
     async def form(self) -> None:
         await self._ask(self._dialect.create_table.format(table=self._table), timeout_s=WAIT_S)
         self._created = True
 
-    @override
     async def status(self, node: str) -> NodeStatus:
         writable = await self._ask(self._dialect.identity)
         return NodeStatus(role=Role.PRIMARY if writable else Role.REPLICA)
 
-    @override
     async def identity(self, node: str) -> str:
         """Return the server's name, with a suffix if the server has taken over the name of another server.
 
@@ -173,11 +167,9 @@ class ManagedSystem(api.System):
         self._last_seen = name, start, asked_s
         return name + self._namesake
 
-    @override
     async def version(self, node: str) -> str:
         return str(await self._ask(self._dialect.version))
 
-    @override
     def client(self, node: str) -> SqlClient:
         return self._dialect.connect(self._url, self._table)
 

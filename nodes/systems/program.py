@@ -13,7 +13,6 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta
 from msgspec.structs import asdict, replace
-from typing_extensions import override
 
 from harness.api import (
     Client,
@@ -109,7 +108,6 @@ class ProgramSystem(System):
         self._formed, self._complaint, self._primary = False, "", config.nodes[0]
         self._replaced: set[str] = set()
 
-    @override
     def contract(self) -> Contract:
         try:
             promises = asdict(_Promises.read(self._options.contract))
@@ -154,18 +152,15 @@ class ProgramSystem(System):
         await self._insist("form", self.config.nodes[0], Any, None)
         self._formed = True
 
-    @override
     async def status(self, node: str) -> NodeStatus:
         if self._complaint and not self._formed:  # the message about a failed start quotes this
             raise NodeError(f"`form` still fails: {self._complaint}")
         status: NodeStatus = await self._ask("status", node, _Status)
         return status
 
-    @override
     def client(self, node: str) -> Client:
         return self._program.client(partial(self._server, node))
 
-    @override
     async def disconnect(self) -> None:
         await self._program.stop()
 

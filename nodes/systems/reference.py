@@ -332,14 +332,12 @@ class ReferenceClient:
         return await self._do(self._client.get(key, replica=True, max_lag_ms=max_lag_ms))
 
     async def peek(self, keys: list[str]) -> Reply:
-        """Read the node's own values."""
         return await self._do(self._client.peek(list(keys)))
 
     async def put(self, key: str, value: Any) -> Reply:
         return await self._write(op="put", key=key, value=value)
 
     async def cas(self, key: str, old: Any, new: Any) -> Reply:
-        """Set a key if its value is `old`. The reply says whether the value matched."""
         return await self._write(op="cas", key=key, old=old, new=new)
 
     async def add(self, key: str, element: Any) -> Reply:
@@ -349,11 +347,9 @@ class ReferenceClient:
         return await self._write(op="append", key=key, element=element)
 
     async def increment(self, key: str, by: int) -> Reply:
-        """Add to a number; the reply has its new value."""
         return await self._write(op="increment", key=key, by=by)
 
     async def txn(self, operations: list[Any]) -> Reply:
-        """Carry out micro-operations, all or none; the reply has them with their answers."""
         return await self._write(op="txn", ops=[list(operation) for operation in operations])
 
     async def _write(self, **body: Any) -> Reply:

@@ -12,7 +12,6 @@ from typing import Any
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
 from msgspec.structs import replace
-from typing_extensions import override
 
 from harness.api import (
     Cluster,
@@ -50,7 +49,6 @@ class _LastWarning(logging.Logger):
 
     text = "no answer"
 
-    @override
     def handle(self, record: logging.LogRecord) -> None:
         self.text = record.getMessage()
 
@@ -78,7 +76,6 @@ class ZooKeeperClient:
         return Reply(value=await self._read(key), node=self._node)
 
     async def peek(self, keys: Sequence[str]) -> Reply:
-        """Read the server's own state."""
         return Reply(value=[await self._read(key) for key in keys], node=self._node)
 
     async def close(self) -> None:
@@ -181,12 +178,10 @@ class ZooKeeperSystem(SystemWithBuild):
         return NodeStatus(role=role, epoch=zxid >> 32, applied=zxid)
 
     async def version(self, node: str) -> str:
-        """Ask a server for its version."""
         if version := (await self._report(node)).get("Zookeeper version"):
             return version.partition("-")[0]
         raise NodeError(f"{node} is not part of a quorum")
 
-    @override
     def client(self, node: str) -> ZooKeeperClient:
         return ZooKeeperClient(self.machines[node], port=self.ports["client"])
 

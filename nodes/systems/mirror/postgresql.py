@@ -63,11 +63,9 @@ class Postgres:
         return self._accounts[machine.name].command(server, "-D", f"{folder}/pg", *options)
 
     def client(self, machine: Machine) -> PostgresClient:
-        """Return a client."""
         return PostgresClient(f"{self._address(machine)} password={self._password}", node=machine.name)
 
     async def version(self, machine: Machine) -> str:
-        """Ask the running server for its version."""
         admin = AdminPool(machine.name, lambda: self.client(machine), psycopg.Error)
         try:
             return str(await admin.value(VERSION))

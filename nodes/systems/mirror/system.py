@@ -13,7 +13,6 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 from msgspec.structs import replace
-from typing_extensions import override
 
 from harness.api import (
     Client,
@@ -125,7 +124,6 @@ class MirrorSystem(System):
         return replace(contract, supervised=True, repairs_in_place=True)
 
     async def setup(self, cluster: Cluster) -> None:
-        """Install the mirror where necessary."""
         self._secret = secrets.token_hex(16)
         bug, port = self._options.bug, self.ports["application"]
         self._code = variant.code_of(bug) if bug else OWN_CODE
@@ -251,14 +249,11 @@ class MirrorSystem(System):
         )
 
     async def inspect(self, node: str) -> Inspection:
-        """Let the application check its files."""
         return await self._application.inspect(self.machines[node], self._folders[node])
 
     async def version(self, node: str) -> str:
-        """Name the application and its version."""
         return f"under {self._options.application} {await self._application.version(self.machines[node])}"
 
-    @override
     def client(self, node: str) -> Client:
         client = self._application.client(self.machines[node])
         return _CountingClient(client, self._ask) if self._options.alone_after_ms else client
@@ -268,7 +263,6 @@ class MirrorSystem(System):
         return self._sides[turn % 2]
 
     async def disconnect(self) -> None:
-        """Close the connections to the mirror."""
         self._connections.close()
 
     async def _exchange_proofs(self, connection: NodeConnection, address: Address) -> None:

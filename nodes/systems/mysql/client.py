@@ -51,7 +51,6 @@ class MySQLClient:
         self._connection: aiomysql.Connection | None = None
 
     async def append(self, key: str, element: int) -> Reply:
-        """Append an element to a list."""
         await self.execute(_APPEND.format(table=self._table), key, element, element)
         return Reply(node=self._node)
 
@@ -76,11 +75,9 @@ class MySQLClient:
         await self.execute("START TRANSACTION READ WRITE")
 
     async def increment(self, key: str, by: int) -> None:
-        """Add to a counter."""
         await self.execute(_INCREMENT.format(table=self._table), key, by, by)
 
     async def commit(self) -> Reply:
-        """Commit the transaction."""
         await self.execute("COMMIT")
         return Reply(node=self._node)
 

@@ -11,8 +11,6 @@ import re
 import signal
 from collections.abc import Iterator, Mapping, Sequence
 
-from typing_extensions import override
-
 from harness.api import (
     Cluster,
     Deployment,
@@ -209,7 +207,6 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         """The members that each node has listed in its last answer. A node that takes no queries lists none."""
         self._writer, self._epoch, self._formed = config.nodes[0], 1, False
 
-    @override
     async def setup(self, cluster: Cluster) -> None:
         password, empty = shared_password(), EmptyFolders()
         for name, machine in cluster.machines.items():
@@ -218,12 +215,10 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         await together(server.set_up() for server in self._servers.values())
         await together(server.introduce(list(cluster.machines.values())) for server in self._servers.values())
 
-    @override
     async def start(self, machine: Machine) -> None:
         founds = len(self._servers) == 1 or (machine.name == self._writer and not self._formed)
         await self._servers[machine.name].boot(founds=founds)
 
-    @override
     async def form(self) -> None:
         """Wait for all members, and flush the files that their state transfers have copied."""
         await wait_for_roles(self)
@@ -232,7 +227,6 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         )
         self._formed = True
 
-    @override
     async def status(self, node: str) -> NodeStatus:
         """Ask a node. It becomes the writer if it takes queries, and its quorum has lost the writer."""
         server = self._servers[node]
@@ -271,19 +265,16 @@ class GaleraSystem(SqlSystem[GaleraServer]):
             joining=joining,
         )
 
-    @override
     async def route(self, turn: int, current: str | None) -> str:
         if self._views.get(self._writer) == set():
             raise OperationFailed("no node has a quorum")
         return self._writer
 
-    @override
     async def switch_over(self, node: str) -> None:
         if not (await self.status(node)).counts:
             raise OperationFailed(f"{node} is no member of a quorum")
         self._write_to(node)
 
-    @override
     async def promote(self, node: str, *, force: bool = False) -> None:
         """Move the clients. If no node has a quorum, `force` stops all servers and starts anew from `node`."""
         status = await self.status(node)
@@ -298,29 +289,23 @@ class GaleraSystem(SqlSystem[GaleraServer]):
             for name, server in self._servers.items():
                 server.start(founds=name == founder)
 
-    @override
     async def compare(self, one: str, other: str) -> int | None:
         first, second = (await self.status(one)).flushed, (await self.status(other)).flushed
         return None if first is None or second is None else first - second
 
-    @override
     async def settings(self, node: str) -> Sequence[ServerSetting]:
         rows = await self._servers[node].admin.execute("SHOW GLOBAL VARIABLES")
         return self._settings.describe({row["Variable_name"]: row["Value"] for row in rows})
 
-    @override
     def deployment(self) -> Deployment:
         return self._settings.deployment()
 
-    @override
     def risks(self) -> Iterator[Risk]:
         return self._settings.risks()
 
-    @override
     def procedure(self, remedy: Remedy) -> Procedure:
         return self._settings.procedure(remedy)
 
-    @override
     async def disconnect(self) -> None:
         await together(server.close() for server in self._servers.values())
 

@@ -4,8 +4,6 @@ import asyncio
 import contextlib
 from typing import Any
 
-from typing_extensions import override
-
 from harness.api import Machine, NodeError, OperationFailed
 from harness.api.servers import WAIT_S
 from nodes.systems import controls
@@ -37,7 +35,6 @@ class MariaDBPrograms(BaseServer[SettingsT]):
     programs = ("mariadbd", "mariadb", "mariadb-dump", "mariadb-install-db")
     dry_run = ("--help", "--verbose", "--log-warnings=0")
 
-    @override
     async def _initialize(self, *options: str) -> None:
         own = ("--skip-test-db", "--skip-name-resolve", "--extra-file=schema.sql", "--debug-no-sync")
         await self._run("mariadb-install-db", *options, *own)
@@ -46,14 +43,12 @@ class MariaDBPrograms(BaseServer[SettingsT]):
 class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServer):
     """The server of one node."""
 
-    @override
     async def back_up(self, source: Machine, name: str) -> None:
         snapshot = ("--single-transaction", "--master-data", "--gtid", "--result-file=partial")
         login = (f"--host={source.address}", f"--port={self._port}", "--user=operator")
         await self._run("mariadb-dump", *login, *snapshot, "acked")
         await self.account.run("mv", "partial", name)
 
-    @override
     async def restore(self, name: str) -> None:
         """Load a dump into a new folder, through a server that clients can't reach."""
         await self._unpack_empty()
@@ -69,27 +64,22 @@ class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServe
         await self.account.replace_data("new")
         await self.account.run("rm", name)
 
-    @override
     async def demote(self, successor: Machine) -> int:
         position = await super().demote(successor)
         await self.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
         return position
 
-    @override
     async def _logged(self) -> int:
         return _sequence(await self.admin.value("SELECT @@gtid_binlog_pos"))
 
-    @override
     async def _replicated(self, link: dict[str, Any]) -> tuple[int, int]:
         applied = _sequence(await self.admin.value("SELECT @@gtid_slave_pos"))
         return applied, max(applied, _sequence(link["Gtid_IO_Pos"]))
 
-    @override
     async def _apply_relay_log(self) -> None:
         await self.admin.wait_for("the relay log to be applied", _APPLIED, await self.position())
         await self.admin.wait_for("the end of the relay log", _IDLE)
 
-    @override
     def _change_source(self, source: dict[str, Any]) -> str:
         options = ", ".join(f"master_{name} = {value!r}" for name, value in source.items())
         return f"CHANGE MASTER TO {options}, master_use_gtid = slave_pos"

@@ -7,8 +7,6 @@ server, and it works while the primary's commits wait for a replica.
 import re
 from typing import Any
 
-from typing_extensions import override
-
 from harness.api import Machine
 from nodes.systems.mysql.configuration import MYSQL
 from nodes.systems.mysql.server import BinlogServer
@@ -28,35 +26,29 @@ class MySQLServer(BinlogServer):
     programs = ("mysqld",)
     dry_run = ("--validate-config", "--log-error-verbosity=1")
 
-    @override
     async def clone(self, primary: Machine) -> None:
         await self.account.run("rm", "-rf", "data")  # the disk has no room for two folders
         await self._unpack_empty()
         await self.account.replace_data("new")
 
-    @override
     async def _initialize(self, *options: str) -> None:
         schema = f"--init-file={self.account.home}/schema.sql"
         await self._run("mysqld", "--initialize-insecure", *options, *_QUICK, schema)
         # Each copy draws its own UUID. The redo log has nothing to recover, and would double the archive.
         await self.account.run("sh", "-c", "rm new/auto.cnf new/#innodb_redo/*")
 
-    @override
     async def _logged(self) -> int:
         return _count(await self.admin.value("SELECT @@gtid_executed"))
 
-    @override
     async def _replicated(self, link: dict[str, Any]) -> tuple[int, int]:
         applied = await self.admin.value("SELECT @@gtid_executed")
         waiting = await self.admin.value("SELECT GTID_SUBTRACT(%s, %s)", link["Retrieved_Gtid_Set"], applied)
         return _count(applied), _count(applied) + _count(waiting)
 
-    @override
     async def _apply_relay_log(self) -> None:
         received = (await self.link())["Retrieved_Gtid_Set"]
         await self.admin.wait_for("the relay log to be applied", _APPLIED, received)
 
-    @override
     def _change_source(self, source: dict[str, Any]) -> str:
         source = source | {"auto_position": 1, "retry_count": 86400, "ssl": 0}
         options = ", ".join(f"source_{name} = {value!r}" for name, value in source.items())

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from typing import Any, Generic, TypeVar
 
 import aiomysql
-from typing_extensions import override
 
 from harness.api import Configuration, Machine, NodeError, NodeStatus, Process, Role
 from harness.api.servers import WAIT_S
@@ -70,11 +69,9 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         await self.account.replace_data("new")
 
     async def version(self) -> str:
-        """Return the version of the running server."""
         return str(await self.admin.value("SELECT SUBSTRING_INDEX(@@version, '-', 1)"))
 
     def client(self) -> MySQLClient:
-        """Return a client without an operator's rights."""
         return self._client(self._login | {"user": "acked", "db": "acked"}, node=self.machine.name)
 
     @abc.abstractmethod
@@ -137,7 +134,6 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
 class BinlogServer(BaseServer[BinlogSettings], SqlServer):
     """Starts read-only, and replicates only when asked to."""
 
-    @override
     async def start(self, primary: Machine) -> Process:
         await self.admin.close()
         role = () if primary is self.machine else (f"--loose-{self._settings.source}_enabled=0",)
@@ -145,11 +141,9 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
             "data", f"--bind-address={self.machine.address}", f"--port={self._port}", "--read-only", *role
         )
 
-    @override
     async def kill(self) -> None:
         await self.account.kill(self.programs[0])
 
-    @override
     async def status(self) -> NodeStatus:
         if await self.admin.value("SELECT @@read_only") in (0, "OFF"):
             waits = await self.admin.execute(f"SHOW GLOBAL STATUS LIKE '{self._settings.source}_status'")
@@ -162,28 +156,23 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
             return NodeStatus(role=Role.REPLICA, applied=applied, flushed=received, note=note)
         return NodeStatus(role=Role.UNKNOWN, flushed=await self._logged(), note="read-only")
 
-    @override
     async def position(self) -> int:
         return (await self.status()).flushed or 0
 
-    @override
     async def detach(self) -> None:
         # MariaDB deletes the relay log if a thread starts while both are stopped. So the order matters.
         await self.execute("START REPLICA SQL_THREAD", "STOP REPLICA IO_THREAD")
         await self._apply_relay_log()
 
-    @override
     async def promote(self) -> None:
         waits = [f"SET GLOBAL {self._settings.source}_enabled = 1"] * self._settings.semi_sync
         await self.execute("STOP REPLICA", "RESET REPLICA ALL", *waits, "SET GLOBAL read_only = 0")
 
-    @override
     async def demote(self, successor: Machine) -> int:
         """Become read-only, which waits for the commits in progress. The server gives up before Acked does."""
         await self.execute(f"SET SESSION lock_wait_timeout = {WAIT_S // 3:.0f}, GLOBAL read_only = 1")
         return await self._logged()
 
-    @override
     async def follow(self, primary: Machine) -> None:
         if (await self.link()).get("Source_Host") != primary.address:
             source = {

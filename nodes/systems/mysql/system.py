@@ -3,8 +3,6 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TypeVar
 
-from typing_extensions import override
-
 from harness.api import (
     Deployment,
     Effect,
@@ -69,7 +67,6 @@ class BinlogSystem(OperatedSystem[ServerT]):
             timeout = self._settings.of_source("timeout")
             self.timers += (server_timer(self._settings.parameters.values, timeout, unit_s=0.001),)
 
-    @override
     async def form(self) -> None:
         """A replica that can't connect looks up to date while the log is empty, so wait for the connections."""
         await super().form()
@@ -77,20 +74,16 @@ class BinlogSystem(OperatedSystem[ServerT]):
             await until("a replica to connect", server.is_receiving)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Ask a server for its settings."""
         rows = await self._servers[node].admin.execute("SHOW GLOBAL VARIABLES")
         return self._settings.describe({row["Variable_name"]: row["Value"] for row in rows})
 
-    @override
     def deployment(self) -> Deployment:
         return self._settings.deployment()
 
     def risks(self) -> Iterator[Risk]:
-        """Yield the risks of these settings."""
         return find_risks(self._settings)
 
     def procedure(self, remedy: Remedy) -> Procedure:
-        """Return the steps that apply a remedy."""
         return procedure(self._settings, remedy)
 
     async def stop_applying(self, node: str) -> str:
@@ -102,7 +95,6 @@ class BinlogSystem(OperatedSystem[ServerT]):
         link = await server.link()
         return ", ".join(f"{name} is {link[name]}" for name in ("Replica_SQL_Running", "Replica_IO_Running"))
 
-    @override
     async def _make_server(self, machine: Machine, password: str) -> ServerT:
         server = self._server(machine, self._settings, password, self._empty)
         await server.set_up()

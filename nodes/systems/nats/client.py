@@ -66,7 +66,6 @@ class NatsClient:
         return Reply(value=[await self._read(key, batched=batched) for key in keys], node=self._machine.name)
 
     async def close(self) -> None:
-        """Drop the connection."""
         connection, self._connection = self._connection, None
         if connection is not None:
             with contextlib.suppress(NatsError, OSError, RuntimeError):

@@ -12,7 +12,6 @@ import aiohttp
 from msgspec import Meta
 from msgspec.structs import replace
 from nats.errors import Error as NatsError
-from typing_extensions import override
 
 from harness.api import (
     Cluster,
@@ -102,7 +101,6 @@ class NatsSystem(SystemWithBuild):
         return describe_given(self._parameters, presets=stream, defaults={"jetstream.sync_interval": "2m"})
 
     async def setup(self, cluster: Cluster) -> None:
-        """Find the server on each machine."""
         self._admin = _Admin(cluster.machines, self.ports)
         await super().setup(cluster)
 
@@ -150,10 +148,8 @@ class NatsSystem(SystemWithBuild):
         return NodeStatus(role=Role.PRIMARY, epoch=1, applied=last, replicas=replicas)
 
     async def version(self, node: str) -> str:
-        """Ask a server for its version."""
         return str((await self._admin.monitor(node, "varz"))["version"])
 
-    @override
     def client(self, node: str) -> NatsClient:
         return self._connect(self.machines[node])
 

@@ -61,7 +61,6 @@ class PostgresClient:
         self._warned = False
 
     async def append(self, key: str, element: int) -> Reply:
-        """Append an element to a list."""
         await self.execute(_APPEND.format(table=self._table), key, element)
         return Reply(node=self._node, degraded=self._warned and not self._ignore_warnings)
 
@@ -84,11 +83,9 @@ class PostgresClient:
         await self.execute(f"BEGIN ISOLATION LEVEL {level} READ WRITE")
 
     async def increment(self, key: str, by: int) -> None:
-        """Add to a counter."""
         await self.execute(_INCREMENT.format(table=self._table), key, by)
 
     async def commit(self) -> Reply:
-        """Commit the transaction."""
         await self.execute("COMMIT")
         return Reply(node=self._node, degraded=self._warned and not self._ignore_warnings)
 

@@ -73,7 +73,6 @@ class PostgresNode:
             self._settings.parameters.written.pop("wal_keep_size", None)
 
     async def version(self) -> str:
-        """Return the version of the running server."""
         return str(await self.admin.value(VERSION))
 
     async def show(self) -> dict[str, str]:
@@ -93,7 +92,6 @@ class PostgresNode:
         )
 
     def client(self) -> PostgresClient:
-        """Return a client without an operator's rights."""
         return PostgresClient(
             self._conninfo("acked"),
             node=self.machine.name,

@@ -156,19 +156,15 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         return [*own, *forced, *self._settings.parameters.describe(shown)]
 
     def deployment(self) -> Deployment:
-        """Describe the cluster."""
         return self._settings.parameters.deployment(self._cluster, self._settings.warnings)
 
     def risks(self) -> Iterator[Risk]:
-        """Yield the risks of these settings."""
         return patroni_configuration.risks(self._dynamic, self._settings.parameters.values, alone=self._alone)
 
     def procedure(self, remedy: Remedy) -> Procedure:
-        """Return the steps that apply a remedy."""
         return patroni_procedure(self._settings, remedy, chooses=self._chooses and not self._alone)
 
     async def setup(self, cluster: Cluster) -> None:
-        """Find the programs on all machines."""
         require_users(self.name, cluster)
         for name, machine in cluster.machines.items():
             for program in ("patroni", "etcd"):
@@ -222,7 +218,6 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         return status
 
     async def version(self, node: str) -> str:
-        """Return the versions of Patroni and of PostgreSQL."""
         patroni = await self._servers[node].account.run("patroni", "--version")
         return f"{patroni.rpartition(' ')[2]} with PostgreSQL {await self._servers[node].version()}"
 
@@ -259,7 +254,6 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         return await self._servers[node].cancel_waits()
 
     async def disconnect(self) -> None:
-        """Stop watching, and drop the operator's connections."""
         await together(cancel_and_wait(watcher) for watcher in self._watchers)
         await super().disconnect()
 

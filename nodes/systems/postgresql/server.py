@@ -8,7 +8,6 @@ from itertools import starmap
 
 import psycopg
 from psycopg import sql
-from typing_extensions import override
 
 from harness.api import Machine, NodeError, Process, sharing
 from harness.api.servers import WAIT_S
@@ -29,7 +28,6 @@ class PostgresServer(PostgresNode, BackedUpServer):
     _created = False
     _process: Process
 
-    @override
     async def start(self, primary: Machine) -> Process:
         if not await self.has_data():
             await self._create()
@@ -52,7 +50,6 @@ class PostgresServer(PostgresNode, BackedUpServer):
         """Ask for a fast shutdown, as the service units do. SIGTERM would wait for all clients to leave."""
         await self.machine.terminate("postgres", by=signal.SIGINT)
 
-    @override
     async def demote(self, successor: Machine) -> int:
         """Shut down. The server first sends all WAL to its standbys, and its last record is a checkpoint."""
         try:
@@ -66,12 +63,10 @@ class PostgresServer(PostgresNode, BackedUpServer):
             raise NodeError(f"{self.machine.name} has not shut down cleanly")
         return (int(found[1], 16) << 32) + int(found[2], 16) + _CHECKPOINT_BYTES
 
-    @override
     async def kill(self) -> None:
         # Backends outlive their postmaster, and may go on acknowledging.
         await self.account.kill("/postgres -D data", "postgres: ")
 
-    @override
     async def back_up(self, source: Machine, name: str) -> None:
         program = await self._tool("pg_basebackup")
         keepalives = "keepalives_idle=2 keepalives_interval=1 keepalives_count=3"
@@ -80,11 +75,9 @@ class PostgresServer(PostgresNode, BackedUpServer):
         await self.account.run(program, *options, f"--dbname={self._address_of(source)} {keepalives}")
         await self.account.run("mv", "partial", name)
 
-    @override
     async def restore(self, name: str) -> None:
         await self.account.replace_data(name)
 
-    @override
     async def clone(self, primary: Machine) -> None:
         await super().clone(primary)
         # A clone hides a commit that was waiting during the backup, until a later transaction ends. So end one.
@@ -94,25 +87,21 @@ class PostgresServer(PostgresNode, BackedUpServer):
         await source.execute("SELECT set_config('synchronous_commit', 'local', false), txid_current()")
         await source.close()
 
-    @override
     async def position(self) -> int:
         if (flushed := (await self.status()).flushed) is None:
             raise NodeError(f"{self.machine.name} is still replaying its own WAL")
         return flushed
 
-    @override
     async def detach(self) -> None:
         await self.set_parameter("primary_conninfo", "")
         if DELAY in self._settings.parameters.written:  # only a replay that goes on ends the WAL receiver
             await self.set_parameter(DELAY, "0")
         await self.admin.wait_for("the WAL receiver to end", "SELECT count(*) = 0 FROM pg_stat_wal_receiver")
 
-    @override
     async def promote(self) -> None:
         await self.admin.execute("SELECT pg_promote(wait => false) WHERE pg_is_in_recovery()")
         await self.admin.wait_for("the promotion", "SELECT NOT pg_is_in_recovery()")
 
-    @override
     async def follow(self, primary: Machine) -> None:
         if DELAY in self._settings.parameters.written:
             await self.admin.execute(f"ALTER SYSTEM RESET {DELAY}", timeout_s=WAIT_S)

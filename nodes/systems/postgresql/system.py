@@ -2,8 +2,6 @@
 
 from collections.abc import Iterator, Sequence
 
-from typing_extensions import override
-
 from harness.api import (
     Deployment,
     Failover,
@@ -64,7 +62,6 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         self._cluster = tuple(self._name_standbys()) if config.configuration else ()
 
     async def stop(self, node: str) -> None:
-        """Ask for a fast shutdown."""
         await self.machines[node].terminate(ReplicaGroup.MARKER)
         await self._servers[node].stop()
 
@@ -82,14 +79,12 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         return self._settings.parameters.describe(shown)
 
     def risks(self) -> Iterator[Risk]:
-        """Yield the risks of these settings."""
         values = self._settings.parameters.values
         yield from (*commit_risks(values), *standby_risks(values))
         yield from HAZARDS if self.contract().copies > 1 else ()
         yield UNSEEN
 
     def procedure(self, remedy: Remedy) -> Procedure:
-        """Return the steps that apply a remedy."""
         return postgresql_procedure(self._settings, remedy)
 
     async def cancel_waits(self, node: str) -> str:
@@ -123,7 +118,6 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         if any(given[node] != node for node in standbys):
             yield "After a failover, Acked gives these names to the standbys of the new primary."
 
-    @override
     async def _make_server(self, machine: Machine, password: str) -> PostgresServer:
         server = PostgresServer(machine, self._settings, password)
         await server.find_programs()

@@ -41,16 +41,13 @@ class RedisClient:
         return Reply(node=self._node)
 
     async def get(self, key: str) -> Reply:
-        """Read one list."""
         elements = await self._execute("LRANGE", key, 0, -1)
         return Reply(value=[int(element) for element in elements], node=self._node)
 
     async def peek(self, keys: Sequence[str]) -> Reply:
-        """Read several lists."""
         return Reply(value=[(await self.get(key)).value for key in keys], node=self._node)
 
     async def close(self) -> None:
-        """Drop the connection."""
         if self._connection is not None:
             self._connection.close()
 

@@ -48,7 +48,6 @@ class RedisServer:
         return await self.machine.start(PROCESS, [self.program, self._file])
 
     async def kill(self) -> None:
-        """Send SIGKILL to the server."""
         if not isinstance(self.machine, NamedProcesses):
             raise MissingError(f"{self.machine.name} can't kill single processes")
         await self.machine.find_processes(PROCESS, kill=True)
@@ -85,7 +84,6 @@ class RedisServer:
         return await self.position()
 
     async def follow(self, primary: Machine) -> None:
-        """Replicate from `primary`."""
         await self.ask("REPLICAOF", primary.address, self.port)
 
     async def info(self, section: str) -> dict[str, str]:

@@ -5,7 +5,6 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 from msgspec.structs import replace
-from typing_extensions import override
 
 from harness.api import (
     Cluster,
@@ -123,7 +122,6 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         return replace(contract, stale_reads=self._failover == "sentinel", reconnect_s=self._reconnect_s)
 
     async def setup(self, cluster: Cluster) -> None:
-        """Find the server on each machine."""
         name, servers = f"{self.name}-server", {}
         for node, machine in cluster.machines.items():
             program = await self._build.program(machine, name)
@@ -136,7 +134,6 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         self._servers = servers
 
     async def start(self, machine: Machine) -> None:
-        """Start a node in its current role."""
         self._servers[machine.name].program = self._build.current(machine, f"{self.name}-server")
         await self._group.start(machine.name)
 
@@ -186,7 +183,6 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         return self._parameters.describe(dict(zip(shown[::2], shown[1::2], strict=True)))
 
     def deployment(self) -> Deployment:
-        """Describe the cluster."""
         nodes, files = self.config.nodes, self.config.configuration
         cluster, warnings = [roles(nodes)], []
         if self._failover == "sentinel":
@@ -201,12 +197,10 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         return self._parameters.deployment(cluster, warnings)
 
     def risks(self) -> Iterator[Risk]:
-        """Yield the risks of these settings."""
         waits, sentinel = self._mode is not Mode.ASYNC, self._failover == "sentinel"
         return configuration.risks(self._parameters.values, waits=waits, sentinel=sentinel)
 
     def procedure(self, remedy: Remedy) -> Procedure:
-        """Return the steps that apply a remedy."""
         files = self.config.configuration
         return procedure(self.name, remedy, renames=files is not None and "rename-command" in files.left_out)
 
@@ -219,10 +213,8 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         await self._group.switch_over(node)
 
     async def compare(self, one: str, other: str) -> int | None:
-        """Compare how many writes two nodes have."""
         return await self._group.compare(one, other)
 
-    @override
     def client(self, node: str) -> RedisClient:
         server = self._servers[node]
         return RedisClient(
@@ -234,7 +226,6 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         return current or (await self._group.view(self.config.nodes[turn % len(self._servers)]))[0]
 
     async def disconnect(self) -> None:
-        """Stop watching the primary."""
         if self._servers and isinstance(self._group, OperatedGroup):
             await self._group.disconnect()
 

@@ -64,11 +64,9 @@ class WorkloadClient:
         self._isolation = isolation
 
     async def append(self, key: str, element: int) -> Reply:
-        """Append an element to a list."""
         return await self._client.append(key, element)
 
     async def get(self, key: str) -> Reply:
-        """Read one list."""
         return await self._client.get(key)
 
     async def peek(self, keys: Sequence[str]) -> Reply:
@@ -77,7 +75,6 @@ class WorkloadClient:
         return replace(reply, value=list(map(value_of, keys, reply.value)))
 
     async def txn(self, steps: Sequence[Sequence[Any]]) -> Reply:
-        """Perform appends, increments and gets in one transaction."""
         return await transact(self._client, self._isolation, steps)
 
     async def get_within(self, key: str, max_lag_ms: int) -> Reply:
@@ -95,5 +92,4 @@ class WorkloadClient:
         return Reply(value=reply.value[0], node=reply.node)
 
     async def close(self) -> None:
-        """Drop the connection."""
         await self._client.close()

@@ -5,7 +5,6 @@ from collections.abc import Collection, Mapping
 from typing import Generic, Protocol, TypeVar
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from harness.api import (
     Cluster,
@@ -90,19 +89,15 @@ class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[NodeT]):
         self._isolation = isolation
         self._servers: dict[str, NodeT] = {}
 
-    @override
     def contract(self) -> Contract:
         return self._contract
 
-    @override
     async def version(self, node: str) -> str:
         return await self._servers[node].version()
 
-    @override
     def client(self, node: str) -> WorkloadClient:
         return WorkloadClient(node, self._servers[node].client(), self, self._isolation)
 
-    @override
     async def disconnect(self) -> None:
         await together(server.admin.close() for server in self._servers.values())
 
@@ -121,7 +116,6 @@ class OperatedSystem(SqlSystem[ServerT]):
         """Find the programs on a machine and return its server; raises MissingError."""
 
     async def setup(self, cluster: Cluster) -> None:
-        """Find the programs."""
         require_users(self.name, cluster)
         password = shared_password()
         servers = await together(self._make_server(each, password) for each in cluster.machines.values())
@@ -129,12 +123,10 @@ class OperatedSystem(SqlSystem[ServerT]):
         self._servers = {server.machine.name: server for server in servers}
 
     async def start(self, machine: Machine) -> None:
-        """Start a node in its current role."""
         await self._servers[machine.name].account.make_home()
         await self._group.start(machine.name)
 
     async def form(self) -> None:
-        """Wait until all replicas follow the primary."""
         await self._group.form()
 
     async def status(self, node: str) -> NodeStatus:
@@ -153,15 +145,12 @@ class OperatedSystem(SqlSystem[ServerT]):
         await self._group.promote(node)
 
     async def switch_over(self, node: str) -> None:
-        """Stop the primary's writes, wait until `node` has them all, and promote that node."""
         await self._group.switch_over(node)
 
     async def compare(self, one: str, other: str) -> int | None:
-        """Compare how much of the log two nodes have received."""
         return await self._group.compare(one, other)
 
     async def disconnect(self) -> None:
-        """Stop watching, and drop the operator's connections."""
         if self._servers:
             await self._group.disconnect()
         await super().disconnect()

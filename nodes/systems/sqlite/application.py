@@ -47,15 +47,12 @@ class SqliteClient:
         return Reply(node=self._node)
 
     async def get(self, key: str) -> Reply:
-        """Read one list."""
         return Reply(value=(await self.peek([key])).value[0], node=self._node)
 
     async def peek(self, keys: Sequence[str]) -> Reply:
-        """Read several lists."""
         return Reply(value=(await self.ask(op="read", keys=list(keys)))["lists"], node=self._node)
 
     async def close(self) -> None:
-        """Drop the connection."""
         if self._connection is not None:
             self._connection.close()
 
@@ -79,19 +76,16 @@ class Sqlite:
         self._options, self._port, self._code = options, port, code
 
     async def home(self, machine: Machine) -> str:
-        """Return the machine's own folder."""
         return machine.directory
 
     async def initialise(self, machine: Machine, folder: str) -> None:
         """Do nothing: the server creates its database."""
 
     def command(self, machine: Machine, folder: str) -> list[str]:
-        """Return the command of the server."""
         pragmas = self._options.journal, self._options.synchronous
         return [*self._program(machine, folder), "serve", machine.address, str(self._port), *pragmas]
 
     def client(self, machine: Machine) -> SqliteClient:
-        """Return a client."""
         return SqliteClient(machine, self._port)
 
     async def version(self, machine: Machine) -> str:
@@ -105,7 +99,6 @@ class Sqlite:
             await client.close()
 
     async def inspect(self, machine: Machine, folder: str) -> Inspection:
-        """Run `integrity_check`."""
         found = await output_of(machine, *self._program(machine, folder), "check")
         return Inspection(by="integrity_check", damage=tuple(found.decode(errors="replace").splitlines()))
 

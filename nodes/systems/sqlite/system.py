@@ -2,8 +2,6 @@
 
 from collections.abc import Sequence
 
-from typing_extensions import override
-
 from harness.api import (
     Cluster,
     Contract,
@@ -45,7 +43,6 @@ class SqliteSystem(System):
         self._sqlite = Sqlite(options, self.ports["server"])
 
     def contract(self) -> Contract:
-        """Promise the node's own disk."""
         return contract_for(Mode.ASYNC, self.config.nodes)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
@@ -53,12 +50,10 @@ class SqliteSystem(System):
         return self._settings
 
     async def setup(self, cluster: Cluster) -> None:
-        """Install the server where necessary."""
         self._machine = cluster.machines[self.config.nodes[0]]
         await own_code.install(cluster, OWN_CODE, FILES)
 
     async def start(self, machine: Machine) -> None:
-        """Start the server."""
         await machine.start("sqlite", self._sqlite.command(machine, machine.directory))
 
     async def status(self, node: str) -> NodeStatus:
@@ -67,13 +62,10 @@ class SqliteSystem(System):
         return NodeStatus(role=Role.PRIMARY)
 
     async def version(self, node: str) -> str:
-        """Ask the server for its version of SQLite."""
         return await self._sqlite.version(self._machine)
 
     async def inspect(self, node: str) -> Inspection:
-        """Run `integrity_check`."""
         return await self._sqlite.inspect(self._machine, self._machine.directory)
 
-    @override
     def client(self, node: str) -> SqliteClient:
         return self._sqlite.client(self._machine)

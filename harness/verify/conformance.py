@@ -8,50 +8,29 @@ import asyncio
 import contextlib
 import itertools
 import traceback
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import Any, Literal, NamedTuple, TypeVar
+from collections.abc import AsyncIterator
+from typing import Literal, NamedTuple
 
 from harness import api, plugins
-from harness.api import (
-    Cluster,
-    Failover,
-    NodeError,
-    NodeStatus,
-    OperationFailed,
-    Reply,
-    Role,
-    System,
-    status_of,
-    together,
-    wait_for_roles,
-)
+from harness.api import Cluster, Failover, OperationFailed, Reply, System, status_of, together, wait_for_roles
 from harness.api.system import primary_of, set_up
 from harness.errors import PluginError
 from harness.run import phases
-from harness.run.hangs import CURE, Watchdog
+from harness.run.hangs import CURE
 from harness.run.interrupts import unless
 from harness.run.status import ask, silences
 from harness.run.world import RunWorld
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.tasks import cancel_and_wait
-from harness.verify import timers
-
-T = TypeVar("T")
-
-ANSWER_S = 5.0
-"""How long one call may take. A client's own time-out is tested only if it is shorter."""
+from harness.verify.conformance_subject import ANSWER_S, KEY, NotTried, Subject, Wrong, describe
 
 BRIEF_S = 0.2
 """How long a request gets to reach a server."""
 
-PROMOTION_S = 2.0
-"""A failover may take this much longer than two rounds of the longest timer."""
-
 _FIRST_WAITS = 8
 """A call is cancelled after each of so many turns of the event loop, in which a driver connects and sends."""
 
-_KEY = "l0"
 _FIRST_EPHEMERAL_PORT = 32768
 """From here on, the kernel chooses a free port for a server that asks for any."""
 
@@ -64,20 +43,12 @@ class StepResult(NamedTuple):
     detail: str
 
 
-class _Wrong(Exception):
-    """The adapter does not keep to the interface."""
-
-
 class _Alarm(Exception):
     """A server has died, or has lost its port. The arguments are the step's state and detail."""
 
 
 class _Missing(Exception):
     """The adapter lacks an optional ability."""
-
-
-class _NotTried(Exception):
-    """The machines can't do what the step needs."""
 
 
 async def check_adapter(
@@ -92,7 +63,7 @@ async def check_adapter(
         cause = await alarms.get()
         raise _Alarm("not tried", cause) if isinstance(cause, str) else _Alarm("wrong", cause.description)
 
-    subject, blocked = _Subject(scenario, system, cluster), None
+    subject, blocked = Subject(scenario, system, cluster), None
     for name, step, vital in _STEPS:
         if blocked:
             yield StepResult(name, "not tried", f"{blocked} must work first")
@@ -109,20 +80,16 @@ async def check_adapter(
             result, blocked = StepResult(name, *error.args), name
         except _Missing as error:
             result = StepResult(name, "missing", str(error))
-        except (_NotTried, api.MissingError) as error:
+        except (NotTried, api.MissingError) as error:
             result, blocked = StepResult(name, "not tried", str(error)), name if vital else None
         except Exception as error:
-            detail = _describe(error) + _place(error, system)
+            detail = describe(error) + _place(error, system)
             result, blocked = StepResult(name, "wrong", detail), name if vital else None
         yield result
     try:
         await phases.disconnect(system)
     except Exception as error:
-        yield StepResult("end", "wrong", f"`disconnect` failed: {_describe(error)}")
-
-
-def _describe(error: Exception) -> str:
-    return str(error) if isinstance(error, _Wrong) else f"{type(error).__name__}: {error}".removesuffix(": ")
+        yield StepResult("end", "wrong", f"`disconnect` failed: {describe(error)}")
 
 
 def _place(error: Exception, system: System) -> str:
@@ -133,116 +100,7 @@ def _place(error: Exception, system: System) -> str:
     return ""
 
 
-class _Subject:
-    """The running system, and the calls that the steps share."""
-
-    def __init__(self, scenario: Scenario, system: System, cluster: Cluster) -> None:
-        self.scenario, self.system, self.cluster = scenario, system, cluster
-        self.nodes = system.contract().nodes
-        self.numbers, self._processes = itertools.count(1), itertools.count()
-        self.primary = self.killed = ""
-        self.written = 0
-        self.timer_s = timers.longest_s(scenario)
-        self.failover_s = 2 * self.timer_s + PROMOTION_S + assembly.patience_s(scenario)
-        self.recovery_s = scenario.recovery_s + 2 * self.timer_s
-        self.watchdog = Watchdog(assembly.patience_s(scenario))
-        self.watchdog.guard(system)
-
-    async def eventually(self, attempt: Callable[[], Awaitable[T]], within_s: float | None = None) -> T:
-        """Repeat an attempt until it raises nothing; after the time limit, pass on its error."""
-        loop = asyncio.get_running_loop()
-        end = loop.time() + (within_s or self.recovery_s)
-        while loop.time() < end:
-            with contextlib.suppress(Exception):
-                return await attempt()
-            await asyncio.sleep(0.1)
-            await silences(self.system, self.nodes)  # `route` follows the statuses, which only a run samples
-        return await attempt()
-
-    @contextlib.asynccontextmanager
-    async def client(self, node: str | None = None) -> AsyncIterator[Any]:
-        client = self.system.client(node) if node else self.system.routed_client(next(self._processes))
-        try:
-            yield client
-        finally:
-            await self.call_on(client, "close")
-
-    @contextlib.asynccontextmanager
-    async def paused(self, nodes: Iterable[str]) -> AsyncIterator[None]:
-        named = (self.cluster.machines[node] for node in nodes)
-        if not (machines := [each for each in named if isinstance(each, api.Pausable)]):
-            raise _NotTried("these machines can't be paused")
-        try:
-            await together(machine.pause() for machine in machines)
-            yield
-        finally:
-            await together(machine.resume() for machine in machines)
-
-    async def call_on(self, client: Any, f: str, *args: Any) -> Any:
-        async with asyncio.timeout(ANSWER_S):
-            return await self.watchdog.call(f, getattr(client, f), *args)
-
-    async def call(self, f: str, *args: Any, node: str | None = None) -> Reply:
-        async with self.client(node) as client:
-            reply = await self.call_on(client, f, *args)
-        if not isinstance(reply, Reply):
-            raise _Wrong(f"{f} returned {reply!r}, not a Reply")
-        return reply
-
-    async def write(self) -> Reply:
-        self.written = next(self.numbers)
-        return await self.call("append", _KEY, self.written)
-
-    async def status(self, node: str) -> NodeStatus | None:
-        """Return a node's status, or None if the node does not answer."""
-        try:
-            return await status_of(self.system, node)
-        except NodeError:
-            return None
-        except Exception as error:
-            raise _Wrong(f"status must raise NodeError for a silent node, not {_describe(error)}") from error
-
-    async def find_primary(self) -> None:
-        statuses = await together(self.status(node) for node in self.nodes)
-        roles = {
-            node: each.role if each else "silent" for node, each in zip(self.nodes, statuses, strict=True)
-        }
-        primaries = [node for node, role in roles.items() if role is Role.PRIMARY]
-        if len(primaries) != 1:
-            raise _Wrong(
-                f"one node must be primary: {', '.join(f'{n} is {role}' for n, role in roles.items())}"
-            )
-        self.primary = primaries[0]
-
-    async def replicated(self) -> None:
-        if cold := plugins.implements(self.system, System.open_copy):
-            await self.find_primary()
-            applied = [(await status_of(self.system, node)).applied for node in self.nodes]
-            if len(set(applied)) > 1:
-                raise _Wrong(f"`applied` must become equal on all nodes, but it is {applied}")
-        for node in [self.primary] if cold else self.nodes:
-            value = (await self.call("peek", [_KEY], node=node)).value
-            if len(value) != 1 or self.written not in (value[0] or ()):
-                raise _Wrong(f"peek on {node} returned {value!r}, not one list that contains {self.written}")
-
-    def is_needed(self, node: str) -> bool:
-        """Return whether no write gets all its copies without a node."""
-        contract = self.system.contract()
-        return node in contract.members or contract.copies >= len(self.nodes)
-
-    async def settle(self) -> None:
-        """Wait until all nodes have a new write and a status, and one of them is the primary."""
-        await self.eventually(self.write)
-        await self.eventually(self.replicated)
-        await self.eventually(self._all_answer)
-        await self.eventually(self.find_primary)
-
-    async def _all_answer(self) -> None:
-        if reasons := await silences(self.system, self.nodes):
-            raise _Wrong(reasons.removeprefix("; "))
-
-
-async def _start(subject: _Subject) -> str:
+async def _start(subject: Subject) -> str:
     await set_up(subject.system, subject.cluster)
     try:
         async with asyncio.timeout(subject.scenario.ready_s):
@@ -250,12 +108,12 @@ async def _start(subject: _Subject) -> str:
             await subject.system.form()
             await wait_for_roles(subject.system)
         await subject.eventually(subject.find_primary, subject.scenario.ready_s)
-    except (TimeoutError, _Wrong) as error:
-        raise _Wrong(f"{str(error) or 'timed out'}{await silences(subject.system, subject.nodes)}") from error
+    except (TimeoutError, Wrong) as error:
+        raise Wrong(f"{str(error) or 'timed out'}{await silences(subject.system, subject.nodes)}") from error
     return f"{subject.primary} is the primary"
 
 
-async def _ports(subject: _Subject) -> str:
+async def _ports(subject: Subject) -> str:
     if assembly.is_endpoints(subject.scenario.machines) or assembly.is_simulator(subject.scenario.machines):
         return "these machines have no ports to compare"
     ports = subject.system.ports
@@ -265,26 +123,26 @@ async def _ports(subject: _Subject) -> str:
         own = (line.split()[3] for line in listing.stdout.decode().splitlines() if "users:" in line)
         for port in (int(address.rpartition(":")[2]) for address in own):
             if port < _FIRST_EPHEMERAL_PORT and port not in ports.values():
-                raise _Wrong(f"{node} listens on port {port}, which is not among the system's `ports`")
+                raise Wrong(f"{node} listens on port {port}, which is not among the system's `ports`")
     return f"the servers listen on no other ports than {', '.join(map(str, ports.values())) or 'none'}"
 
 
-async def _write(subject: _Subject) -> str:
+async def _write(subject: Subject) -> str:
     reply = await subject.eventually(subject.write)
     if reply.node is None:
         raise _Missing("a Reply without `node` can't show a failover")
     return f"{reply.node} acknowledged an append"
 
 
-async def _read(subject: _Subject) -> str:
-    value = (await subject.eventually(lambda: subject.call("get", _KEY))).value
+async def _read(subject: Subject) -> str:
+    value = (await subject.eventually(lambda: subject.call("get", KEY))).value
     if subject.written not in (value or ()):
-        raise _Wrong(f"get returned {value!r} after the append of {subject.written}")
+        raise Wrong(f"get returned {value!r} after the append of {subject.written}")
     await subject.eventually(subject.replicated)
     return "get sees the write, and so does peek on every node that clients can read"
 
 
-async def _lag(subject: _Subject) -> str:
+async def _lag(subject: Subject) -> str:
     before = await together(subject.system.status(node) for node in subject.nodes)
     if any(status.applied is None for status in before):
         raise _Missing("without `applied` in the status, Acked can't wait for replicas to catch up")
@@ -293,7 +151,7 @@ async def _lag(subject: _Subject) -> str:
     async def caught_up() -> int:
         applied = [each.applied or 0 for each in await together(map(subject.system.status, subject.nodes))]
         if len(set(applied)) > 1 or applied[0] <= max(each.applied or 0 for each in before):
-            raise _Wrong(
+            raise Wrong(
                 f"`applied` must grow with a write and become equal on all nodes, but it is {applied}"
             )
         return applied[0]
@@ -301,14 +159,14 @@ async def _lag(subject: _Subject) -> str:
     return f"`applied` grew to {await subject.eventually(caught_up)} on every node"
 
 
-async def _cancel(subject: _Subject) -> str:
+async def _cancel(subject: Subject) -> str:
     """Cancel each kind of call while it connects, and while it waits for its answer, as time-outs do in a run."""
 
     async def cancel_after(*waits_s: float) -> None:
         calls = (
             subject.write(),
-            subject.call("get", _KEY),
-            *(subject.call("peek", [_KEY], node=node) for node in subject.nodes),
+            subject.call("get", KEY),
+            *(subject.call("peek", [KEY], node=node) for node in subject.nodes),
             *map(subject.system.status, subject.nodes),
         )
         tasks = [asyncio.ensure_future(call) for call in calls]
@@ -325,12 +183,12 @@ async def _cancel(subject: _Subject) -> str:
         await subject.settle()
     except Exception as error:
         raise PluginError(
-            f"the adapter fails since calls were cancelled ({_describe(error)}). {CURE}"
+            f"the adapter fails since calls were cancelled ({describe(error)}). {CURE}"
         ) from error
     return "cancelled calls end, and later calls work"
 
 
-async def _waiting(subject: _Subject) -> str:
+async def _waiting(subject: Subject) -> str:
     """Stop so many replicas that a write lacks one copy, and look for it with each read that must not show it."""
     contract = subject.system.contract()
     if contract.copies == 1 or contract.visibility is api.Visibility.ON_APPLY:
@@ -349,14 +207,14 @@ async def _waiting(subject: _Subject) -> str:
         with contextlib.suppress(Exception):  # a read may wait with the write, or be refused
             async with asyncio.timeout(5 * BRIEF_S):
                 while True:
-                    value = (await subject.call(f, _KEY if f == "get" else [_KEY], node=node)).value
+                    value = (await subject.call(f, KEY if f == "get" else [KEY], node=node)).value
                     if element in (value if f == "get" else value[0]):
                         return True
                     await asyncio.sleep(BRIEF_S / 4)
         return False
 
     async with subject.paused(replicas[running:]):
-        write = asyncio.ensure_future(subject.call("append", _KEY, element, node=primary))
+        write = asyncio.ensure_future(subject.call("append", KEY, element, node=primary))
         shown = await together(itertools.starmap(shows, cures))
         await asyncio.wait({write}, timeout=5 * BRIEF_S * any(shown))  # the answer may be on its way
         ended = write.done()
@@ -364,64 +222,60 @@ async def _waiting(subject: _Subject) -> str:
     if (write.exception() is None or contract.degrades) and ended:
         return "the write did not wait for its copies; `acked verify` judges that"
     for (f, node), cure in itertools.compress(cures.items(), shown):
-        raise _Wrong(
+        raise Wrong(
             f"{f} on {node} shows a write that still waits for its copies, which the contract denies: "
             f"read only committed writes, or set {cure} in the contract"
         )
     return "no read shows a waiting write, unless the contract allows it"
 
 
-async def _time_out(subject: _Subject) -> str:
+async def _time_out(subject: Subject) -> str:
     """Stop all servers while a client is connected. Its write waits in a socket buffer, and may happen later."""
     await subject.settle()
     element = next(subject.numbers)
     async with subject.client() as client:
-        await subject.eventually(lambda: subject.call_on(client, "append", _KEY, next(subject.numbers)))
+        await subject.eventually(lambda: subject.call_on(client, "append", KEY, next(subject.numbers)))
         async with subject.paused(subject.cluster.machines):
-            write = subject.call_on(client, "append", _KEY, element)
+            write = subject.call_on(client, "append", KEY, element)
             outcome, status = await asyncio.gather(
                 write, subject.status(subject.primary), return_exceptions=True
             )
     if not isinstance(outcome, BaseException):
         if not subject.system.ports:
             return "the database is embedded, so no client waits for a server"
-        raise _Wrong("an append was acknowledged while all servers were stopped")
+        raise Wrong("an append was acknowledged while all servers were stopped")
     if status is not None:
-        raise status if isinstance(status, _Wrong) else _Wrong("status answered for a stopped server")
+        raise status if isinstance(status, Wrong) else Wrong("status answered for a stopped server")
     if not isinstance(outcome, OperationFailed):
         return "an append to a stopped server has an unknown outcome"
     await subject.eventually(subject.write)
-    if element in (await subject.eventually(lambda: subject.call("get", _KEY))).value:
-        raise _Wrong(
-            "an append raised OperationFailed and happened later: raise another error for a time-out"
-        )
+    if element in (await subject.eventually(lambda: subject.call("get", KEY))).value:
+        raise Wrong("an append raised OperationFailed and happened later: raise another error for a time-out")
     return "an append to a stopped server failed, and did not happen later"
 
 
-async def _resume(subject: _Subject) -> str:
+async def _resume(subject: Subject) -> str:
     try:
         await subject.settle()
     except Exception as error:
-        raise _Wrong(f"the cluster fails since its servers were paused: {_describe(error)}") from error
+        raise Wrong(f"the cluster fails since its servers were paused: {describe(error)}") from error
     return "writes reach every node again"
 
 
-async def _kill(subject: _Subject) -> str:
+async def _kill(subject: Subject) -> str:
     node = subject.killed = subject.primary
     machine = subject.cluster.machines[node]
     if not isinstance(machine, api.Killable):
-        raise _NotTried("these machines can't kill processes")
+        raise NotTried("these machines can't kill processes")
     if not await machine.kill() or await subject.status(node) is not None:
-        raise _Wrong(
-            f"{node} survives a kill: start the server with machine.start, and ask it for its status"
-        )
-    (read,) = await asyncio.gather(subject.call("peek", [_KEY], node=node), return_exceptions=True)
+        raise Wrong(f"{node} survives a kill: start the server with machine.start, and ask it for its status")
+    (read,) = await asyncio.gather(subject.call("peek", [KEY], node=node), return_exceptions=True)
     if isinstance(read, Reply) and subject.system.ports:  # an embedded database needs no server
-        raise _Wrong(f"peek on the dead node {node} succeeded: a client of one node must read only that node")
+        raise Wrong(f"peek on the dead node {node} succeeded: a client of one node must read only that node")
     return f"{node} is silent after a kill"
 
 
-async def _compare(subject: _Subject) -> str:
+async def _compare(subject: Subject) -> str:
     system, others = subject.system, [node for node in subject.nodes if node != subject.killed]
     if not plugins.implements(system, System.compare):
         raise _Missing("without `compare`, the status decides which replica is the most advanced")
@@ -430,13 +284,13 @@ async def _compare(subject: _Subject) -> str:
 
     async def equal() -> str:
         if (order := await system.compare(*others[:2])) != 0:
-            raise _Wrong(f"{others[0]} and {others[1]} have the same writes, but compare returned {order}")
+            raise Wrong(f"{others[0]} and {others[1]} have the same writes, but compare returned {order}")
         return f"{others[0]} and {others[1]} are equally advanced"
 
     return await subject.eventually(equal)
 
 
-async def _fail_over(subject: _Subject) -> str:
+async def _fail_over(subject: Subject) -> str:
     system, others = subject.system, [node for node in subject.nodes if node != subject.killed]
     contract = system.contract()
     if not others or (contract.failover is Failover.AUTOMATIC and not contract.elects(others)):
@@ -449,30 +303,30 @@ async def _fail_over(subject: _Subject) -> str:
         await _restart(subject, subject.killed)
     await subject.eventually(subject.find_primary)
     if contract.failover is Failover.MANUAL and subject.primary != others[0]:
-        raise _Wrong(f"{subject.primary} is the primary after the promotion of {others[0]}")
+        raise Wrong(f"{subject.primary} is the primary after the promotion of {others[0]}")
     await subject.eventually(subject.write)
     return f"{subject.primary} is the primary now, and takes writes"
 
 
-async def _restart(subject: _Subject, node: str) -> None:
+async def _restart(subject: Subject, node: str) -> None:
     machine = subject.cluster.machines[node]
     if not await machine.alive():
         await subject.system.start(machine)
 
 
-async def _rejoin(subject: _Subject) -> str:
+async def _rejoin(subject: Subject) -> str:
     await _restart(subject, subject.killed)
     await subject.settle()
     return f"{subject.killed} started again, and has the newest write"
 
 
-async def _stop(subject: _Subject) -> str:
+async def _stop(subject: Subject) -> str:
     if (proof := await _strike(subject, "stop", _replica(subject) or subject.primary)).remark:
         raise _Missing(f"{proof.remark}. Define `stop`, or Acked kills the server at each shutdown")
     return f"{proof.what}. It started again, and has the newest write"
 
 
-async def _switch_over(subject: _Subject) -> str:
+async def _switch_over(subject: Subject) -> str:
     if not plugins.implements(subject.system, System.switch_over):
         return "without `switch_over`, `acked verify` offers no switchover"
     await subject.settle()
@@ -482,13 +336,13 @@ async def _switch_over(subject: _Subject) -> str:
     return (await _strike(subject, "switchover", successor)).what
 
 
-def _replica(subject: _Subject) -> str | None:
+def _replica(subject: Subject) -> str | None:
     return max(
         (node for node in subject.nodes if node != subject.primary), key=subject.is_needed, default=None
     )
 
 
-async def _strike(subject: _Subject, name: str, node: str) -> api.Proof:
+async def _strike(subject: Subject, name: str, node: str) -> api.Proof:
     """Inject a fault as a run does, heal it, and wait until the cluster works again."""
     fault, world = plugins.make(api.Fault, name, {}), RunWorld(cluster=subject.cluster, system=subject.system)
     try:
@@ -497,11 +351,11 @@ async def _strike(subject: _Subject, name: str, node: str) -> api.Proof:
         await fault.heal(world, (node,))
     await subject.settle()
     if not proof.shown:
-        raise _Wrong(proof.what)
+        raise Wrong(proof.what)
     return proof
 
 
-async def _timers(subject: _Subject) -> str:
+async def _timers(subject: Subject) -> str:
     """Compare the declared timers with a failover. A second try allows for a split vote or a busy host."""
     contract = subject.system.contract()
     others = [node for node in subject.cluster.machines if node != subject.primary]
@@ -515,11 +369,11 @@ async def _timers(subject: _Subject) -> str:
         f"the longest of the `timers` is {subject.timer_s:g} s" if subject.timer_s else "`timers` has none"
     )
     if took_s > subject.failover_s or not subject.timer_s:
-        raise _Wrong(f"{took}, but {declared}. Failures would end too early: declare that time-out")
+        raise Wrong(f"{took}, but {declared}. Failures would end too early: declare that time-out")
     return f"{took}, and {declared}"
 
 
-async def _time_failover(subject: _Subject) -> float:
+async def _time_failover(subject: Subject) -> float:
     """Pause the primary until another node leads. A kill would close connections, and so spare the time-outs."""
     await subject.settle()
     loop = asyncio.get_running_loop()
@@ -531,7 +385,7 @@ async def _time_failover(subject: _Subject) -> float:
             if (took_s := loop.time() - began_s) > subject.failover_s + subject.scenario.recovery_s:
                 if subject.is_needed(subject.primary):
                     raise _Missing("the other nodes are too few to replace a silent primary")
-                raise _Wrong(
+                raise Wrong(
                     f"a silent primary was not replaced within {took_s:.0f} s: declare the time-out in `timers`, "
                     "or a manual `failover` in the contract"
                 )
@@ -542,7 +396,7 @@ async def _time_failover(subject: _Subject) -> float:
     return took_s
 
 
-async def _order(subject: _Subject) -> str:
+async def _order(subject: Subject) -> str:
     """Let one replica miss a write. If `compare` prefers it, Acked would promote it and lose writes itself."""
     system, cluster = subject.system, subject.cluster
     manual = system.contract().failover is Failover.MANUAL
@@ -550,13 +404,13 @@ async def _order(subject: _Subject) -> str:
     if not (manual and plugins.implements(system, System.compare)) or len(replicas) < 2:
         return "`compare` chooses no replica at a failover"
     if not isinstance(cluster, api.Switch):
-        raise _NotTried("this network can't be cut")
+        raise NotTried("this network can't be cut")
     behind, ahead = replicas[:2]
 
     async def ordered() -> str:
         orders = await system.compare(ahead, behind), await system.compare(behind, ahead)
         if not (orders[0] or 0) > 0 > (orders[1] or 0):
-            raise _Wrong(
+            raise Wrong(
                 f"{ahead} has a write that {behind} lacks, so compare({ahead}, {behind}) must be positive and "
                 f"compare({behind}, {ahead}) negative, but they are {orders[0]} and {orders[1]}"
             )
@@ -572,7 +426,7 @@ async def _order(subject: _Subject) -> str:
         await cluster.mend("order")
 
 
-async def _logs(subject: _Subject) -> str:
+async def _logs(subject: Subject) -> str:
     if not plugins.implements(subject.system, System.log_files):
         return "only the output of the processes is kept"
     machine = subject.cluster.machines[subject.primary]
@@ -583,7 +437,7 @@ async def _logs(subject: _Subject) -> str:
     return f"{len(found)} of {len(paths)} log files exist"
 
 
-async def _version(subject: _Subject) -> str:
+async def _version(subject: Subject) -> str:
     if not (version := await subject.eventually(lambda: subject.system.version(subject.primary))):
         raise _Missing("without `version`, reports do not name the server's version")
     return version

@@ -1,0 +1,155 @@
+"""The running system on which `conformance` checks an adapter. It judges the form of each answer."""
+
+import asyncio
+import contextlib
+import itertools
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from typing import Any, TypeVar
+
+from harness import api, plugins
+from harness.api import Cluster, NodeError, NodeStatus, Reply, Role, System, status_of, together
+from harness.run.hangs import Watchdog
+from harness.run.status import silences
+from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
+from harness.verify import timers
+
+T = TypeVar("T")
+
+ANSWER_S = 5.0
+"""How long one call may take. A client's own time-out is tested only if it is shorter."""
+
+PROMOTION_S = 2.0
+"""A failover may take this much longer than two rounds of the longest timer."""
+
+KEY = "l0"
+"""The list to which all steps append."""
+
+
+class Wrong(Exception):
+    """The adapter does not keep to the interface."""
+
+
+class NotTried(Exception):
+    """The machines can't do what the step needs."""
+
+
+class Subject:
+    """The running system, and the calls that the steps share."""
+
+    def __init__(self, scenario: Scenario, system: System, cluster: Cluster) -> None:
+        self.scenario, self.system, self.cluster = scenario, system, cluster
+        self.nodes = system.contract().nodes
+        self.numbers, self._processes = itertools.count(1), itertools.count()
+        self.primary = self.killed = ""
+        self.written = 0
+        self.timer_s = timers.longest_s(scenario)
+        self.failover_s = 2 * self.timer_s + PROMOTION_S + assembly.patience_s(scenario)
+        self.recovery_s = scenario.recovery_s + 2 * self.timer_s
+        self.watchdog = Watchdog(assembly.patience_s(scenario))
+        self.watchdog.guard(system)
+
+    async def eventually(self, attempt: Callable[[], Awaitable[T]], within_s: float | None = None) -> T:
+        """Repeat an attempt until it raises nothing; after the time limit, pass on its error."""
+        loop = asyncio.get_running_loop()
+        end = loop.time() + (within_s or self.recovery_s)
+        while loop.time() < end:
+            with contextlib.suppress(Exception):
+                return await attempt()
+            await asyncio.sleep(0.1)
+            await silences(self.system, self.nodes)  # `route` follows the statuses, which only a run samples
+        return await attempt()
+
+    @contextlib.asynccontextmanager
+    async def client(self, node: str | None = None) -> AsyncIterator[Any]:
+        """Open a client of one node, or else a routed one."""
+        client = self.system.client(node) if node else self.system.routed_client(next(self._processes))
+        try:
+            yield client
+        finally:
+            await self.call_on(client, "close")
+
+    @contextlib.asynccontextmanager
+    async def paused(self, nodes: Iterable[str]) -> AsyncIterator[None]:
+        """Keep the processes of these nodes stopped during the block."""
+        named = (self.cluster.machines[node] for node in nodes)
+        if not (machines := [each for each in named if isinstance(each, api.Pausable)]):
+            raise NotTried("these machines can't be paused")
+        try:
+            await together(machine.pause() for machine in machines)
+            yield
+        finally:
+            await together(machine.resume() for machine in machines)
+
+    async def call_on(self, client: Any, f: str, *args: Any) -> Any:
+        """Call a client's method, within `ANSWER_S`."""
+        async with asyncio.timeout(ANSWER_S):
+            return await self.watchdog.call(f, getattr(client, f), *args)
+
+    async def call(self, f: str, *args: Any, node: str | None = None) -> Reply:
+        """Perform one operation with a new client."""
+        async with self.client(node) as client:
+            reply = await self.call_on(client, f, *args)
+        if not isinstance(reply, Reply):
+            raise Wrong(f"{f} returned {reply!r}, not a Reply")
+        return reply
+
+    async def write(self) -> Reply:
+        """Append the next number, and keep it as `written`."""
+        self.written = next(self.numbers)
+        return await self.call("append", KEY, self.written)
+
+    async def status(self, node: str) -> NodeStatus | None:
+        """Return a node's status, or None if the node does not answer."""
+        try:
+            return await status_of(self.system, node)
+        except NodeError:
+            return None
+        except Exception as error:
+            raise Wrong(f"status must raise NodeError for a silent node, not {describe(error)}") from error
+
+    async def find_primary(self) -> None:
+        """Set `primary`. Raises Wrong unless exactly one node claims that role."""
+        statuses = await together(self.status(node) for node in self.nodes)
+        roles = {
+            node: each.role if each else "silent" for node, each in zip(self.nodes, statuses, strict=True)
+        }
+        primaries = [node for node, role in roles.items() if role is Role.PRIMARY]
+        if len(primaries) != 1:
+            raise Wrong(
+                f"one node must be primary: {', '.join(f'{n} is {role}' for n, role in roles.items())}"
+            )
+        self.primary = primaries[0]
+
+    async def replicated(self) -> None:
+        """Raise Wrong unless every node has the last write."""
+        if cold := plugins.implements(self.system, System.open_copy):
+            await self.find_primary()
+            applied = [(await status_of(self.system, node)).applied for node in self.nodes]
+            if len(set(applied)) > 1:
+                raise Wrong(f"`applied` must become equal on all nodes, but it is {applied}")
+        for node in [self.primary] if cold else self.nodes:
+            value = (await self.call("peek", [KEY], node=node)).value
+            if len(value) != 1 or self.written not in (value[0] or ()):
+                raise Wrong(f"peek on {node} returned {value!r}, not one list that contains {self.written}")
+
+    def is_needed(self, node: str) -> bool:
+        """Return whether no write gets all its copies without a node."""
+        contract = self.system.contract()
+        return node in contract.members or contract.copies >= len(self.nodes)
+
+    async def settle(self) -> None:
+        """Wait until all nodes have a new write and a status, and one of them is the primary."""
+        await self.eventually(self.write)
+        await self.eventually(self.replicated)
+        await self.eventually(self._all_answer)
+        await self.eventually(self.find_primary)
+
+    async def _all_answer(self) -> None:
+        if reasons := await silences(self.system, self.nodes):
+            raise Wrong(reasons.removeprefix("; "))
+
+
+def describe(error: Exception) -> str:
+    """Return an error as the detail of a step."""
+    return str(error) if isinstance(error, Wrong) else f"{type(error).__name__}: {error}".removesuffix(": ")

@@ -403,9 +403,15 @@ _GALERA_RULES = {
     "no-provider": Rule(
         names="wsrep_provider", values="none", effect="turns Galera off", way_on="Use --system mariadb"
     ),
+    "options-in-address": Rule(
+        names="wsrep_cluster_address",
+        values=r".*[?&](pc\.(ignore_|weight|npvo|recovery)|evs\.).*",
+        effect="sets timers or rules of the quorum, and Acked takes nothing from an address",
+        way_on=f"Move them to {PROVIDER_OPTIONS}",
+    ),
     "new-cluster": Rule(
         names="wsrep_(cluster_address|new_cluster)|pc.bootstrap",
-        values=f"gcomm://|{ON}",
+        values=rf"gcomm://(\?.*)?|{ON}",
         effect="makes the node found a cluster of its own at each start. Acked's nodes joined the others",
         replicas=True,
     ),

@@ -45,8 +45,8 @@ from nodes.systems.sql.system import SqlSystem
 
 _PROVIDER = "/usr/lib/galera/libgalera_smm.so"
 _PROVIDER_DEFAULTS = {"gcache.size": "8M", "gcache.page_size": "8M", "pc.wait_prim_timeout": "PT24H"}
-_STATUS = (
-    "SHOW GLOBAL STATUS WHERE variable_name IN"
+_STATUS = (  # with `wsrep_sync_wait`, even SHOW can need a quorum
+    "SET STATEMENT wsrep_sync_wait = 0 FOR SHOW GLOBAL STATUS WHERE variable_name IN"
     " ('wsrep_ready', 'wsrep_cluster_status', 'wsrep_last_committed', 'wsrep_incoming_addresses')"
 )
 _STATE = "data/grastate.dat"

@@ -8,6 +8,7 @@ from local_cluster import on_cluster, until
 
 from harness.api import Mode, NodeError, OperationFailed, Role, SystemConfig, together
 from harness.api.system import set_up
+from nodes.systems.mysql.galera import GaleraSystem
 from nodes.systems.mysql.mariadb import MariaDBSystem
 from nodes.systems.postgresql.system import PostgresSystem
 
@@ -15,9 +16,9 @@ pytestmark = pytest.mark.needs("power cuts", "PostgreSQL", "mariadbd")
 
 
 @contextlib.asynccontextmanager
-async def running(kind, cluster, **settings):
+async def running(kind, cluster, mode=Mode.SEMI_SYNC, **settings):
     settings["ports"] = {"server": 15000}  # the cases of `acked calibrate` have the default port
-    system = kind(SystemConfig(mode=Mode.SEMI_SYNC, nodes=tuple(cluster.machines), settings=settings, seed=0))
+    system = kind(SystemConfig(mode=mode, nodes=tuple(cluster.machines), settings=settings, seed=0))
     await set_up(system, cluster)
     try:
         await together(system.start(machine) for machine in cluster.machines.values())
@@ -147,6 +148,22 @@ async def mariadb_operator(cluster):
         await restore_clone_and_promote(system, cluster)
 
 
+async def galera_answers_without_a_quorum(cluster, deaths):
+    async with running(
+        GaleraSystem, cluster, Mode.SEMI_SYNC_MEMORY, parameters={"wsrep_sync_wait": 15}
+    ) as system:
+        await call(system, "append", "key", 1)
+        assert (await call(system, "get_within", "key", 0)).value == [1]
+        await cluster.machines["n2"].kill()
+
+        async def needs_operator():
+            await asyncio.sleep(0.1)
+            with contextlib.suppress(NodeError):
+                return (await system.status("n1")).needs_operator
+
+        await until(needs_operator, "n1 to miss its quorum", deadline_s=120)
+
+
 def test_a_failover_waits_for_the_holder_and_fences_a_paused_primary(tmp_path):
     on_cluster(failover_waits_for_the_holder_and_fences_a_paused_primary, tmp_path, timeout_s=400)
 
@@ -158,3 +175,8 @@ def test_a_clients_time_out_does_not_cancel_its_commit(tmp_path):
 @pytest.mark.parametrize("steps", [postgresql_operator, mariadb_operator])
 def test_an_operator_restores_clones_and_promotes(steps, tmp_path):
     on_cluster(steps, tmp_path, machines=2, ip=6, timeout_s=400)
+
+
+@pytest.mark.long
+def test_galera_tells_its_status_although_all_statements_wait_for_a_quorum(tmp_path):
+    on_cluster(galera_answers_without_a_quorum, tmp_path, machines=2, ip=6, timeout_s=400)

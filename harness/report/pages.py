@@ -12,10 +12,11 @@ from importlib import resources
 from itertools import islice
 
 import jinja2
+from jinja2.bccache import Bucket
 from markupsafe import Markup
 
 from harness import plugins
-from harness.api import machine
+from harness.api import machine, sharing
 from harness.api.checker import CheckResult, Finding
 from harness.api.episode import Episode
 from harness.judge.meanings import meaning
@@ -50,9 +51,20 @@ def render(template: str, **values: object) -> str:
     return _engine().get_template(template).render(values)
 
 
+class _SharedTemplates(jinja2.BytecodeCache):
+    """Lets the runs of one command compile each template only once."""
+
+    def load_bytecode(self, bucket: Bucket) -> None:
+        bucket.bytecode_from_string(sharing.recall(f"template {bucket.key}") or b"")
+
+    def dump_bytecode(self, bucket: Bucket) -> None:
+        sharing.keep(f"template {bucket.key}", bucket.bytecode_to_string())
+
+
 @functools.cache
 def _engine() -> jinja2.Environment:
     engine = template_engine("harness.report")
+    engine.bytecode_cache = _SharedTemplates()
     engine.globals.update(scripts=(), script=_script, timeline_scripts=_TIMELINE_SCRIPTS)
     engine.globals.update(meaning=meaning, findings_of=_findings_of, without_cause=_without_cause)
     engine.globals.update(symbols=SYMBOLS, Verdict=Verdict, pictures=pictures)

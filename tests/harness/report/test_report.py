@@ -17,7 +17,7 @@ from checkers.linearizability.findings import check_result as linearizability_re
 from checkers.transactions import Builder
 from checkers.transactions.findings import check_result as isolation_result
 from harness import files
-from harness.api import StoryStep
+from harness.api import StoryStep, sharing
 from harness.api.checker import CheckResult, Finding
 from harness.api.contract import Mode, contract_for
 from harness.api.episode import Episode, Proof
@@ -39,6 +39,7 @@ from harness.record.causes import RootCause
 from harness.record.result import Latency, Rpo, RunResult
 from harness.record.run_folder import RunInfo
 from harness.report import batch_reports, html, junit, overview, summary_text
+from harness.report import pages as templates
 from harness.report.html import RunPage
 from harness.report.pages import MOST_PICTURES, SYMBOLS, pictures, render
 from harness.report.sequence import Chart, Gap, Row
@@ -463,3 +464,12 @@ def test_the_number_of_pictures_per_check_is_limited() -> None:
     one = window("x")["window"]
     drawn = pictures([check_result("x", Verdict.VIOLATED, {"window": one * 9})])
     assert len(drawn["x window"]) == MOST_PICTURES
+
+
+def test_only_the_first_run_of_a_command_compiles_the_templates(monkeypatch: pytest.MonkeyPatch) -> None:
+    with sharing.share():
+        templates._engine.cache_clear()
+        first = html.render_run(page("<b>\x1b"))
+        templates._engine.cache_clear()
+        monkeypatch.setattr(templates._engine(), "compile", None)
+        assert html.render_run(page("<b>\x1b")) == first

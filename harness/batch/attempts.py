@@ -89,6 +89,8 @@ class Attempts:
         except (AckedError, OSError) as error:
             summary = summarise(unjudged(scenario, error=str(error)), folder=None)
         entry = entry_of(planned, summary, folder, time.monotonic() - began_s)
+        if entry.summary.folder and entry.summary.verdict is not summary.verdict:
+            await asyncio.to_thread(_revise_reports, folder, entry.summary)
         return replace(entry, hung=hung, features=features, digest=digest)
 
     async def record(self, scenario: Scenario, folder: Path, left_s: float) -> None:
@@ -187,6 +189,14 @@ def recover_entry(planned: PlannedRun, folder: Path) -> JournalEntry | None:
         features = simulation.features_of(Recording(folder, planned.scenario)) if planned.drawn else ()
         return replace(entry_of(planned, summary, folder, summary.seconds), features=features)
     return None
+
+
+def _revise_reports(folder: Path, summary: RunSummary) -> None:
+    """Give a run's folder the verdict of its cell. The run itself can't know that it was a missed control."""
+    result = json_lines.read_record(folder / RESULTS_FILE, RunResult)
+    causes = (summary.causes[0], *result.causes)
+    files.write_json(folder / RESULTS_FILE, replace(result, verdict=summary.verdict, causes=causes))
+    html.write(folder)
 
 
 def _limit_s(scenario: Scenario) -> float:

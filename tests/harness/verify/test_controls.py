@@ -1,5 +1,7 @@
 """Each failure has a control that it catches, and a control that gets a tick is noticed."""
 
+import asyncio
+import math
 from pathlib import Path
 from typing import Any
 
@@ -13,11 +15,14 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api import Control, Mode, System, UsageError, Verdict
 from harness.batch import attempts, batch_folder, second_try
+from harness.batch.suite import PlannedRun
 from harness.nights import plan_file
 from harness.nights.history import NightHistory
 from harness.nights.night_suite import NightSuite
 from harness.record.recording import Recording
 from harness.run import running
+from harness.run.interrupts import Interrupts
+from harness.scenario.scenario import Scenario
 from harness.verify import failures
 from harness.verify.controls import ControlRuns, ControlsResult
 from harness.verify.matrix import Plan
@@ -122,6 +127,17 @@ def test_no_mode_passes_a_failure_on_machines_where_async_lost_nothing(
         f"quorum-{failure}-local": "failing",
     }
     assert f"async must lose writes in {failure}" in cells[f"sync-{failure}-local"].why
+
+
+def test_the_reports_of_a_missed_control_agree_with_its_cell(tmp_path: Path) -> None:
+    calm = Scenario(name="a", mode=Mode.ASYNC, machines="sim", time_limit_s=0.5)
+    planned = PlannedRun(name="a", cell="a", scenario=calm, guards="primary-lost")
+    maker = attempts.Attempts(Interrupts())
+    with asyncio.Runner() as runner:
+        runner.run(maker.make(planned, tmp_path / "a", math.inf))
+        runner.run(maker.close())
+    for name in ("report.html", "summary.md"):
+        assert "INCONCLUSIVE: the control of primary-lost was not" in (tmp_path / "a" / name).read_text()
 
 
 def test_the_other_modes_pass_once_async_has_lost_a_write() -> None:

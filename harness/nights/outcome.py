@@ -17,6 +17,7 @@ from harness.record.batch_result import BatchFinding, BatchResult, CellResult, C
 from harness.report import certainty
 from harness.text import plural
 from harness.verdict import Verdict
+from harness.verify import answer
 
 
 class CellOutcome(CellResult, frozen=True, kw_only=True):
@@ -103,6 +104,7 @@ def conclude(
     cells = list(_with_waiting(cells, before))
     gaps = (
         *_not_repeated(cells, after),
+        *(() if shard else _nothing_asked(night, cells)),
         *(f"the last night may have had a failing seed: {each}" for each in before.damaged),
     )
     findings = sorted(_findings(night, after), key=lambda each: (each.known is not None, -each.runs))
@@ -160,6 +162,14 @@ def _not_repeated(cells: Sequence[CellOutcome], after: NightHistory) -> Iterator
     for (cell, key), each in after.open.items():
         if cell in passing and after.state(cell, key) is FindingState.OPEN:
             yield f"seed {each.seed} of {cell} had shown {key}, and did not run again"
+
+
+def _nothing_asked(night: Batch, cells: Sequence[CellOutcome]) -> Iterator[str]:
+    """Name the systems that would pass without a question."""
+    scenarios = {cell.name: cell.scenario for cell in night.cells}
+    for system in dict.fromkeys(cell.group for cell in cells):
+        for gap in answer.nothing_asked(scenarios, [cell for cell in cells if cell.group == system]):
+            yield f"{system}: {gap}"
 
 
 def _findings(night: Batch, after: NightHistory) -> Iterator[NightFinding]:

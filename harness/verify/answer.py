@@ -1,9 +1,10 @@
 """The answer of a verification: which failures lose acknowledged writes, in each mode or with a configuration."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from harness.api.measurement import Measurement
 from harness.batch.suite import PlannedRun
 from harness.record.batch_result import CellResult, CellState, LossesByMode, ProbeAnswer
 from harness.record.result import Fact
@@ -78,19 +79,13 @@ def counts(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterat
         yield f"writes were lost although no machine failed: {overview.some(calm)}"
 
 
-def nothing_asked(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> list[str]:
-    """Return a gap if no planned failure applies, or if only probes ran and could measure nothing."""
-    if all(run.fault == PROBE for run in planned):
-        found = [cell.example.measurement for cell in cells if cell.example and cell.example.measurement]
-        states = {copy.state for each in found for copy in each.copies}
+def nothing_asked(failures: Mapping[str, str | None], cells: Sequence[CellResult]) -> list[str]:
+    """Return a gap if none of the cells' `failures` applies, or if only probes ran and could measure nothing."""
+    if all(failures.get(cell.name) == PROBE for cell in cells):
+        states = {copy.state for each in _measurements(cells) for copy in each.copies}
         return ["these machines let the probe hold back no copy"] if states == {"impossible"} else []
-    names = {
-        run.cell
-        for run in planned
-        if run.fault not in NO_FAILURES and run.fault in of_system(run.scenario.system)
-    }
-    applies = any(cell.state.counts for cell in cells if cell.name in names)
-    return ["no failure applies"] if names and not applies else []
+    asked = {cell.state for cell in cells if failures.get(cell.name) not in (None, *NO_FAILURES)}
+    return ["no failure applies"] if asked == {CellState.INAPPLICABLE} else []
 
 
 def headline(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> str:
@@ -129,8 +124,12 @@ def _alone(tried: Fact) -> str:
     return f"had not given up waiting after {tried.waited_s:.1f} s"
 
 
+def _measurements(cells: Sequence[CellResult]) -> list[Measurement]:
+    return [cell.example.measurement for cell in cells if cell.example and cell.example.measurement]
+
+
 def _probed(cells: Sequence[CellResult]) -> Iterator[str]:
-    found = [cell.example.measurement for cell in cells if cell.example and cell.example.measurement]
+    found = _measurements(cells)
     measured = [copy.measured is not None for each in found for copy in each.copies]
     if any(each.broken for each in found):
         yield "an acknowledgement waits for less than is promised"

@@ -95,7 +95,10 @@ class Verification(ListedRuns):
         lines = tuple(f"{mode}: no failover counted; {why}" for mode, why in without.items())
         result = super().conclude(batch)
         is_gap = plan.expect_no_loss and plan.nodes > 1
-        if gaps := (*answer.nothing_asked(self._tests, result.cells), *(lines if is_gap else ())):
+        named = {
+            each.cell: each.fault for each in self._tests if each.fault in failures.of_system(plan.system)
+        }
+        if gaps := (*answer.nothing_asked(named, result.cells), *(lines if is_gap else ())):
             result = conclusion.conclude_batch(batch, result.cells, gaps=gaps)
         result = replace(
             result,

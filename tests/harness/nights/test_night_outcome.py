@@ -215,3 +215,11 @@ def test_a_night_reports_a_measurement_that_has_changed():
     assert not conclude(probed("3", 1), before).changes and not conclude(probed("3", None), before).changes
     (change,) = conclude(probed("3", 0), before).changes
     assert change.sentence == "In a, acknowledgements now wait for a replica's disk on 0 nodes, not 1."
+
+
+@pytest.mark.parametrize(("other", "verdict"), [("probe", "inconclusive"), ("primary-lost", "holds")])
+def test_a_night_holds_only_if_one_of_its_failures_applies(other, verdict):
+    void = run("replica-lags", verdict=Verdict.INCONCLUSIVE, skipped="no replica can lag", applies=False)
+    result = conclude(night("1", run(other), void), past())
+    assert result.verdict == verdict
+    assert ("db: no failure applies" in result.headline) is (verdict == "inconclusive")

@@ -7,7 +7,6 @@ keep: {size: 300M}
 matrix:
   - failures: all
     machines: [vagrant]
-    set: {time_limit_s: 12, settings.lease_ms: 4800, settings.election_ms: 6400} # a cut can take seconds
     seeds: {fixed: [], new: 1}
   - faults:
       - partition

@@ -1,5 +1,6 @@
 """Reads the plan of a night, and builds the scenario of every cell, so that all mistakes show before it starts."""
 
+import contextlib
 import fnmatch
 import glob
 import itertools
@@ -13,7 +14,7 @@ from harness import plugins
 from harness.api.contract import Mode
 from harness.batch import known, units
 from harness.batch.records import NightCell
-from harness.errors import UsageError
+from harness.errors import MissingError, UsageError
 from harness.nights.plan import NightPlan, NightsPolicy, PlannedCell
 from harness.record import commits
 from harness.scenario import defaults, fields, overrides, scenario_file, yaml_document
@@ -25,7 +26,7 @@ from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import YamlNode
 from harness.search import aims, drawn_scenarios
 from harness.search.drawn_scenarios import Aim
-from harness.verify import calibration, failures, matrix
+from harness.verify import calibration, failures, matrix, timers
 from harness.verify.matrix import MatrixColumn
 
 
@@ -115,12 +116,26 @@ class _MatrixCell(NamedTuple):
         return self.column.title
 
     def load(self, changes: Sequence[Override]) -> Scenario:
-        plan, title = matrix.Plan(), self.column.title
-        blank = {"name": title, "time_limit_s": plan.time_limit_s}
-        cluster = scenario_file.parse(blank, title, changes, base=self.base)
+        cluster = self._cluster(matrix.Plan(), changes)
         if why := matrix.lacks(cluster, self.column):
-            raise UsageError(f"{title} can't run: {why}")
+            raise UsageError(f"{self.column.title} can't run: {why}")
+        plan = usual = matrix.Plan(system=cluster.system, machines=(cluster.machines,))
+        with contextlib.suppress(MissingError):  # another shard's host may run this cell
+            plan, _ = matrix.fit_to_machines(usual, configured=False)
+        if plan != usual:
+            cluster = self._cluster(plan, changes)
+        if plan.timer_s and not self.column.variant:
+            cluster = timers.change(cluster, timers.to_lengthen(cluster, plan.timer_s))
         return matrix.scenario(cluster, self.column, plan.seed)
+
+    def _cluster(self, plan: matrix.Plan, changes: Sequence[Override]) -> Scenario:
+        blank = {
+            "name": self.column.title,
+            "time_limit_s": plan.time_limit_s,
+            "operation_timeout_s": plan.operation_timeout_s,
+            "workload": {"rate": plan.rate},
+        }
+        return scenario_file.parse(blank, self.column.title, changes, base=self.base)
 
 
 class _Search(NamedTuple):

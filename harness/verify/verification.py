@@ -162,12 +162,6 @@ class Verification(ListedRuns):
         if row.skipped and not plan.modes and _is_refused(blank):
             self._not_offered[mode] = "; ".join(each.message for each in self._refusals[-1].problems)
             return
-        if not row.skipped and (longer := timers.to_lengthen(row.scenario, plan.timer_s)):
-            row = replace(row, scenario=timers.change(row.scenario, longer))
-            self._notes |= dict.fromkeys(
-                f"{timer.name} is {timer.seconds:g} s. It ran with {to_s:g} s, because these machines are slow."
-                for timer, to_s in longer
-            )
         if row.scenario.config:
             self._explainer = Explainer(row.scenario)
         for column in columns:
@@ -177,9 +171,19 @@ class Verification(ListedRuns):
             elif why := matrix.lacks(row.scenario, column):
                 self._not_offered[column.name] = why
             else:
-                scenario = matrix.scenario(row.scenario, column, plan.seed)
+                # A single fault has a fixed length, so it would not outlast longer timers.
+                cluster = row.scenario if column.variant else self._with_longer_timers(row.scenario)
+                scenario = matrix.scenario(cluster, column, plan.seed)
                 yield replace(cell, scenario=scenario, guards=matrix.guarded(scenario, column))
-                self._notes |= dict.fromkeys(matrix.notes(row.scenario, column))
+                self._notes |= dict.fromkeys(matrix.notes(cluster, column))
+
+    def _with_longer_timers(self, cluster: Scenario) -> Scenario:
+        longer = timers.to_lengthen(cluster, self._plan.timer_s) if self._plan.timer_s else ()
+        self._notes |= dict.fromkeys(
+            f"{timer.name} is {timer.seconds:g} s. It ran with {to_s:g} s, because these machines are slow."
+            for timer, to_s in longer
+        )
+        return timers.change(cluster, longer)
 
     def _changed(self, run: PlannedRun) -> PlannedRun:
         """Apply the user's changes. A run that the system refuses is skipped."""

@@ -4,10 +4,12 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from harness.api.machine_kind import MachineKind
+from harness.api.planning import DefaultMatrix
 from harness.batch import known
 from harness.errors import UsageError
 from harness.nights import plan_file
-from harness.verify import availability, matrix
+from harness.verify import availability, matrix, timers
 from harness.verify.failures import FAILURES, usual
 from harness.verify.verification import Verification
 
@@ -51,6 +53,18 @@ def test_faults_and_failures_give_the_cells_of_the_matrix_in_every_mode(load, ke
     } == {each.name: replace(each.scenario, name="") for each in Verification(same).runs}
     assert f"{one}.reference.hybrid.sim" in [each.name for each in cells]
     assert (own.cell.rotation, {each.cell.rotation for each in cells}) == (None, {2})
+
+
+@pytest.mark.parametrize(("key", "name"), [("failures", "primary-lost"), ("faults", "power-cut:all")])
+def test_slow_machines_set_the_pace_of_a_night_as_they_do_in_the_matrix(load, monkeypatch, key, name):
+    slow = DefaultMatrix(time_limit_s=12, timer_s=11, rate=60)
+    monkeypatch.setattr(MachineKind, "default_matrix", lambda _: slow)
+    entry = f"}}\n- {{{key}: '{name}', modes: sync"
+    scenario = load(entry).cells[1].scenario
+    same, _ = matrix.fit_to_machines(matrix.Plan(**{key: (name,)}, modes=(scenario.mode,)), configured=False)
+    assert scenario == replace(Verification(same).runs[0].scenario, name=scenario.name)
+    assert (timers.longest_s(scenario) >= 11) is (key == "failures")
+    assert load(entry + ", set: {workload.rate: 7}").cells[1].scenario.rate == 7
 
 
 def test_all_stands_for_every_failure(load):

@@ -4,7 +4,7 @@ import asyncio
 import math
 import shlex
 import sys
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -23,7 +23,7 @@ from harness.batch.retention import KeepPolicy, Pruner
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.suite import Suite
 from harness.batch.workers import DaskWorkers
-from harness.cli import host_options, options, steps
+from harness.cli import options, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.display import Coloured, Display, print_json
 from harness.cli.progress import BatchProgress
@@ -64,14 +64,15 @@ class SuiteDefaults(NamedTuple):
 
 def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
     """Run a suite, print and save its result, and return the exit code."""
-    result = run_and_report(suite, chosen, defaults)
-    return exit_code_of(result, chosen)
+    return exit_code_of(run_and_report(suite, chosen, defaults), chosen)
 
 
 def run_and_report(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> BatchResult:
     """Run a suite in a new folder or in that of `--resume`. Print and save the result."""
-    remote = check(suite.scenarios, chosen, chosen.resume or defaults.folder or chosen.results)
-    jobs = jobs_for(suite.scenarios, chosen, remote, defaults.jobs or options.cpus())
+    exactly = chosen.resume or defaults.folder
+    remote = check(suite.scenarios, chosen, exactly or chosen.results)
+    usual = remote.count if remote else defaults.jobs or options.cpus()
+    jobs = _count_jobs({each.machines for each in suite.scenarios}, chosen, usual)
     command = click.get_current_context().info_name or ""
     shard = batch_folder.new_shard(
         command, suite.scenarios, defaults.identity, budget_s=chosen.budget_s, now=datetime.now(UTC)
@@ -83,11 +84,10 @@ def run_and_report(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) 
     shard = replace(shard, allow_skipped=chosen.allow_skipped)
     resumed = _resume(chosen.resume, shard) if chosen.resume else None
     steps.provision((each.machines, each.nodes) for each in suite.scenarios)
-    exactly = chosen.resume or defaults.folder
-    folder, shard = resumed or (
-        steps.new_folder(chosen.results, defaults.name, defaults.seed, exactly=exactly),
-        shard,
-    )
+    if resumed:
+        folder, shard = resumed
+    else:
+        folder = steps.new_folder(chosen.results, defaults.name, defaults.seed, exactly=exactly)
     batch_folder.save_shard(folder, replace(shard, finished=False))
     pruner = None
     if chosen.max_size is not None:
@@ -144,17 +144,16 @@ def with_answers(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOption
 def check_kind(kind: str, chosen: BatchOptions) -> None:
     """Raise an AckedError unless this kind of machines suits the host and `--jobs`. This starts no machine."""
     require_host([kind], chosen.results)
-    if assembly.is_exclusive(kind):
-        host_options.one_at_a_time(chosen.jobs)
+    _count_jobs([kind], chosen, 1)
 
 
-def jobs_for(
-    scenarios: Sequence[Scenario], chosen: BatchOptions, remote: DaskWorkers | None, usual: int
-) -> int:
+def _count_jobs(kinds: Collection[str], chosen: BatchOptions, usual: int) -> int:
     """Return the number of runs at a time. Raises UsageError if the machines can't be shared by that many."""
-    if scenarios and all(assembly.is_exclusive(each.machines) for each in scenarios):
-        return host_options.one_at_a_time(chosen.jobs)
-    return chosen.jobs or (remote.count if remote else usual)
+    if not kinds or not all(map(assembly.is_exclusive, kinds)):
+        return chosen.jobs or usual
+    if chosen.jobs and chosen.jobs > 1:
+        raise UsageError(f"--jobs {chosen.jobs}: these machines allow only one run at a time")
+    return 1
 
 
 def work(
@@ -201,15 +200,10 @@ def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
     folder = Path(result.folder)
     sections = list(batch_text.sections(result, folder))
     if display.is_terminal:
-        listed = any(each.rows for each in sections) or len(result.cells) < 2
-        cells = [] if listed else [batch_text.all_cells(result)]
-        tables = [each for each in sections if each.rows]
-        sections = [
-            *cells,
-            *tables,
-            *batch_text.tables(result),
-            *(each for each in sections if not each.rows),
-        ]
+        tables, texts = [each for each in sections if each.rows], [each for each in sections if not each.rows]
+        if not tables and len(result.cells) > 1:
+            tables = [batch_text.all_cells(result)]
+        sections = [*tables, *batch_text.tables(result), *texts]
         _show_charts(result, display)
     else:
         sections = list(batch_text.one_screen(sections))
@@ -225,9 +219,7 @@ def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
         same = result.command == NIGHTLY or chosen.resume
         resume = ["acked", *sys.argv[1:], *(() if same else ("--resume", result.folder))]
         display.say(f"  interrupted; to go on: {shlex.join(Mask().record(resume))}")
-    display.say(
-        f"report: {folder / REPORT_FILE}" if (folder / REPORT_FILE).is_file() else f"kept in {folder}"
-    )
+    display.say(steps.last_line(folder, "report"))
     if chosen.as_json:
         print_json(result)
 
@@ -266,7 +258,7 @@ def _show_section(section: Section, display: Display) -> None:
     if display.is_terminal:
         display.say("")
     if section.rows:
-        display.table(section.title, section.columns, section.rows, fold=section.columns, spare=_SPARE)
+        display.table(section.title, section.columns, section.rows, spare=_SPARE)
     else:
         display.say(section.title)
     for line in section.lines:

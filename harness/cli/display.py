@@ -11,8 +11,8 @@ import re
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, Self, TextIO, cast
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple, Self, TextIO, cast
 
 import click
 import msgspec
@@ -159,15 +159,9 @@ class Display:
         self._console.print(text, soft_wrap=True)
 
     def table(
-        self,
-        title: str,
-        columns: Sequence[str],
-        rows: Iterable[Iterable[Any]],
-        *,
-        fold: Collection[str] = (),
-        spare: Sequence[str] = (),
+        self, title: str, columns: Sequence[str], rows: Iterable[Iterable[str]], *, spare: Sequence[str] = ()
     ) -> None:
-        """Print a table. Only the columns in `fold` may wrap.
+        """Print a table, whose cells wrap between words.
 
         If the table is too wide, the columns in `spare` are left out, in that order. If that is not enough, each
         row becomes a paragraph.
@@ -176,7 +170,7 @@ class Display:
 
         cells = [dict(zip(columns, map(_text, row), strict=True)) for row in rows]
         texts = {name: [row[name].plain for row in cells] for name in columns}
-        widths = _column_widths(texts, self.width, fold=fold, spare=spare)
+        widths = _column_widths(texts, self.width, spare)
         self._console.print(_text(title), style="bold", soft_wrap=True)
         if not widths:
             for first, *others in (row.items() for row in cells):
@@ -209,28 +203,23 @@ def _log(view: Callable[[], LiveView], stop: threading.Event) -> None:
                 say(line, err=True)
 
 
-def _text(value: object) -> "Text":
+def _text(value: str) -> "Text":
     from rich.text import Text
 
-    if isinstance(value, Coloured):
-        return Text(escape_invisible(value.text), style=_STYLES[value.verdict])
-    return Text("-" if value is None else escape_invisible(str(value)))
+    return Text(escape_invisible(value))
 
 
-def _column_widths(
-    texts: Mapping[str, Sequence[str]], width: int, *, fold: Collection[str], spare: Sequence[str]
-) -> dict[str, int]:
+def _column_widths(texts: Mapping[str, Sequence[str]], width: int, spare: Sequence[str]) -> dict[str, int]:
     """Return the width of each column of a table, so that no word is broken. Return nothing if that can't be done.
 
-    `texts` has the cells by the name of their column. `Display.table` explains `fold` and `spare`.
+    `texts` has the cells by the name of their column. `Display.table` explains `spare`.
     """
     from rich.cells import cell_len
 
     wanted, widths = {}, {}
     for name, cells in texts.items():
-        unbroken = [word for cell in cells for word in cell.split(" ")] if name in fold else cells
         wanted[name] = max(map(cell_len, (name, *cells)))
-        widths[name] = max(map(cell_len, (*name.split(" "), *unbroken)))
+        widths[name] = max(cell_len(word) for cell in (name, *cells) for word in cell.split(" "))
 
     def room() -> int:
         return width - sum(widths.values()) - 2 * (len(widths) - 1)

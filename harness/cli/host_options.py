@@ -57,10 +57,3 @@ def options(command: Callable[..., int]) -> Callable[..., int]:
         return command(hosts=HostOptions(hosts, tuple(arguments)), **others)
 
     return with_hosts
-
-
-def one_at_a_time(jobs: int | None) -> int:
-    """Return the number of jobs for machines that runs can't share; raises UsageError if `--jobs` is higher."""
-    if jobs is not None and jobs > 1:
-        raise UsageError(f"--jobs {jobs}: these machines allow only one run at a time")
-    return 1

@@ -46,12 +46,8 @@ def run_view(folder: Path) -> LiveView:
 
 def in_short(folder: Path) -> list[str]:
     """Return a few lines on the run in a folder, or none if no run is in progress there."""
-    now = (
-        progress.latest(folder)
-        if (folder / "run.json").is_file() and run_folder.in_progress(folder)
-        else None
-    )
-    if now is None:
+    running = (folder / "run.json").is_file() and run_folder.in_progress(folder)
+    if not running or (now := progress.latest(folder)) is None:
         return []
     first, *rest = _in_short(folder.name, now)
     return [first, *(f"  {each}" for each in rest)]

@@ -89,15 +89,15 @@ def print_run(result: RunResult, run: Recording, *, as_json: bool) -> int:
     unjudged = result.skipped is None and not result.checks and not (run.state and run.state.stranger)
     if unjudged and (run.folder / run_folder.HISTORY_FILE).is_file():
         lines.append(f"  not judged; {check_hint(run)}")
-    lines.append(last_line(run.folder))
+    lines.append(last_line(run.folder, "page"))
     print_result(summary.summarise(result, folder=run.folder), lines, as_json=as_json)
     return exit_code(result.verdict, interrupted=result.interrupted)
 
 
-def last_line(folder: Path) -> str:
+def last_line(folder: Path, label: str) -> str:
     """Return the line that ends a result: the path of the page, or of the folder if there is no page."""
     page = folder / "report.html"
-    return f"page: {page}" if page.is_file() else f"kept in {folder}"
+    return f"{label}: {page}" if page.is_file() else f"kept in {folder}"
 
 
 def check_hint(run: Recording) -> str:

@@ -124,11 +124,6 @@ def fit_to_machines(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
     return plan, [*outline, default.why] if fewer else outline
 
 
-def fit_to_config(plan: Plan, modes: tuple[Mode, ...]) -> Plan:
-    """Return the plan for a user's configuration in these modes. Every loss counts as a violation there."""
-    return replace(plan, modes=modes if plan.has_columns else (), expect_no_loss=True)
-
-
 def usual_jobs(plan: Plan, cpus: int) -> int:
     """Return how many cells run at a time, unless the user chooses."""
     # A system that is small enough for the simulator waits most of the time on real machines. Others need a core.

@@ -17,8 +17,9 @@ import click
 from harness import installation, plugins
 from harness.api.machine import Check
 from harness.api.machine_kind import MachineKind
+from harness.api.system import System
 from harness.batch.host_checks import trial_folder
-from harness.cli import options, systems
+from harness.cli import options
 from harness.cli.display import Coloured, Display, print_result
 from harness.errors import AckedError
 from harness.installation import pip_command
@@ -51,9 +52,10 @@ def command(*, results: Path, as_json: bool) -> int:
         without = ", ".join(check.what for check in missing)
         conclusion = "acked verify can run here" + (without and f", without {without}")
     rows = [check._asdict() for check in checks]
-    states = list(systems.states())
+    states = list(_systems())
     result = {"verify": not needed, "checks": rows, "systems": [state._asdict() for state in states]}
-    print_result(result, ["", *systems.lines(states), "", conclusion], as_json=as_json)
+    lines = (f"{'ok' if each.ok else 'missing':<8} {each.what:<14} {each.detail}" for each in states)
+    print_result(result, ["", "Systems", *lines, "", conclusion], as_json=as_json)
     return ExitCode.INCONCLUSIVE if needed else ExitCode.HOLDS
 
 
@@ -62,20 +64,33 @@ def examine(results: Path) -> Iterator[Check]:
     yield Check("Python", True, platform.python_version(), needed=True)
     lacking = installation.warnings()
     yield Check("C extensions", not lacking, "".join(lacking) or "built")
-    yield _program("setpriv", "util-linux", "stops cells when `acked verify` dies")._replace(needed=True)
+    setpriv, advice = (
+        shutil.which("setpriv"),
+        "stops cells when `acked verify` dies: apt-get install util-linux",
+    )
+    yield Check("setpriv", bool(setpriv), setpriv or advice, needed=True)
     try:
         yield from _trial(results)
     except (AckedError, OSError) as error:
         yield Check("machines", False, f"the trial failed: {error}", needed=True)
-    yield _check(
-        "FUSE",
-        os.access("/dev/fuse", os.R_OK | os.W_OK),
-        "/dev/fuse",
-        "load the module fuse, and allow /dev/fuse",
-    )
+    advice = "load the module fuse, and allow /dev/fuse"
+    yield _check("FUSE", os.access("/dev/fuse", os.R_OK | os.W_OK), "/dev/fuse", advice)
     fast = importlib.util.find_spec("uvloop") is not None
     advice = f"can save the clients a little CPU: run `{pip_command('uvloop')}`"
     yield Check("uvloop", fast, "installed" if fast else advice)
+
+
+def _systems() -> Iterator[Check]:
+    """Yield for each installed system where its servers are, or the commands that install what it lacks."""
+    for name in plugins.installed("acked.systems"):
+        parts: list[Check] = list(plugins.lookup("acked.commands", "find-servers")(name))
+        try:
+            with plugins.blame("it can't be loaded"):
+                plugins.load(System, name)
+        except AckedError as error:
+            parts.insert(0, Check(name, False, str(error)))
+        lacking = [part for part in parts if not part.ok]
+        yield Check(name, not lacking, "; ".join(part.detail for part in lacking or parts) or "installed")
 
 
 def _trial(results: Path) -> Iterator[Check]:
@@ -100,11 +115,6 @@ def _trial(results: Path) -> Iterator[Check]:
 
 def _check(what: str, ok: bool, detail: str, advice: str) -> Check:
     return Check(what, ok, detail if ok else f"{detail}: {advice}")
-
-
-def _program(name: str, package: str, purpose: str) -> Check:
-    path = shutil.which(name)
-    return Check(name, path is not None, path or f"{purpose}: apt-get install {package}")
 
 
 def _flushes_per_second(folder: Path) -> float:

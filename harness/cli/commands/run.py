@@ -71,24 +71,16 @@ def command(
         batch = batch._replace(machines=(defaults.ON_HOSTS,))
     changes = [*batch.all_changes(), *([] if seed is None else [overrides.of_option("--seed", "seed", seed)])]
     sources = [_source(path, trust=trust) for path in paths]
-    of_batches = (
-        batch.scheduler,
-        batch.budget_s,
-        batch.shrink,
-        batch.resume,
-        batch.max_size,
-        batch.allow_skipped,
-    )
-    alone = (
-        len(sources) == repeat == times == 1 and not any(of_batches) and batch.fail_on is FailOn.INCONCLUSIVE
-    )
+    limited = batch.budget_s or batch.max_size
+    own_rules = batch.allow_skipped or batch.fail_on is not FailOn.INCONCLUSIVE
+    needs_batch = limited or own_rules or batch.scheduler or batch.shrink or batch.resume
     try:
         built = [_build(source, changes, batch, trust=trust) for source in sources]
     except PluginError as error:
         raise steps.with_traceback(
             error, steps.new_folder(batch.results, "run", 0, exactly=folder)
         ) from error
-    if alone:
+    if len(sources) == repeat == times == 1 and not needs_batch:
         return _run_here(sources[0], built[0], changes, batch, folder=folder, steered=steered)
     if repeat > 1 and times > 1:
         raise UsageError("--repeat changes the seed, and --times keeps it: choose one")

@@ -80,7 +80,8 @@ def command(
             batch, system=plan.system, machines=plan.machines[0], nodes=plan.nodes
         )
         if cluster:
-            plan = matrix.fit_to_config(plan, asked.modes or (cluster.mode,))
+            own = asked.modes or (cluster.mode,)
+            plan = replace(plan, modes=own if plan.has_columns else (), expect_no_loss=True)
         suite = Verification(plan, batch.changes)
     except PluginError as error:
         raise steps.with_traceback(error, steps.new_folder(batch.results, "verify", plan.seed)) from error

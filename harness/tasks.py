@@ -44,14 +44,10 @@ async def together(work: Iterable[Awaitable[T]]) -> tuple[T, ...]:
     A failure does not cancel the other awaitables. The first error is raised after all of them have finished.
     """
     results: list[T] = []
-    failure: BaseException | None = None
     for outcome in await asyncio.gather(*work, return_exceptions=True):
         if isinstance(outcome, BaseException):
-            failure = failure or outcome
-        else:
-            results.append(outcome)
-    if failure is not None:
-        raise failure
+            raise outcome
+        results.append(outcome)
     return tuple(results)
 
 

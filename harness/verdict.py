@@ -49,12 +49,6 @@ class ExitCode(enum.IntEnum):
 
 
 _RANK = {Verdict.HOLDS: 0, Verdict.INCONCLUSIVE: 1, Verdict.ERROR: 2, Verdict.VIOLATED: 3}
-_EXIT = {
-    Verdict.HOLDS: ExitCode.HOLDS,
-    Verdict.VIOLATED: ExitCode.VIOLATED,
-    Verdict.INCONCLUSIVE: ExitCode.INCONCLUSIVE,
-    Verdict.ERROR: ExitCode.ERROR,
-}
 
 
 def merge(verdicts: Iterable[Verdict]) -> Verdict:
@@ -70,4 +64,4 @@ def exit_code(verdict: Verdict, *, interrupted: bool = False) -> ExitCode:
     """Return the exit code of a verdict. An interrupt outranks every verdict except a violation."""
     if interrupted and verdict is not Verdict.VIOLATED:
         return ExitCode.INTERRUPTED
-    return _EXIT[verdict]
+    return ExitCode[verdict.name]

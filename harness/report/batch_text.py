@@ -24,7 +24,6 @@ SCREEN_LINES = 20
 ANSWER = "Which failures lose acknowledged writes"
 
 _SECTION_LINES = 5
-_MOST_NAMED = 3
 
 
 def answer(result: BatchResult, folder: Path) -> Iterator[Section]:
@@ -75,7 +74,7 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
 
 def sections(result: BatchResult, folder: Path) -> Iterator[Section]:
     """Yield the sections after the answer that have content. Their paths start with `folder`."""
-    unjudged = [line for group in overview.to_look_at(result) for line in _cells_alike(group, folder)]
+    unjudged = [_cells_alike(group, folder) for group in overview.to_look_at(result)]
     for section in (
         *(
             Section(f"Finding {each.key}", tuple(_finding(each, folder, Path(result.folder))))
@@ -156,9 +155,8 @@ def shrinking(shortest: Counterexample) -> str:
 
 def where(finding: BatchFinding) -> str:
     """Say in which runs a finding occurred, and what it lost."""
-    more = ", …" if finding.runs > len(finding.seeds) else ""
-    seeds = f"seed{'s' * (len(finding.seeds) > 1)} {', '.join(map(str, finding.seeds[:_MOST_NAMED]))}"
-    seeds += ", …" if len(finding.seeds) > _MOST_NAMED else more
+    named = finding.seeds[: overview.MOST_NAMED]
+    seeds = f"seed{'s' * (len(named) > 1)} {', '.join(map(str, named))}" + ", …" * (finding.runs > len(named))
     lost = f", which lost {plural(finding.lost, 'acknowledged write')}" if finding.lost else ""
     return f"In {plural(finding.runs, 'run')} of {finding.system or 'the system'} ({seeds}){lost}"
 
@@ -186,13 +184,13 @@ def _finding(finding: BatchFinding, folder: Path, home: Path) -> Iterator[str]:
         yield f"Page: {os.path.normpath(folder / run / 'report.html')}"
 
 
-def _cells_alike(cells: Sequence[CellResult], folder: Path) -> Iterator[str]:
+def _cells_alike(cells: Sequence[CellResult], folder: Path) -> str:
     cell, run = cells[0], cells[0].example
     text = ". ".join(filter(None, (cell.headline, cell.why)))
     if run and run.first_try:
         text = ("" if run.flaky else f"{text.rstrip('.')}. ") + summary_text.first_try(run.first_try)
     kept = f" ({folder / run.folder})" if run and run.folder and not run.skipped else ""
-    yield f"{overview.some([each.name for each in cells])}: {cell.state.outcome}: {text}{kept}"
+    return f"{overview.some([each.name for each in cells])}: {cell.state.outcome}: {text}{kept}"
 
 
 def _certainty(result: BatchResult) -> Iterator[str]:

@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from harness.report.timeline.build import Timeline
 
 T = TypeVar("T")
-Record = TypeVar("Record", bound=Struct)
 
 REPORT_FILE = "report.html"
 
@@ -91,12 +90,11 @@ def render_run(page: RunPage) -> str:
 
 def load(recording: Recording) -> RunPage:
     """Read the contents of a run's page; raises DamagedError for a damaged file."""
-    folder = recording.folder
+    folder, info = recording.folder, recording.folder / "run.json"
     result = json_lines.read_record(folder / RESULTS_FILE, RunResult)
     scenario = _available(lambda: recording.scenario)
     system = _available(lambda: recording.system)
     state = recording.state
-    started_ns = state.started_ns if state else None
     timeline = chart = sequence_error = None
     if recording.has_history:
         from harness.report.timeline import build
@@ -110,10 +108,10 @@ def load(recording: Recording) -> RunPage:
     return RunPage(
         result=result,
         scenario=recording.mask.record(scenario),
-        info=_read_if_there(folder / "run.json", RunInfo),
+        info=json_lines.read_record(info, RunInfo) if info.is_file() else None,
         contract=system.contract() if system else None,
         timeline=timeline,
-        started_ns=started_ns,
+        started_ns=state.started_ns if state else None,
         commands=tuple(commands(folder, scenario)),
         files=files_of(folder),
         back=to_batch(folder),
@@ -128,7 +126,3 @@ def _available(part: Callable[[], T]) -> T | None:
         return part()
     except (UsageError, PluginError):
         return None
-
-
-def _read_if_there(path: Path, kind: type[Record]) -> Record | None:
-    return json_lines.read_record(path, kind) if path.is_file() else None

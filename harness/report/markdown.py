@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from harness.record.batch_result import BatchResult, Section
-from harness.record.summary import Certainty, HistorySummary, RunSummary
+from harness.record.summary import HistorySummary, RunSummary
 from harness.report import batch_text, certainty, overview, summary_text
 from harness.report.pages import SYMBOLS
 from harness.text import brief, escape_invisible, plural
@@ -73,7 +73,8 @@ def of_run(run: RunSummary) -> bytes:
     system = f"{run.system} {run.version}".strip()
     about = " · ".join(filter(None, (run.name, system, f"mode {run.mode}", run.machines, f"seed {run.seed}")))
     figures = table(summary_text.FIGURES, [summary_text.figures(run)]) if run.checks else ""
-    sure = "### Certainty", *_certainty(certainty.of([run]))
+    found = certainty.of([run])
+    sure = "### Certainty", text(f"{found.sentence or found.tally}."), bullets(found.weaknesses)
     outages = bullets((*summary_text.outages(run.outages), *summary_text.premises(run)))
     remarks = bullets(filter(None, (*run.warnings, summary_text.saturation(run))))
     return document((*_causes(run, about), remarks, figures, outages, *sure, *_checks(run)))
@@ -121,11 +122,6 @@ def _causes(result: RunSummary | HistorySummary, about: str) -> Iterator[str]:
         yield bullets(overview.story(cause))
     if others := result.causes[MOST_CAUSES:]:
         yield f"The report has {plural(len(others), 'more cause')}."
-
-
-def _certainty(sure: Certainty) -> Iterator[str]:
-    yield text(f"{sure.sentence or sure.tally}.")
-    yield bullets(sure.weaknesses)
 
 
 def _checks(result: RunSummary | HistorySummary) -> Sequence[str]:

@@ -48,7 +48,9 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         yield from (f"  {line}" for line in outages(result.outages))
         yield from (f"  {line}" for line in premises(result))
         yield from (_checks_by_outcome if short else check_lines)(result.checks)
-        yield from certainty_lines([summarise(result, folder=None)])
+        if result.verdict is not Verdict.VIOLATED:  # a violation needs no statistics
+            sure = certainty.of([summarise(result, folder=None)])
+            yield " ".join((f"  certainty     {sure.sentence or sure.tally}.", *sure.weaknesses))
     yield from (f"  warning: {warning}" for warning in result.warnings)
     yield from (f"  died: {line}" for line in describe_deaths(result.deaths))
 
@@ -88,13 +90,6 @@ def _checks_by_outcome(checks: Sequence[CheckResult]) -> Iterator[str]:
     for outcome in (*reversed(Verdict), NOT_JUDGED):
         if names := [check.checker for check in checks if check.outcome == outcome]:
             yield f"  {outcome:<12}  {', '.join(names)}"
-
-
-def certainty_lines(runs: Sequence[RunSummary]) -> Iterator[str]:
-    """Yield how much the runs prove. A violation needs no statistics, so it gets none."""
-    if not any(run.verdict is Verdict.VIOLATED for run in runs):
-        found = certainty.of(runs)
-        yield " ".join((f"  certainty     {found.sentence or found.tally}.", *found.weaknesses))
 
 
 def first_try(first: FirstTry) -> str:
@@ -171,12 +166,9 @@ def lost(result: RunResult | RunSummary) -> str:
 def figures(run: RunSummary) -> Iterator[str]:
     """Yield the `FIGURES` of a run, for a table."""
     permitted = run.lost and run.lost == run.permitted and run.looked_for == run.acknowledged
-    yield from (
-        f"{run.acknowledged:,}",
-        f"{run.lost} lost, permitted" if permitted else losses(run),
-        str(run.failovers),
-        seconds(run.rto),
-    )
+    yield f"{run.acknowledged:,}"
+    yield f"{run.lost} lost, permitted" if permitted else losses(run)
+    yield from (str(run.failovers), seconds(run.rto))
     yield from map(milliseconds, (run.latency.p50, run.latency.p99))
 
 

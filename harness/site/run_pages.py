@@ -79,7 +79,7 @@ class SiteRun(NamedTuple):
         page = html.load(recording)
         if isinstance(recording, _WithoutCode):
             page = replace(page, result=replace(page.result, warnings=(*page.result.warnings, _UNTRUSTED)))
-        files = RunFiles(**{name: _renamed(getattr(page.files, name)) for name in RunFiles.__struct_fields__})
+        files = RunFiles(main=_renamed(page.files.main), logs=_renamed(page.files.logs))
         back = PageLink(f"../../../batches/{self.batch.id}.html", f"{self.batch.kind} {self.batch.label}")
         return html.render_run(replace(page, files=files, back=back))
 

@@ -97,12 +97,9 @@ def of_history(history: History, causes: Sequence[RootCause]) -> Timeline | None
     episodes = nemesis.episodes(history.nemesis)
     struck = {node for episode in episodes for node in episode.targets}
     cut = {node for episode in episodes for link in episode.injected[0].cut for node in link}
-    axis = _axis(history, (), causes, None)
-    return (
-        None
-        if axis is None
-        else _timeline(history, axis, episodes, causes, NodeFacts(names=sorted(struck | cut)[:MOST_LANES]))
-    )
+    if (axis := _axis(history, (), causes, None)) is None:
+        return None
+    return _timeline(history, axis, episodes, causes, NodeFacts(names=sorted(struck | cut)[:MOST_LANES]))
 
 
 def _axis(

@@ -121,9 +121,8 @@ class Attempts:
     async def _simulate(self, request: SimulationRequest, left_s: float) -> tuple[SimulationReply, bool]:
         """Return the worker's reply, and whether the run hung."""
         hung, failure = False, None
-        limit_s = (
-            math.inf if self._remote else request.limit_s
-        )  # a cluster may queue the run, and times it itself
+        # A cluster may queue the run, and times it itself.
+        limit_s = math.inf if self._remote else request.limit_s
         try:
             async with asyncio.timeout(min(limit_s, left_s)):
                 return await unless(self.interrupts.stop.wait(), self._workers.simulate(request)), False
@@ -243,11 +242,8 @@ def _result(
                 result, verdict=verdict, error=hung or "a signal stopped the run", interrupted=False
             )
         agreed = ended.returncode == exit_code(result.verdict, interrupted=result.interrupted)
-        if (
-            agreed
-            or result.verdict is Verdict.VIOLATED
-            or (cut_short and ended.returncode == -signal.SIGKILL)
-        ):
+        killed = cut_short and ended.returncode == -signal.SIGKILL
+        if agreed or killed or result.verdict is Verdict.VIOLATED:
             return result
     if hung:
         why = hung

@@ -184,13 +184,8 @@ def _journal(folder: Path, shard: Shard) -> Path:
 def _count(runs: Iterable[JournalEntry], shard: Shard) -> int:
     """Count the different runs of planned cells. A damaged line can still be well-formed."""
     planned = {cell.name for cell in shard.cells}
-    return len(
-        {
-            (run.cell, run.summary.seed, run.summary.name)
-            for run in runs
-            if run.cell in (planned or {run.cell})
-        }
-    )
+    counted = (run for run in runs if not planned or run.cell in planned)
+    return len({(run.cell, run.summary.seed, run.summary.name) for run in counted})
 
 
 def _regular(folder: Path, pattern: str) -> list[Path]:

@@ -73,11 +73,8 @@ def conclude_cell(
         entries = (excuse(first, cause.key, known) for cause in violations(first))
         why = "; ".join(dict.fromkeys(f"known as {each.issue}: {each.reason}" for each in entries if each))
     elif first.provoked and example.verdict is not Verdict.ERROR and not example.skipped:
-        found = f"found as intended: {headline}"
-        headline, why = (
-            found if state is CellState.PASSING else f"not found in {plural(len(runs), 'run')}",
-            "",
-        )
+        missed, why = f"not found in {plural(len(runs), 'run')}", ""
+        headline = f"found as intended: {headline}" if state is CellState.PASSING else missed
     return CellResult(
         name=name,
         group=group,

@@ -263,12 +263,9 @@ def _sections(result: NightResult) -> Iterator[Section]:
     yield Section(
         "Known findings that did not show", tuple(f"{k.finding} ({k.issue}) {k.state}." for k in absent)
     )
-    yield Section("Cells that wait for their turn", tuple(_waiting(result.cells)))
+    ages = Counter(cell.last_ran for cell in result.cells if cell.state is CellState.WAITING)
+    waiting = (f"{plural(count, 'cell')}: {age}" for age, count in sorted(ages.items()))
+    yield Section("Cells that wait for their turn", tuple(waiting))
     missed = (cell for cell in result.cells if cell.missed_seeds and cell.state.verdict is Verdict.HOLDS)
     seeds = (f"{cell.name}: {', '.join(map(str, cell.missed_seeds))}" for cell in missed)
     yield Section("Fixed seeds that did not run", tuple(seeds))
-
-
-def _waiting(cells: Sequence[CellOutcome]) -> Iterator[str]:
-    ages = Counter(cell.last_ran for cell in cells if cell.state is CellState.WAITING)
-    return (f"{plural(count, 'cell')}: {age}" for age, count in sorted(ages.items()))

@@ -5,6 +5,7 @@ import fnmatch
 import glob
 import itertools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -85,21 +86,6 @@ _ATTRIBUTES = {
 """The attributes of the records for those keys that have another name there."""
 
 
-class _ScenarioFile(NamedTuple):
-    """An element of `scenarios`."""
-
-    path: Path
-
-    def document(self) -> YamlNode:
-        return yaml_document.read(yaml_document.read_text(self.path), str(self.path))
-
-    def default_name(self) -> str:
-        return self.path.stem
-
-    def load(self, changes: Sequence[Override]) -> Scenario:
-        return scenario_file.load(self.path, changes)
-
-
 class _MatrixCell(NamedTuple):
     """An element of `failures`, or one variant of an element of `faults`."""
 
@@ -108,12 +94,6 @@ class _MatrixCell(NamedTuple):
 
     def __hash__(self) -> int:
         return hash(self.column.title)
-
-    def document(self) -> YamlNode:
-        return YamlNode({}, self.column.title)
-
-    def default_name(self) -> str:
-        return self.column.title
 
     def load(self, changes: Sequence[Override]) -> Scenario:
         cluster = self._cluster(matrix.Plan(), changes)
@@ -145,25 +125,16 @@ class _Search(NamedTuple):
     faults: tuple[str, ...] = ()
     bug: str | None = None
 
-    def document(self) -> YamlNode:
-        return YamlNode({}, self.default_name())
-
-    def default_name(self) -> str:
-        return self.bug or "drawn"
-
     def aim(self, changes: Sequence[Override]) -> Aim:
         """Return the aim of the cell. Raises UsageError."""
         named = {each.path[0] for each in changes}
         blank = {"name": "drawn"} if "config" in named else {"name": "drawn", "mode": Mode.ASYNC.value}
-        cluster = scenario_file.parse(blank, self.default_name(), changes, base=self.base)
+        cluster = scenario_file.parse(blank, self.bug or "drawn", changes, base=self.base)
+        own = ("system", "machines", "mode", "nodes", "name")
         return aims.aim(
             system=cluster.system,
             machines=cluster.machines,
-            changes=[
-                each
-                for each in changes
-                if each.path[0] not in ("system", "machines", "mode", "nodes", "name")
-            ],
+            changes=[each for each in changes if each.path[0] not in own],
             modes=[cluster.mode] if "mode" in named else [],
             faults=self.faults,
             nodes=cluster.nodes if "nodes" in named else None,
@@ -174,7 +145,7 @@ class _Search(NamedTuple):
         return drawn_scenarios.scenario(1, self.aim(changes))
 
 
-_Source = _ScenarioFile | _MatrixCell | _Search
+_Source = Path | _MatrixCell | _Search
 
 
 class _System(NamedTuple):
@@ -233,11 +204,8 @@ def _cells(
     seeds = {**seeds, **_table(entry["seeds"], _SEEDS, validator)}
     if seeds == {"fixed_seeds": (), "new_seeds": 0}:
         validator.reject(entry["seeds"], "leaves no seed to run; give a fixed seed, or allow new seeds")
-    every_mode = [
-        YamlNode(mode.value, entry.where)
-        for mode in Mode
-        if entry["faults"].elements or entry["failures"].elements
-    ]
+    of_matrix = entry["faults"].elements or entry["failures"].elements
+    every_mode = [YamlNode(mode.value, entry.where) for mode in Mode if of_matrix]
     configured = any("config" in node.keys for node in (entry, entry["set"], *entry["systems"].elements))
     modes = entry["modes"].elements or ([] if configured or "mode" in entry["set"].keys else every_mode)
     shared = (*_config(entry, validator), *_changes(entry["set"]))
@@ -259,15 +227,16 @@ def _cells(
         cell = replace(cell, rotation=number if values.get("rotate") else None)
         if any(fnmatch.fnmatchcase(cell.name, pattern) for pattern in values.get("exclude", ())):
             continue
+        build = partial(scenario_file.load, source) if isinstance(source, Path) else source.load
         try:
-            if (scenario := source.load(changes)).config:
+            if (scenario := build(changes)).config:
                 changes = (*changes, *ask(scenario))
-                scenario = source.load(changes)
+                scenario = build(changes)
         except ScenarioError as error:
             _note(error.problems, cell, validator)
             continue
         except UsageError as error:
-            if isinstance(source, _ScenarioFile):
+            if isinstance(source, Path):
                 raise
             node = next(entry[key] for key in _SUITES if entry[key].elements)
             _note([Problem(node.where, node.path, str(error).removeprefix("--bug "))], cell, validator)
@@ -320,7 +289,7 @@ def _sources(entry: YamlNode, offered: Collection[str], validator: Validator) ->
             bugs = fnmatch.filter(aims.bugs(), pattern) or [pattern]  # other systems have other bugs
             yield from (_Search(validator.base, bug=bug) for bug in bugs)
     for node in scenarios:
-        yield from map(_ScenarioFile, _files(node, validator))
+        yield from _files(node, validator)
     for node in faults:
         variants = validator.read(node, lambda each: matrix.every_variant(fields.text(each)))
         yield from (_MatrixCell(column, validator.base) for column in variants or ())
@@ -334,7 +303,12 @@ def _sources(entry: YamlNode, offered: Collection[str], validator: Validator) ->
 
 def _identity(source: _Source, changes: Sequence[Override], system: str) -> NightCell:
     """Name a cell before its scenario is validated, so that `exclude` can drop an impossible combination."""
-    root = overrides.applied(source.document(), changes)
+    if isinstance(source, Path):
+        title, document = source.stem, yaml_document.read(yaml_document.read_text(source), str(source))
+    else:
+        title = source.column.title if isinstance(source, _MatrixCell) else source.bug or "drawn"
+        document = YamlNode({}, title)
+    root = overrides.applied(document, changes)
 
     def part(key: str, default: str) -> str:
         name = str(root[key].plain() or default).strip().rpartition(":")[2]  # the class of `file.py:Class`
@@ -342,7 +316,7 @@ def _identity(source: _Source, changes: Sequence[Override], system: str) -> Nigh
         return "".join(each if each.isascii() else "_" for each in name)
 
     parts = {
-        "scenario": part("name", source.default_name()),
+        "scenario": part("name", title),
         "system": system or part("system", defaults.SYSTEM),
         "mode": part("mode", "any"),
         "machines": part("machines", defaults.MACHINES),

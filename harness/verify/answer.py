@@ -45,10 +45,8 @@ def counts(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterat
 
     The baseline and the cells that are not `planned` never count as passes, but their troubles are named.
     """
-    by_name, tests = (
-        {cell.name: cell for cell in cells},
-        [run for run in planned if run.fault not in NO_FAILURES],
-    )
+    by_name = {cell.name: cell for cell in cells}
+    tests = [run for run in planned if run.fault not in NO_FAILURES]
     runs = [run for run in tests if run.fault in of_system(run.scenario.system)]
     asked = [run for run in runs if by_name[run.cell].state.counts]
     if names := {run.fault for run in asked}:
@@ -65,17 +63,11 @@ def counts(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterat
         yield overview.kept(others, "other run" if names else "run")
     yield from () if tests else [*_probed(cells), "no failure was tried"]
     yield from overview.troubles(cells, "run")
-    if losing := {
-        run.scenario.mode
-        for run in runs
-        if (made := by_name[run.cell].example) and made.permitted and made.verdict is Verdict.HOLDS
-    }:
+    made = {run.cell: example for run in runs if (example := by_name[run.cell].example)}
+    permitted = {name for name, run in made.items() if run.permitted and run.verdict is Verdict.HOLDS}
+    if losing := {run.scenario.mode for run in runs if run.cell in permitted}:
         yield f"{' and '.join(sorted(losing))} had permitted losses"
-    if calm := [
-        run.cell
-        for run in runs
-        if (made := by_name[run.cell].example) and made.lost and made.only_planned_work
-    ]:
+    if calm := [name for name, run in made.items() if run.lost and run.only_planned_work]:
         yield f"writes were lost although no machine failed: {overview.some(calm)}"
 
 

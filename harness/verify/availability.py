@@ -72,12 +72,8 @@ def _answer(
         with plugins.blame(f"the machines {name}"):
             trial = _MachineTrial(name, folder, start=start)
             trial.kind.enter()
-            loop = (
-                trial.kind.new_event_loop
-                if plugins.implements(trial.kind, MachineKind.new_event_loop)
-                else None
-            )
-            with asyncio.Runner(loop_factory=loop) as runner:
+            own_loop = plugins.implements(trial.kind, MachineKind.new_event_loop)
+            with asyncio.Runner(loop_factory=trial.kind.new_event_loop if own_loop else None) as runner:
                 answers = {each: runner.run(trial.judge(subject)) for each, subject in subjects.items()}
     except AckedError as error:
         answers = dict.fromkeys(subjects, MachineSupport(False, " ".join(str(error).split())))
@@ -86,11 +82,9 @@ def _answer(
 
 def _find_missing_servers(scenario: Scenario | None) -> str:
     """Say how to install the servers that a scenario needs and this host lacks."""
-    checks = (
-        plugins.lookup("acked.commands", "find-servers")(scenario.system, scenario.settings)
-        if scenario
-        else ()
-    )
+    if scenario is None:
+        return ""
+    checks = plugins.lookup("acked.commands", "find-servers")(scenario.system, scenario.settings)
     return "; ".join(check.detail for check in checks if not check.ok)
 
 
@@ -111,11 +105,8 @@ class _MachineTrial:
         build = scenario and (scenario.system, *map(scenario.settings.get, ("version", "build")))
         if scenario and assembly.is_endpoints(scenario.machines):  # its set-up would write to the database
             return MachineSupport(None, "the case needs a database of your own")
-        if (
-            scenario
-            and (self.kind.no_shell or plugins.implements(self.kind, MachineKind.new_event_loop))
-            and not assembly.can_simulate(scenario.system)
-        ):
+        no_programs = self.kind.no_shell or plugins.implements(self.kind, MachineKind.new_event_loop)
+        if scenario and no_programs and not assembly.can_simulate(scenario.system):
             return MachineSupport(False, f"{scenario.system} needs machines that run real programs")
         if scenario and self.kind.no_shell:
             return MachineSupport(False, self.kind.no_shell)
@@ -129,11 +120,9 @@ class _MachineTrial:
             why = str(error)
         if why:
             return MachineSupport(False, why)
-        return (
-            MachineSupport(None, "depends on what the hosts permit; a run finds that out")
-            if self._remote
-            else MachineSupport(True)
-        )
+        if self._remote:
+            return MachineSupport(None, "depends on what the hosts permit; a run finds that out")
+        return MachineSupport(True)
 
     def _lacking(self, subject: Subject) -> str | None:
         nodes = subject.nodes if isinstance(subject, Scenario) else 1

@@ -73,10 +73,13 @@ def implements(plugin: object, method: Callable[..., object]) -> bool:
     return getattr(own, "__func__", own) is not method
 
 
+_scan_packages = functools.cache(metadata.entry_points)
+
+
 @functools.cache
 def points(group: str) -> metadata.EntryPoints:
-    """Return the entry points of a group. The result is cached, because the lookup scans every package."""
-    return metadata.entry_points(group=group)
+    """Return the entry points of a group. One scan of the installed packages serves all groups."""
+    return _scan_packages().select(group=group)
 
 
 def installed(group: str) -> tuple[str, ...]:

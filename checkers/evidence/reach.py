@@ -113,7 +113,11 @@ class Reach:
 @cache
 def _descendants(sources: Nodes, nodes: Nodes, closed: Iterable[Link]) -> Nodes:
     """Return the sources, and the nodes to which a path of open links leads from them."""
+    links = [link for link in permutations(nodes | sources, 2) if link not in closed]
+    near = sources.union(to for origin, to in links if origin in sources)
+    if all(to in near for origin, to in links if origin in near):  # spares most runs a slow import
+        return near
     import networkx
 
-    graph = networkx.DiGraph(link for link in permutations(nodes | sources, 2) if link not in closed)
+    graph = networkx.DiGraph(links)
     return sources.union(*(networkx.descendants(graph, each) for each in sources if each in graph))

@@ -145,7 +145,7 @@ def _of_values(facts: RunFacts, title: str, key: str, views: Views) -> Diagnosis
     wrong = f"the elements of {key} in another order" if reordered else f"another value of {key}"
     kind = "other-order" if reordered else "other-value"
     steps = (
-        StoryStep(facts.run.stopped_ns, "the clients stop, and the nodes get time to catch up"),
+        StoryStep(facts.run.stopped_ns, "the clients have stopped, and the nodes get time to catch up"),
         decisive(facts.read_ns(key), f"{other} shows {wrong} than {one}", kind),
     )
     sentence = _sentence(facts, f"{other} holds {wrong} than {one}")

@@ -207,7 +207,7 @@ def _miscounted(facts: RunFacts, key: str, final: int, possible: range, failed: 
         title=title,
         sentence=f"In the end {key} was {final:,} on {facts.run.survivor}, although {bound}.",
         steps=(
-            StoryStep(facts.run.stopped_ns, f"the clients stop; {bound}"),
+            StoryStep(facts.run.stopped_ns, f"the clients have stopped; {bound}"),
             decisive(
                 facts.read_ns(key), f"the final read of {facts.run.survivor} shows that {key} is {final:,}"
             ),

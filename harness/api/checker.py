@@ -88,7 +88,9 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     settled: bool | None
     """After recovery, all nodes had applied the same entries. None without offsets, or while nodes catch up."""
     stopped_ns: int
-    """When the clients stopped, before the final reads."""
+    """When the clients stopped, or `final_cut_ns` if that is later. The final reads follow."""
+    final_cut_ns: int = 0
+    """When the final power cut kept all nodes down, or 0. The fields on recovery describe what followed it."""
     cut_short: bool = False
     """An interrupt or an error stopped the clients, so faults may have ended early or never struck."""
     statuses: Sequence[StatusSample] = ()
@@ -139,7 +141,9 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     @property
     def rescue(self) -> Episode | None:
         """The runbook's promotion at the end of the run, or None if no operator was needed."""
-        return next((episode for episode in self.episodes if episode.compared), None)
+        return next(
+            (each for each in self.episodes if each.compared and each.from_ns >= self.final_cut_ns), None
+        )
 
     @property
     def left_down(self) -> bool:

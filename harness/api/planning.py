@@ -16,6 +16,7 @@ from typing import Any
 from msgspec import Struct
 
 from harness.api.contract import Mode
+from harness.api.episode import Effect
 from harness.draws import Draws
 
 ONE = ("primary", "primary", "replica", "holder", "slowest")
@@ -53,7 +54,7 @@ class Drawn(Struct, frozen=True, kw_only=True):
     covered: bool = True
     """Contracts cover the fault. They do not cover lying disks, where only other copies can help."""
     crash: bool = False
-    """The fault can strike at a crash point, and a plan may end with it."""
+    """The fault can strike at a crash point."""
     operated: bool = False
     """The fault is drawn only with manual failover."""
     own_target: bool = False
@@ -89,6 +90,8 @@ class Wanted(Struct, frozen=True, kw_only=True):
     settings: Mapping[str, Any]
     workload: str | None
     faults: tuple[Drawn, ...]
+    effects: frozenset[Effect]
+    """What the seed's faults may do. Prefer the settings and the load under which that matters."""
 
 
 class Variant(Struct, frozen=True, kw_only=True):

@@ -22,6 +22,9 @@ STEPS = (
 PROMOTE = "promote"
 """The fault name of a promotion, by the runbook or by a scenario."""
 
+POWER_CUT = "power-cut"
+"""The fault name of a scenario's `final_power_cut`."""
+
 RUINS = (Effect.DISK_LOST, *UNSOUND_DISK)
 """The effects that may destroy all of a node's data."""
 

@@ -201,6 +201,7 @@ def _revise_reports(folder: Path, summary: RunSummary) -> None:
 def _limit_s(scenario: Scenario) -> float:
     # The recovery time counts twice: before and after an operator's promotion.
     bounds_s = scenario.ready_s + scenario.time_limit_s + 2 * scenario.recovery_s
+    bounds_s += scenario.final_power_cut * (2 * scenario.recovery_s + CATCH_UP_S + GRACE_S)
     bounds_s += sum(step.longest_wait_s for step in scenario.faults)
     return bounds_s + assembly.patience_of_run_s(scenario) + CATCH_UP_S + GRACE_S
 

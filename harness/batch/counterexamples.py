@@ -87,7 +87,7 @@ def measure(scenario: Scenario, key: str, *, system: str, cell: str) -> Shortest
         system=system,
         cell=cell,
         machines=scenario.machines,
-        faults=len(scenario.faults),
+        faults=len(scenario.faults) + scenario.final_power_cut,
         operations=None if calls is None else len(calls),
         time_limit_s=scenario.time_limit_s,
         complete=False,

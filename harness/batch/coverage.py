@@ -2,11 +2,12 @@
 
 A *feature* is a short text, such as `stepped down, longest; 2 epochs, logs of 1 behind by few; during partition`.
 It combines a node's event, the rough state of the cluster, and the active faults. A run with a new feature is
-worth mutating.
+worth mutating. Two kinds of fault that were active at the same time are a feature, too.
 """
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import permutations
 
 from harness.api.episode import Episode
 from harness.api.events import (
@@ -91,7 +92,7 @@ class _Cluster:
 def features(events: Iterable[NodeEvent], episodes: Sequence[Episode]) -> tuple[str, ...]:
     """Return the sorted features of a run. `events` must be sorted by time."""
     cluster = _Cluster()
-    found: set[str] = set()
+    found = set(_overlaps(episodes))
     for event in events:
         if isinstance(event, Stored):
             cluster.stored(event)
@@ -100,6 +101,19 @@ def features(events: Iterable[NodeEvent], episodes: Sequence[Episode]) -> tuple[
             active = "+".join(sorted({e.fault for e in episodes if _is_active(e, event.at_ns)})) or "nothing"
             found.add(f"{kind}; {before}; during {active}")
     return tuple(sorted(found))
+
+
+def overlap(kind: str, other: str, same_node: bool) -> str:
+    """Return the feature of two kinds of fault that were active at the same time."""
+    return f"overlap on {'one node' if same_node else 'two nodes'}, {'+'.join(sorted((kind, other)))}"
+
+
+def _overlaps(episodes: Sequence[Episode]) -> Iterator[str]:
+    for one, later in permutations((each for each in episodes if each.injection_proven), 2):
+        if one.fault != later.fault and (one.injected_ns or 0) <= (later.injected_ns or 0) < (
+            one.healing_ns or 0
+        ):
+            yield from (overlap(one.fault, later.fault, a == b) for a in one.targets for b in later.targets)
 
 
 def _is_active(episode: Episode, at_ns: int) -> bool:

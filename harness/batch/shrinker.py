@@ -127,7 +127,14 @@ class _Shrinker:
         return violated
 
     async def _drop_faults(self) -> None:
-        await minimize(self.best.faults, lambda few: self._fails(replace(self.best, faults=few)), self._spend)
+        await self._try(final_power_cut=False)
+        await minimize(self.best.faults, self._fails_with, self._spend)
+
+    async def _fails_with(self, few: tuple[FaultStep, ...]) -> bool:
+        """A step that aims at a dropped one would make the saved scenario invalid."""
+        dropped = {f"${step.bind}" for step in self.best.faults if step not in few}
+        valid = dropped.isdisjoint(step.target for step in few)
+        return valid and await self._fails(replace(self.best, faults=few))
 
     async def _cut_script(self) -> None:
         """Cut off the end of the run: first half of the time, then ever smaller parts."""

@@ -106,6 +106,11 @@ class Spool:
         self._files.append(lines)
         return lines
 
+    def drain(self) -> None:
+        """Write the pending lines of all files, so that they can be read."""
+        for file in tuple(self._files):
+            file.drain()
+
     def close(self) -> None:
         """Close every file, then raise the first FolderError if there was one."""
         self._stop.set()
@@ -123,5 +128,4 @@ class Spool:
 
     def _run(self) -> None:
         while not self._stop.wait(FLUSH_S):
-            for file in tuple(self._files):
-                file.drain()
+            self.drain()

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from harness import installation, memory, plugins
 from harness.api import System, undeclared
-from harness.api.checker import CheckResult, Limits, RecordedRun, not_judged
+from harness.api.checker import CheckResult, Limits, RecordedRun, not_judged, undecided
 from harness.api.measurement import Measurement
 from harness.api.system import shortest_timer_s
 from harness.history.history import without_positions
@@ -24,7 +24,7 @@ from harness.record.result import Rpo, RunResult
 from harness.record.run_folder import RESULTS_FILE
 from harness.record.run_state import RunState
 from harness.scenario import assembly
-from harness.scenario.scenario import Scenario
+from harness.scenario.scenario import FINAL_CUT, Scenario
 from harness.verdict import Verdict, merge
 
 
@@ -86,7 +86,7 @@ def with_checks(result: RunResult, new: Sequence[CheckResult]) -> RunResult:
 
 def for_checkers(recording: Recording, state: RunState, limits: Limits) -> RecordedRun:
     """Return the evidence of a recorded run, as checkers take it."""
-    scenario, stopped_ns = recording.scenario, state.stopped_ns
+    scenario, stopped_ns = recording.scenario, state.final_cut_ns or state.stopped_ns
     if stopped_ns is None:
         stopped_ns = max((each.return_ns or each.call_ns for each in recording.history), default=0)
     history, reports = recording.history, recording.reports
@@ -126,6 +126,7 @@ def for_checkers(recording: Recording, state: RunState, limits: Limits) -> Recor
         promise=scenario.promise,
         limits=limits,
         stopped_ns=stopped_ns,
+        final_cut_ns=state.final_cut_ns,
         cut_short=state.cut_short or state.stopped_ns is None,
         recovery_expected=scenario.recovery_expected,
     )
@@ -157,7 +158,7 @@ def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult
         run.episodes,
         acknowledged=measured.by_clients,
         premises=facts,
-        planned=len(recording.steps),
+        planned=len(recording.steps) + bool(run.final_cut_ns),
         optional=optional,
         drawn=scenario.drawn,
         recovery_expected=run.recovery_expected,
@@ -172,11 +173,14 @@ def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult
     if scenario.expect:
         answered = partial(expectations.check, scenario.expect, results=tuple(checks))
         checks.append(guarded("expectations", partial(undeclared.judged, answered, run)))
+    uncut = scenario.final_power_cut and not run.final_cut_ns
+    if uncut and all(check.verdict is Verdict.HOLDS for check in checks):
+        checks[0] = undecided(soundness.NAME, "the final power cut did not take place")
     result = _conclude(scenario, state or RunState(), measured, checks, run)
     why = next((each.text for each in facts if not each.applies), "")
     if why and result.verdict is Verdict.HOLDS:
         result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)
-    faults = soundness.tally(scenario.faults, run.episodes, optional)
+    faults = soundness.tally(scenario.faults + (FINAL_CUT,) * bool(run.final_cut_ns), run.episodes, optional)
     return replace(result, faults=faults, premises=facts, failovers=expectations.count_failovers(run))
 
 
@@ -189,11 +193,12 @@ def _conclude(
 ) -> RunResult:
     verdict = Verdict.HOLDS if state.error is None else Verdict.ERROR
     cut = ("the last line of the history was cut off and is left out",) if run.history.truncated else ()
+    stopped_ns = state.stopped_ns or run.stopped_ns
     probed = next((each.figures.get("measurement") for each in checks if each.checker == "waits"), None)
     result = replace(
         with_checks(unjudged(scenario, state, verdict), checks),
         acknowledged=measured.acknowledged,
-        clients_s=0.0 if state.started_ns is None else max(0, run.stopped_ns - state.started_ns) / 1e9,
+        clients_s=0.0 if state.started_ns is None else max(0, stopped_ns - state.started_ns) / 1e9,
         failed=measured.failed,
         unknown=measured.unknown,
         rto=measured.rto,

@@ -103,7 +103,7 @@ def _of_episodes(
     *,
     drawn: bool,
 ) -> Iterator[Finding]:
-    stopped_ns = None if state is None else state.stopped_ns
+    stopped_ns = None if state is None else state.final_cut_ns or state.stopped_ns
     for episode in episodes:
         if not (episode.idle and (drawn or episode.id in optional)):
             yield from _of_injection(episode, late=_is_late(episode, stopped_ns), drawn=drawn)

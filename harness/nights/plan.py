@@ -99,4 +99,5 @@ class NightPlan(Struct, frozen=True, kw_only=True):
     def limit_s(self, cell: PlannedCell) -> float:
         """Return the time after which a run counts as hung."""
         waits_s = sum(step.longest_wait_s for step in cell.scenario.faults)
+        waits_s += cell.scenario.recovery_s if cell.aim or cell.scenario.final_power_cut else 0
         return self.run_limit_s or cell.least_s + waits_s + max(30.0, self.budget_s / 4)

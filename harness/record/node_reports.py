@@ -98,11 +98,6 @@ class EvidenceRecorder:
         self._files = {node: spool.open(folder / FOLDER / f"{node}.jsonl") for node in nodes}
         self._spool, self._folder = spool, folder / FOLDER
 
-    def drain(self) -> None:
-        """Write out all buffered lines, so that the files can be read."""
-        for file in (*self._files.values(), *self._clocks.values()):
-            file.drain()
-
     def close(self) -> None:
         """Stop recording."""
         self._files, self._clocks, self._spool = {}, {}, None

@@ -24,6 +24,7 @@ class RunState(Struct, kw_only=True):
 
     started_ns: int | None = None
     stopped_ns: int | None = None
+    final_cut_ns: int = 0
     first_primary: str | None = None
     last_primary: str | None = None
     recovered: bool | None = None

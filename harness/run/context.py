@@ -32,6 +32,7 @@ from harness.run.interrupts import Interrupts, unless
 from harness.run.traffic import Traffic
 from harness.run.world import RunWorld
 from harness.scenario import assembly
+from harness.scenario.scenario import FINAL_CUT, FaultStep
 
 QUICK_S = 5.0
 """After an interrupt, recovery, the final reads and the logs each get this long."""
@@ -85,7 +86,7 @@ class RunContext:
                 seed=self.scenario.seed,
                 log_limit_mb=self.scenario.log_limit_mb,
                 disk_mb=assembly.disk_mb(self.scenario, self.system),
-                needs=None if steering else abilities.needed(self.plan, self.system),
+                needs=None if steering else abilities.needed(self.plan + self.final_plan, self.system),
                 ports=self.system.ports,
                 on_stranger=self._on_stranger,
                 on_line=self._on_line if plugins.implements(self.system, System.report) else None,
@@ -125,6 +126,11 @@ class RunContext:
         """Whether a node was still down when the clients stopped."""
 
     @cached_property
+    def final_plan(self) -> tuple[tuple[FaultStep, Fault], ...]:
+        """The final power cut, if the scenario has one."""
+        return ((FINAL_CUT, assembly.fault(FINAL_CUT)),) if self.scenario.final_power_cut else ()
+
+    @cached_property
     def traffic(self) -> Traffic:
         """The calls of the clients, if a step watches them."""
         return Traffic()
@@ -136,7 +142,7 @@ class RunContext:
 
     def open_files(self, spool: Spool) -> None:
         """Start recording. Raises FolderError if a file can't be created."""
-        origin = self.clock.origin
+        self.spool, origin = spool, self.clock.origin
         # Judging without reports takes samples of the roles, and only an observed run has them.
         machines = tuple(self.cluster.machines)
         self.evidence.start(spool, self.folder, machines, origin, exact=self.simulated, limited=self.observed)

@@ -39,8 +39,12 @@ def check_abilities(run: RunContext) -> bool:
     run.state.left_out = abilities.left_out(run.scenario.faults, cluster=run.cluster, system=run.system)
     run.plan = abilities.feasible(run.plan, cluster=run.cluster, system=run.system)
     run.state.skipped = run.scenario.does_not_apply or abilities.lacking(
-        run.plan, cluster=run.cluster, system=run.system
+        run.plan + run.final_plan, cluster=run.cluster, system=run.system
     )
+    if run.final_plan and plugins.implements(run.system, System.open_copy):
+        run.state.skipped = (
+            f"final_power_cut needs replicas that can be read in place, unlike {run.system.name}'s"
+        )
     return run.state.skipped is None
 
 
@@ -128,7 +132,7 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
     """Run the clients and inject the faults, until the time limit."""
     scenario, state = run.scenario, run.state
     with run.phase("run"):
-        schedule = _schedule(run)
+        schedule = new_schedule(run)
         run.schedules.append(schedule)
         waits_s = sum(step.longest_wait_s for step in scenario.faults)
         late_s = LATE_S if waits_s or (scenario.faults and not run.simulated) else 0.0
@@ -156,7 +160,8 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
             await run.with_grace(_find_last_primary(run))
 
 
-def _schedule(run: RunContext) -> FaultSchedule:
+def new_schedule(run: RunContext) -> FaultSchedule:
+    """Return a schedule of the run's plan that has not started."""
     targets = Targets(
         run.system,
         tuple(run.cluster.machines),

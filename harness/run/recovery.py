@@ -7,6 +7,9 @@ compared nodes held must survive it.
 
 import asyncio
 import contextlib
+import dataclasses
+import math
+from collections import deque
 from collections.abc import Mapping
 
 from msgspec.structs import replace
@@ -42,8 +45,25 @@ async def recover(run: RunContext) -> None:
         await run.with_grace(_recover(run))
 
 
+async def cut_power(run: RunContext) -> None:
+    """Cut and restore the power of all nodes, so that the next reads show what is on the disks."""
+    state, unused = run.state, (*run.first_writes, *run.recovery_writes, *run.last_writes)
+    run.recovery_writes, run.last_writes, run.rejoined_late = deque(unused[::2]), deque(unused[1::2]), True
+    state.last_primary, state.settled, state.counted, state.inspections = state.survivor, False, (), {}
+    state.recovered = state.protected = state.survivor = None
+    schedule = dataclasses.replace(phases.new_schedule(run), plan=run.final_plan, first_id=_next_id(run))
+    run.schedules.append(schedule)
+    schedule.start(run.clock.now_ns())
+    try:
+        await run.with_grace(schedule.wait_for_faults(due_by_s=math.inf))
+        await asyncio.sleep(_PAUSE_S)
+        state.final_cut_ns = run.clock.now_ns()
+    finally:
+        await phases.heal(run)
+
+
 async def stand_by(run: RunContext) -> None:
-    """Until the recovery ends, promote the most advanced node whenever all nodes keep asking for an operator.
+    """Promote the most advanced node whenever all nodes keep asking for an operator, but not after a recovery.
 
     The operator does without a node whose disk is being replaced. Any other silent node may have the newest data,
     and a cluster may find its quorum again when a cut or a pause ends. So the operator waits for those.
@@ -51,11 +71,12 @@ async def stand_by(run: RunContext) -> None:
     await run.started.wait()
     loop = asyncio.get_running_loop()
     since_s = loop.time()
-    while run.state.recovered is None:
+    while True:
         active = [each for each in run.episodes.episodes if each.until_ns is None]
         nodes = tuple(node for node in run.nodes if node not in runbook.struck(active, [Effect.DISK_LOST]))
         asking = nodes and all(status and status.needs_operator for status in map(run.sampled.get, nodes))
-        if not asking or any(each.has_effect(Effect.NETWORK_CUT, Effect.PAUSED) for each in active):
+        hindered = any(each.has_effect(Effect.NETWORK_CUT, Effect.PAUSED) for each in active)
+        if not asking or hindered or run.state.recovered is not None:
             since_s = loop.time()
         elif loop.time() - since_s >= REACH_S + run.patience_s / 4:
             with contextlib.suppress(NodeError):
@@ -154,7 +175,7 @@ async def _rescue(run: RunContext) -> bool:
     possible = plugins.implements(system, System.promote) and plugins.implements(system, System.compare)
     if primary_of(statuses) is not None or not possible or not run.scenario.recovery_expected:
         return False
-    run.evidence.drain()
+    run.spool.drain()
     events = node_reports.read(run.folder, machines, system, run.clock.origin).events
     if runbook.reason(system.contract(), run.episodes.episodes, events, counted=counted) is None:
         return False
@@ -182,8 +203,7 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
     chosen = min(best, key=lambda node: (not reached[node].counts, node not in members))
     fault = assembly.fault(FaultStep(fault=runbook.PROMOTE, at_s=0, options={"force": True}))
     episode = Episode(
-        id=(_STEERED_IDS if run.steering else len(run.plan))
-        + sum(bool(each.compared) for each in run.episodes.episodes),
+        id=_next_id(run),
         fault=runbook.PROMOTE,
         targets=(chosen,),
         aim=MOST_ADVANCED,
@@ -203,6 +223,12 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
     except Exception as error:
         episode = replace(episode, error=f"{type(error).__name__}: {error}")
     run.episodes.record(episode)
+
+
+def _next_id(run: RunContext) -> int:
+    """Return the id for an episode that is no step of the plan."""
+    first = _STEERED_IDS if run.steering else len(run.plan)
+    return first + sum(each.id >= first for each in run.episodes.episodes)
 
 
 async def _reach(run: RunContext, nodes: tuple[str, ...]) -> Mapping[str, NodeStatus]:

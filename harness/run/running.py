@@ -1,5 +1,7 @@
 """Runs the phases in order: up, start, run, heal, recover, read, logs, judge, down.
 
+A final power cut comes after the reads, if the run holds until then. The recovery and the reads are then repeated.
+
 Whatever fails, the run heals its faults, judges what it recorded, and then tears down the machines. After the
 first interrupt (Ctrl-C, SIGTERM) it stops the clients and goes through the remaining phases quickly. After the
 second interrupt it only heals and tears down. It does the same when a stranger takes a port of the system.
@@ -9,6 +11,7 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import AsyncIterator, Coroutine, Iterator
+from functools import partial
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
@@ -130,16 +133,37 @@ async def _recorded_phases(run: RunContext, stack: contextlib.ExitStack) -> None
         with _recording_errors(run):
             await phases.heal(run)
     if run.state.started_ns is not None and not run.state.stranger:
+        await _recover_and_read(run)
         with _recording_errors(run):
-            await recovery.recover(run)
-        with _recording_errors(run):
-            await final_reads.read(run)
+            if run.final_plan and await _holds_so_far(run):
+                await recovery.cut_power(run)
+                await _recover_and_read(run)
     if "start" in run.state.seconds:
         with _recording_errors(run):
             await phases.fetch_logs(run)
         if not run.simulated and not run.interrupts.abort.is_set():
             with _recording_errors(run):
                 await recovery.rule_out_adapter(run)
+
+
+async def _recover_and_read(run: RunContext) -> None:
+    with _recording_errors(run):
+        await recovery.recover(run)
+    with _recording_errors(run):
+        await final_reads.read(run)
+
+
+async def _holds_so_far(run: RunContext) -> bool:
+    """Judge the run as if it ended now. A power cut could excuse a loss, or mend a node that is stuck or wrong."""
+    if run.interrupts.stop.is_set() or run.state.error:
+        return False
+    run.spool.drain()
+    so_far = Recording(run.folder, replace(run.scenario, final_power_cut=False), run.system, run.workload)
+    so_far.state = _completed_state(run)
+    judge = partial(analyse, so_far, live=True)
+    with run.phase("judge"):  # in a thread, because an adapter takes a blocked loop for silent nodes
+        result = judge() if run.simulated else await run.with_grace(asyncio.to_thread(judge))
+    return result.verdict is Verdict.HOLDS
 
 
 async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> None:
@@ -223,10 +247,14 @@ async def _tear_down(run: RunContext) -> tuple[str, ...]:
     return ()
 
 
-def _save_state(run: RunContext) -> None:
+def _completed_state(run: RunContext) -> run_state.RunState:
     run.state.installed = checking.third_party()
     run.state.sealed = abilities.offered(SealedDisk, run.cluster, run.system)
-    run.recording.state = run.state
+    return run.state
+
+
+def _save_state(run: RunContext) -> None:
+    run.recording.state = _completed_state(run)
     try:
         files.write_json(run.folder / run_state.FILE, run.state)
     except AckedError as error:

@@ -94,7 +94,7 @@ def patience_of_run_s(scenario: Scenario) -> float:
     The steps are start, recovery, the operator's promotion, a second recovery and teardown, plus the injection
     and the heal of each fault.
     """
-    return (5 + 2 * len(scenario.faults)) * patience_s(scenario)
+    return (5 + 2 * len(scenario.faults) + 4 * scenario.final_power_cut) * patience_s(scenario)
 
 
 def system(scenario: Scenario) -> System:

@@ -9,6 +9,7 @@ from msgspec import Meta, Struct
 from harness.api.configuration import Configuration
 from harness.api.contract import Mode, Promise
 from harness.api.machine import LOG_LIMIT_MB
+from harness.api.runbook import POWER_CUT
 from harness.plugins import is_yaml
 from harness.scenario import defaults
 
@@ -148,6 +149,10 @@ class FaultStep(Struct, frozen=True, kw_only=True):
         return max((each.seconds + (self.wait_s or WAIT_S) for each in premises), default=0.0)
 
 
+FINAL_CUT = FaultStep(fault=POWER_CUT, target="all", at_s=0)
+"""The step of a scenario's `final_power_cut`."""
+
+
 class Asked(Struct, frozen=True, kw_only=True):
     """A checker that a scenario asks for, by its name or as `path/to/file.py:Name`, with its options."""
 
@@ -218,6 +223,8 @@ class Scenario(Struct, frozen=True, kw_only=True):
     """the seed of all random choices"""
     faults: tuple[FaultStep, ...] = ()
     """the fault plan: a list of steps"""
+    final_power_cut: bool = False
+    """if the run holds after its recovery, cut the power of all nodes, and then recover, read and judge again"""
     does_not_apply: str = ""
     """why the contract rules out the premises of the faults; such a scenario does not run, and does not count"""
     drawn: bool = False

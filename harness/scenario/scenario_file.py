@@ -50,6 +50,7 @@ FIELDS: Readers = {
     "log_limit_mb": fields.integer(1, 1 << 20),
     "seed": fields.integer(0, 2**63 - 1),
     "faults": None,
+    "final_power_cut": fields.flag,
     "does_not_apply": fields.text,
     "drawn": fields.flag,
     "checkers": None,

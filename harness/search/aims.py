@@ -114,28 +114,16 @@ def _assigned(changes: Sequence[Override], scenario: Scenario) -> dict[str, Any]
     return {name: value for name, value in msgspec.to_builtins(scenario).items() if name in names}
 
 
-def planted(bug: Bug) -> Aim:
-    """Return the aim that exposes a planted bug: the modes, settings and faults that the bug needs."""
-    return Aim(
+def planted(bug: Bug, base: Aim | None = None) -> Aim:
+    """Return `base` with the modes, settings and faults that expose a planted bug. Its own settings stay."""
+    base = base or Aim()
+    return replace(
+        base,
         modes=bug.where.modes,
         faults=tuple(name for name in bug.needs if name in in_search()),
         nodes=bug.where.nodes,
-        settings={**bug.where.settings, BUG: bug.name},
+        settings={**bug.where.settings, BUG: bug.name, **base.settings},
         workload=bug.where.workload,
-    )
-
-
-def at(bug: Bug, base: Aim) -> Aim:
-    """Return the aim that exposes a planted bug, on the system and the machines of `base`, with its settings."""
-    aim = planted(bug)
-    settings = {**aim.settings, **base.settings}
-    return replace(
-        aim,
-        system=base.system,
-        machines=base.machines,
-        lacking=base.lacking,
-        kept=base.kept,
-        settings=settings,
     )
 
 

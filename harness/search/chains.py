@@ -4,6 +4,7 @@ The primary changes several times, a node is struck while it catches up, or the 
 one after the other.
 """
 
+import itertools
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -12,7 +13,7 @@ from harness.api.episode import Effect
 from harness.api.runbook import PROMOTE
 from harness.scenario.planned_faults import in_search
 from harness.scenario.scenario import Condition, FaultStep
-from harness.search.fault_steps import FAILOVER_S, NEAR_S, StepDraws, careful_promotion, ends_at_s, has_effect
+from harness.search.fault_steps import FAILOVER_S, NEAR_S, StepDraws, careful_promotion, effects, ends_at_s
 
 BRIEF_S = (0.005, 0.1, 0.5)
 """The times within a chain, apart from its waits."""
@@ -22,14 +23,14 @@ class Chains:
     """Draws chains from single steps. Some kind of fault must be able to take a node away."""
 
     def __init__(self, steps: StepDraws) -> None:
-        self._steps = steps
+        self._steps, self._numbers = steps, itertools.count()
 
     def draw(self, at_s: float) -> list[FaultStep]:
         """Draw one or two chains. The second begins when the first has ended."""
         draws, steps = self._steps.draws, list[FaultStep]()
-        for name in ("c0", "c1")[: 1 + draws.below(2)]:
+        for _ in range(1 + draws.below(2)):
             chain = draws.choice((self._successions, self._successions, self._catch_up, self._last_holders))
-            steps += chain(at_s, name)
+            steps += chain(at_s, f"c{next(self._numbers)}")
             at_s = max(map(ends_at_s, steps)) + draws.choice(BRIEF_S)
         return [step for step in steps if step.at_s < self._steps.end_s]
 
@@ -53,7 +54,7 @@ class Chains:
 
     def _handover(self, removal: FaultStep, successor: str | None) -> list[FaultStep]:
         """Return a removal of the primary with a promotion. Only a careless operator heeds `successor`."""
-        if self._steps.careful and has_effect(removal.fault, Effect.KILLED):
+        if self._steps.careful and Effect.KILLED in effects(removal.fault):
             return [replace(removal, for_s=FAILOVER_S), careful_promotion(removal.at_s)]
         if self._steps.careful:
             return [removal, *self._steps.failover(removal)]

@@ -12,15 +12,17 @@ testing: Groce and others, 2012). The plan makes faults collide with each other 
   voter forget that lease.
 - A real server gets few runs. So its plan may begin with the likeliest loss: an isolated primary, then a failover.
 - A plan may instead consist of `chains`, whose steps wait for events.
-- The plan may end with a crash, because only a restart reads what earlier faults left on the disks.
+- One more fault may overlap a fault of another kind. Pairs that the search has not yet seen come first.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from itertools import product
 
 from msgspec.structs import replace
 
 from harness.api.planning import ONE, SOON_S
 from harness.api.runbook import PROMOTE
+from harness.batch.coverage import overlap
 from harness.scenario import assembly
 from harness.scenario.planned_faults import in_search
 from harness.scenario.scenario import FaultStep
@@ -33,8 +35,11 @@ LEASE_RACE = 0.5
 TOGETHER = 0.3
 """The share of overlapping faults that end together with the earlier fault."""
 
-LAST_CRASH = 0.3
-"""The share of plans that end with a crash, if their kinds of fault include a crash."""
+OVERLAPPED = 0.7
+"""The share of plans that get an overlap, if they may use several kinds of fault."""
+
+GAP_S = 2.5
+"""A fault that does not aim at the previous one follows it within about this time."""
 
 ISOLATION = 0.4
 """The share of careful plans that begin with an isolated primary, if their kinds of fault can isolate it."""
@@ -48,26 +53,25 @@ class Planner:
 
     def __init__(self, steps: StepDraws) -> None:
         self._steps, self._draws, kinds = steps, steps.draws, steps.kinds
-        self._crashes = [kind for kind in kinds if in_search()[kind].crash]
+        self._chains = Chains(steps)
         self._between = {kind: options for kind in kinds if (options := in_search()[kind].between)}
 
-    def plan(self) -> tuple[FaultStep, ...]:
-        """Draw a plan of chains, or of timed steps."""
+    def plan(self, seen: Callable[[str], bool], *, long: bool) -> tuple[FaultStep, ...]:
+        """Draw a plan. A `long` one goes on until it fills the run. `seen` says whether a feature is known."""
         draws, end_s = self._draws, self._steps.end_s
-        at_s = 0.2 + draws.unit() * end_s / 2
+        at_s = 0.2 + draws.unit() * min(GAP_S, end_s / 2)
         if self._allows_lease_race() and draws.chance(LEASE_RACE):
             steps = list(self._lease_race())
             steps = self._timed(steps[-1].at_s + self._gap_s(steps[-1]), steps)
         elif self._steps.careful and self._steps.isolating and draws.chance(ISOLATION):
             steps = list(self._isolation(at_s))
             steps = self._timed(steps[-1].at_s + FAILOVER_S, steps)
-        elif self._steps.removing and draws.chance(CHAINED):
-            steps = Chains(self._steps).draw(at_s / 2)
-            end_s = min(end_s, max(map(ends_at_s, steps), default=0) + 1.0)
         else:
-            steps = self._timed(at_s)
-        if self._crashes and draws.chance(LAST_CRASH):
-            steps.append(self._last_crash(draws.choice(self._crashes), steps, end_s))
+            steps = self._extended(at_s, [])
+        while long and (at_s := max(map(ends_at_s, steps))) + sum(each.wait_s or 0 for each in steps) < end_s:
+            steps = self._extended(at_s, steps)
+        if draws.chance(OVERLAPPED):
+            self._add_overlap(steps, seen)
         return ordered(_stretched(steps, self._steps.scale))
 
     def mutate(self, plan: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
@@ -102,7 +106,13 @@ class Planner:
         near = draws.choice(steps)
         return self._aimed_again(self.step(min(self._steps.end_s, near.at_s + self._gap_s(near))), steps)
 
-    def _timed(self, at_s: float, earlier: Sequence[FaultStep] = ()) -> list[FaultStep]:
+    def _extended(self, at_s: float, earlier: Sequence[FaultStep]) -> list[FaultStep]:
+        """Add chains or timed steps from `at_s` on."""
+        if self._steps.removing and self._draws.chance(CHAINED):
+            return [*earlier, *self._chains.draw(at_s)]
+        return self._timed(at_s, earlier)
+
+    def _timed(self, at_s: float, earlier: Sequence[FaultStep]) -> list[FaultStep]:
         """Add up to six random steps from `at_s` on, plus the operator's promotions if failover is manual."""
         draws, steps = self._draws, list(earlier)
         for _ in range(1 + draws.below(6)):
@@ -128,14 +138,26 @@ class Planner:
         if self._steps.manual:
             yield from self._steps.failover(cut)
 
-    def _last_crash(self, kind: str, steps: Sequence[FaultStep], end_s: float) -> FaultStep:
-        """Draw a crash near `end_s`. It hits all nodes, one node, or the targets of an earlier step."""
-        draws = self._draws
-        named = [f"${one.bind}" for one in steps if one.bind is not None]
-        at_s = max(0.2, end_s - 0.3 * draws.unit())
-        return FaultStep(
-            fault=kind, target=draws.choice(("all", *named, *ONE)), at_s=round(at_s, 3), for_s=0.3
-        )
+    def _add_overlap(self, steps: list[FaultStep], seen: Callable[[str], bool]) -> None:
+        """Add a step that begins during one of another kind, on the same node or on another."""
+        choices = [
+            (during, kind, same)
+            for during, kind, same in product(filter(_has_targets, steps), self._steps.kinds, (True, False))
+            if kind != during.fault and during.at_s < self._steps.end_s
+        ]
+        missing = [
+            (during, kind, same)
+            for during, kind, same in choices
+            if not seen(overlap(during.fault, kind, same))
+        ]
+        if not choices:
+            return
+        during, kind, same = self._draws.choice(missing or choices)
+        steps[steps.index(during)] = during = replace(during, bind=during.bind or "overlapped")
+        at_s = min(self._steps.end_s, during.at_s + (0.2 + 0.6 * self._draws.unit()) * (during.for_s or 0))
+        step = self._steps.step_of(kind, at_s, self._steps.duration_s())
+        target = f"${during.bind}" if same else "replica" if during.target == "primary" else step.target
+        steps.append(step if in_search()[kind].own_target else replace(step, target=target))
 
     def _allows_lease_race(self) -> bool:
         """Return whether the clients pause for long enough that a replica starts an election."""
@@ -160,10 +182,9 @@ class Planner:
             bind="f0",
             options=options(draws),
         )
-        if self._crashes:
+        if crashes := [kind for kind in self._steps.kinds if in_search()[kind].crash]:
             at_s = round(2 * quiet_s - draws.unit() * self._steps.timers_s[0], 3)
-            crash = draws.choice(self._crashes)
-            yield FaultStep(fault=crash, target="$f0", at_s=at_s, for_s=draws.choice(SOON_S))
+            yield FaultStep(fault=draws.choice(crashes), target="$f0", at_s=at_s, for_s=draws.choice(SOON_S))
 
     def _gap_s(self, before: FaultStep) -> float:
         """Draw the time from the start of one fault to the start of the next."""
@@ -179,7 +200,7 @@ class Planner:
             case 3:
                 return lasted_s + draws.unit() * 0.3
             case _:
-                return 0.2 + draws.unit() * self._steps.end_s * 0.4
+                return 0.2 + draws.unit() * GAP_S
 
     def _ended_with(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
         """Sometimes end a step together with an overlapping one, so that all nodes return at once."""

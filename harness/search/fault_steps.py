@@ -45,10 +45,10 @@ def needs(kind: str) -> Mapping[str, Ability]:
     return {ability.__name__: ability for ability in needed}
 
 
-def has_effect(kind: str, *effects: Effect) -> bool:
-    """Return whether the class of a fault declares one of these effects."""
-    declared = plugins.load(Fault, kind).effects
-    return isinstance(declared, Collection) and any(effect in declared for effect in effects)
+def effects(*kinds: str) -> frozenset[Effect]:
+    """Return the effects that the classes of these faults declare."""
+    declared = (plugins.load(Fault, kind).effects for kind in kinds)
+    return frozenset(effect for each in declared if isinstance(each, Collection) for effect in each)
 
 
 class Timing(Struct, frozen=True, kw_only=True):
@@ -61,34 +61,27 @@ class Timing(Struct, frozen=True, kw_only=True):
     scale: float = 1.0
     manual: bool = False
     careful: bool = False
+    final_cut: bool = False
+    """The system and the machines allow a final power cut."""
     lacking: tuple[str, ...] = ()
-    """The methods that some fault needs, and that the system lacks."""
+    """The abilities that some fault needs, and that the system or the machines lack."""
 
 
 class StepDraws:
     """Draws fault steps of the given `kinds` for a scenario. No step begins in the last `last_s`.
 
     All times are unstretched: `scale` stretches the finished plan. A step loses its options if they need an
-    ability that the machines are `lacking`. The kinds in `removing` can take a node away from the others.
+    ability that is `lacking`. The kinds in `removing` can take a node away from the others.
     """
 
     def __init__(
-        self,
-        draws: Draws,
-        kinds: Sequence[str],
-        scenario: Scenario,
-        timing: Timing,
-        *,
-        last_s: float,
-        lacking: Collection[str],
+        self, draws: Draws, kinds: Sequence[str], scenario: Scenario, timing: Timing, last_s: float
     ) -> None:
-        self.draws = draws
+        self.draws, self.kinds, self.lacking = draws, kinds, timing.lacking
         self.manual, self.careful, self.scale = timing.manual, timing.careful, timing.scale
-        self.lacking = lacking
-        self.kinds = kinds
         self.isolating = {kind: cut for kind in kinds if (cut := in_search()[kind].isolating)}
         self.removing = [
-            kind for kind in kinds if kind in self.isolating or has_effect(kind, Effect.KILLED, Effect.PAUSED)
+            kind for kind in kinds if kind in self.isolating or effects(kind) & {Effect.KILLED, Effect.PAUSED}
         ]
         self.timers_s = [each / self.scale for each in timing.timers_s]
         self.nodes = scenario.nodes

@@ -13,7 +13,7 @@ from harness.scenario.planned_faults import in_search
 from harness.search import drawn_scenarios, fault_steps
 from harness.search.drawn_scenarios import Aim
 from harness.search.rehearsal import Rehearsal
-from harness.search.search import Search, SeedSource
+from harness.search.search import Search
 from harness.verify import availability
 
 SPAN_S: Final = 4.0
@@ -55,16 +55,11 @@ def with_possible_faults(aim: Aim) -> Aim:
 
 def missing_fault(bug: Bug, aim: Aim) -> str | None:
     """Return the fault that the bug needs and the aim's machines lack, if there is one."""
-    if (
-        assembly.is_simulator(aim.machines)
-        or bug.real is True
-        or bug.real in fault_steps.possible(aim.lacking)
-    ):
-        return None
-    return bug.real
+    possible = assembly.is_simulator(aim.machines) or bug.real in fault_steps.possible(aim.lacking)
+    return None if possible or bug.real is True else bug.real
 
 
-def search(aim: Aim, *, first: int, limit: int | None) -> SeedSource:
+def search(aim: Aim, *, first: int, limit: int | None) -> Search | Rehearsal:
     """Return the search of a self-test. Real machines get short runs, and rehearsals of the bugs."""
     if assembly.is_simulator(aim.machines):
         return Search(aim, first=first, limit=limit)

@@ -5,8 +5,7 @@ of the rounds before the previous one. The number and speed of the workers there
 previous round is left out so that workers need not wait for its slowest run.
 """
 
-import bisect
-from typing import Final, Protocol
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -33,16 +32,6 @@ MOST_FAULTS: Final = 8
 """A scenario with more faults is not mutated, because the result would be hard to understand."""
 
 
-class SeedSource(Protocol):
-    """Hands out runs and takes their results, which may arrive in any order."""
-
-    def next(self) -> PlannedRun | None:
-        """Return the next run. None means that the search has ended, or that it needs more results first."""
-
-    def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
-        """Take the result of a run, and return it without the features that earlier seeds have shown."""
-
-
 class Search:
     """A coverage-guided search over `limit` seeds from `first` on. None is no limit."""
 
@@ -56,7 +45,7 @@ class Search:
         self._handed = 0
         self._settled = 0
         self._early: dict[int, tuple[Scenario, tuple[str, ...]]] = {}
-        self._parents: list[tuple[int, Scenario]] = []
+        self._parents: list[Scenario] = []
 
     def next(self) -> PlannedRun | None:
         """Return the next run, or None at the limit and while an earlier round is unfinished."""
@@ -67,10 +56,10 @@ class Search:
         if self._settled < needed:
             return None
         self._handed += 1
-        return self._plan(self.first + index, self._parents_before(needed))
+        return self._plan(self.first + index, self.first + needed)
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
-        """Take the coverage of a seed. It counts once all earlier seeds have finished."""
+        """Return a result without the known features. The others count once all earlier seeds have finished."""
         features = tuple(feature for feature in entry.features if feature not in self.coverage)
         self._early[int(planned.name.rpartition("-")[2]) - self.first] = planned.scenario, features
         while (early := self._early.pop(self._settled, None)) is not None:
@@ -81,14 +70,11 @@ class Search:
         new = [feature for feature in features if feature not in self.coverage]
         self.coverage.update(dict.fromkeys(new, self.first + self._settled))
         if new and len(scenario.faults) <= MOST_FAULTS:
-            self._parents.append((self._settled, scenario))
+            self._parents.append(scenario)
         self._settled += 1
 
-    def _parents_before(self, index: int) -> list[Scenario]:
-        end = bisect.bisect_left(self._parents, index, key=lambda parent: parent[0])
-        return [scenario for _, scenario in self._parents[:end]]
-
-    def _plan(self, seed: int, parents: list[Scenario]) -> PlannedRun:
+    def _plan(self, seed: int, known_below: int) -> PlannedRun:
+        parents = [each for each in self._parents if each.seed < known_below]
         draws = Draws(derive(seed, "search"))
         twice = not draws.below(TWICE)
         if self._aim.every_crash:
@@ -96,7 +82,9 @@ class Search:
         elif parents and draws.chance(MUTATED):
             scenario = drawn_scenarios.mutated(draws.choice(parents), seed, self._aim)
         else:
-            scenario = drawn_scenarios.scenario(seed, self._aim)
+            scenario = drawn_scenarios.scenario(
+                seed, self._aim, lambda feature: self.coverage.get(feature, seed) < known_below
+            )
         return PlannedRun(
             name=f"seed-{seed}",
             cell=ANY_MODE,

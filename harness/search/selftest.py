@@ -196,7 +196,7 @@ class SelfTesting:
         aim = self._plan.aim
         if self._plan.unaided:
             return replace(aim, settings={**aim.settings, BUG: bug.name})
-        return aims.at(bug, aim)
+        return aims.planted(bug, aim)
 
     def _checker(self, run: JournalEntry) -> str | None:
         violated = (each.checker for each in run.summary.checks if each.verdict is Verdict.VIOLATED)

@@ -1,12 +1,13 @@
 """The search space of the reference store: the nodes, settings and load that a seed draws.
 
+A choice is likelier if the seed's faults make it matter: patient clients meet slow disks, reads meet wrong clocks.
 The scenario of every seed depends on the order of the draws, and tests and docs name seeds.
 """
 
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from harness.api import Draws, Failover, Mode, Setup, Wanted, derive
+from harness.api import Draws, Effect, Failover, Mode, Setup, Wanted
 from nodes.reference.options import default_of
 
 _TIMERS_MS = ((250, 300), (700, 710), (1400, 1500))
@@ -43,19 +44,19 @@ PATIENCE_MS = 2500
 
 def draw_setup(draws: Draws, wanted: Wanted) -> Setup:
     """Draw the set-up of one scenario."""
-    nodes = wanted.nodes or max(_nodes(draws, wanted.mode), wanted.settings.get("k", 1) + 1)
+    nodes = wanted.nodes or max(_nodes(draws, wanted), wanted.settings.get("k", 1) + 1)
     settings = {**_settings(draws, nodes, wanted), **wanted.settings}
     if settings.get("failover") == Failover.WITNESS:
         nodes = 3
         settings.pop("k", None)
-    if Draws(derive(wanted.seed, "patience")).chance(PATIENT):
+    if _likelier(draws, wanted, PATIENT, Effect.SLOWED):
         settings.setdefault("timeout_ms", PATIENCE_MS)
     pace, quiet_s = draws.choice(_PACES)
     return Setup(
         nodes=nodes,
         settings=settings,
         workload=wanted.workload or draws.choice(("append", "mixed")),
-        workload_options={**_reads(draws), **_keys(draws)},
+        workload_options={**_reads(draws, wanted), **_keys(draws, wanted)},
         clients=draws.choice(CLIENTS),
         pace=pace,
         quiet_s=quiet_s,
@@ -63,22 +64,33 @@ def draw_setup(draws: Draws, wanted: Wanted) -> Setup:
     )
 
 
-def _reads(draws: Draws) -> dict[str, Any]:
-    options: dict[str, Any] = {"reads": draws.choice((0.1, 0.2, 0.4))}
+def _likelier(draws: Draws, wanted: Wanted, probability: float, *effects: Effect) -> bool:
+    """Return True with this probability, or with 2.5 times that if a fault may have one of the effects."""
+    return draws.chance(probability * (1 if wanted.effects.isdisjoint(effects) else 2.5))
+
+
+def _reads(draws: Draws, wanted: Wanted) -> dict[str, Any]:
+    many = _likelier(draws, wanted, 0.3, Effect.PAUSED, Effect.CLOCK_CHANGED)
+    options: dict[str, Any] = {"reads": 0.4 if many else draws.choice((0.1, 0.2))}
     options["replica_reads"] = draws.choice((0.25, 0.6))
     if draws.chance(0.5):
         options |= {"bounded": 0.5, "max_lag_ms": draws.choice((120, 250, 500))}
     return options
 
 
-def _keys(draws: Draws) -> dict[str, Any]:
-    """Give a third of the scenarios keys so long that a log entry spans disk sectors."""
-    return {"key_bytes": draws.choice((300, 700))} if draws.chance(1 / 3) else {}
+def _keys(draws: Draws, wanted: Wanted) -> dict[str, Any]:
+    """Give some scenarios keys so long that a log entry spans disk sectors."""
+    long = _likelier(draws, wanted, 0.2, Effect.MEMORY_LOST, Effect.DISK_FAILED)
+    return {"key_bytes": draws.choice((300, 700))} if long else {}
 
 
-def _nodes(draws: Draws, mode: Mode) -> int:
-    least = {Mode.QUORUM: 3, Mode.HYBRID: 3}.get(mode, 2)
-    return max(least, draws.choice((3, 3, 3, 3, 2, 4, 5)))
+def _nodes(draws: Draws, wanted: Wanted) -> int:
+    least = {Mode.QUORUM: 3, Mode.HYBRID: 3}.get(wanted.mode, 2)
+    return (
+        5
+        if _likelier(draws, wanted, 0.08, Effect.NETWORK_CUT)
+        else max(least, draws.choice((3, 3, 3, 3, 2, 4)))
+    )
 
 
 def _settings(draws: Draws, nodes: int, wanted: Wanted) -> dict[str, Any]:
@@ -96,7 +108,8 @@ def _settings(draws: Draws, nodes: int, wanted: Wanted) -> dict[str, Any]:
     if draws.chance(0.2):
         settings["visibility"] = "on_apply"
     operated = [fault.operated for fault in wanted.faults]
-    if (operated and all(operated)) or (draws.chance(0.15) and (not operated or any(operated))):
+    manual = _likelier(draws, wanted, 0.12, Effect.DISK_LOST)
+    if (operated and all(operated)) or (manual and (not operated or any(operated))):
         settings["failover"] = "manual"
     elif (
         nodes == 3
@@ -112,7 +125,7 @@ def _settings(draws: Draws, nodes: int, wanted: Wanted) -> dict[str, Any]:
             settings["give_up_after_ms"] = draws.choice((500, 2000))
     if draws.chance(0.2):
         settings["apply_delay_ms"] = draws.choice((20, 200))
-    if draws.chance(0.25):
+    if _likelier(draws, wanted, 0.2, Effect.SLOWED, Effect.PAUSED):
         settings["lease_ms"], settings["election_ms"] = draws.choice(_TIMERS_MS)
     if draws.chance(0.2):
         lease_ms = wanted.settings.get("lease_ms", settings.get("lease_ms", default_of("lease_ms")))

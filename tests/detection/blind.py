@@ -44,7 +44,7 @@ def scenario(seed: int) -> Scenario:
     """Return the scenario of a seed. Even seeds run the correct store, and odd seeds take turns with the bugs.
 
     The search's own plans seldom lose a write of a synchronous mode. So most scenarios also get an accident.
-    All get a hold of flushes.
+    All get a hold of flushes. Half of the runs of the correct store end with a power cut, if they have recovered.
     """
     draws = Draws(derive(seed, "blind"))
     aim = aims.planted(tuple(BUGS.values())[seed // 2 % len(BUGS)]) if seed % 2 else Aim()
@@ -55,7 +55,7 @@ def scenario(seed: int) -> Scenario:
     drawn = drawn_scenarios.scenario(seed, replace(aim, span_s=SPAN_S, last_s=1.0))
     added = _accident(draws) if draws.chance(0.7) else ()
     faults = tuple(sorted((*drawn.faults, *added, _hold(draws)), key=lambda step: step.at_s))
-    return replace(drawn, faults=faults, time_limit_s=SPAN_S)
+    return replace(drawn, faults=faults, time_limit_s=SPAN_S, final_power_cut=seed % 4 == 0)
 
 
 def _hold(draws: Draws) -> FaultStep:
@@ -87,7 +87,10 @@ def simulate(drawn: Scenario) -> RecordedRun:
     """Return the run of a scenario. The harness asks the simulated nodes as it asks real ones."""
 
     def unjudged(recording: Recording, live: bool) -> RunResult:
-        return runs.unjudged(recording.scenario, RunState(), Verdict.INCONCLUSIVE)
+        recovered = recording.state is not None and recording.state.survivor and not recording.state.unsettled
+        return runs.unjudged(
+            recording.scenario, RunState(), Verdict.HOLDS if recovered else Verdict.INCONCLUSIVE
+        )
 
     with (
         Scratch(in_memory()) as folder,

@@ -50,17 +50,12 @@ def test_the_judge_without_node_reports_misses_only_losses_that_it_cannot_observ
 
 
 @pytest.mark.parametrize(
-    ("named", "missed", "short"),
-    [
-        (True, [1, 9, 11, 35, 67, 145], [19, 21, 23, 25, 27]),
-        (False, [1, 9, 11, 35, 67, 145], [19, 21, 23, 25, 27]),
-    ],
+    ("named", "forbidden"), [(True, [57, 107, 119, 163, 189, 195]), (False, [57, 107, 119, 163, 189])]
 )
-def test_the_judge_without_node_reports_finds_what_it_found_before(compared, named, missed, short):
+def test_the_judge_without_node_reports_finds_what_it_found_before(compared, named, forbidden):
     """A change of the store, its bugs or the search gives other runs. Then renew the seeds."""
     runs = [each for each in compared if each.named == named and each.seed < 200]
     agreed = (LossStatus.FORBIDDEN, LossStatus.FORBIDDEN)
-    forbidden = [each.seed for each in runs if any(loss[:2] == agreed for loss in each.losses)]
-    assert forbidden == [21, 57, 67, 119]
-    assert [each.seed for each in runs if each.missed] == missed
-    assert [each.seed for each in runs if each.found] == short
+    assert [each.seed for each in runs if any(loss[:2] == agreed for loss in each.losses)] == forbidden
+    assert [each.seed for each in runs if each.missed] == [5, 199]
+    assert [each.seed for each in runs if each.found] == [9, 23, 27, 37, 53, 175]

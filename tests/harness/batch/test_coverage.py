@@ -1,6 +1,6 @@
 """Which states a run has been through, as texts that do not depend on names and numbers."""
 
-from harness.api.episode import Episode
+from harness.api.episode import Episode, Proof
 from harness.api.events import Cause, Elected, Medium, Started, Stored, Truncated, Waiting
 from harness.batch.coverage import features
 
@@ -56,3 +56,17 @@ def test_electing_a_node_with_a_shorter_log_is_a_feature():
     )]  # fmt: skip
     assert any("behind 1" in feature for feature in features(other, ()))
     assert all("behind 1" not in feature for feature in features(behind, ()) if feature.startswith("elected"))
+
+
+def test_kinds_of_fault_overlap_if_both_certainly_acted_at_one_time():
+    def episode(fault, node, at, shown=True):
+        times = {"from_ns": 0, "injected_ns": at, "healing_ns": at + 10}
+        return Episode(id=at, fault=fault, targets=(node,), injected=(Proof(what="", shown=shown),), **times)
+
+    def beside_a_pause(*other):
+        return features((), [episode("pause", "n1", 1), episode(*other)])
+
+    assert beside_a_pause("kill", "n1", 5) == ("overlap on one node, kill+pause",)
+    assert beside_a_pause("kill", "n2", 5) == ("overlap on two nodes, kill+pause",)
+    assert beside_a_pause("kill", "n1", 12) == beside_a_pause("kill", "n1", 5, False) == ()
+    assert beside_a_pause("pause", "n2", 5) == ()

@@ -30,7 +30,10 @@ from harness.verdict import Verdict
 pytestmark = pytest.mark.slow
 
 AIM = drawn_scenarios.Aim(
-    modes=(Mode.QUORUM,), settings={"bug": "ack-before-replica-flush"}, faults=("power-cut", "kill")
+    workload="append",
+    modes=(Mode.QUORUM,),
+    settings={"bug": "ack-before-replica-flush"},
+    faults=("power-cut", "kill"),
 )
 
 

@@ -222,7 +222,7 @@ def search(entry, **seeds):
 
 
 def test_a_drawn_seed_that_failed_runs_again_beside_a_new_seed_with_new_faults():
-    search({"drawn": "pause", "systems": {"settings": {"bug": "ack-before-local-flush"}}}, fixed=[], new=1)
+    search({"drawn": "pause", "systems": {"settings": {"bug": "log-never-flushed"}}}, fixed=[], new=1)
     first, second = (nightly("--night", name, code=1) for name in "12")
     (failed,), (repeated, new) = (batch_folder.read(Path("nights", name)).runs for name in "12")
     assert failed.summary.seed == repeated.summary.seed != new.summary.seed

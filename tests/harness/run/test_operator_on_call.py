@@ -21,16 +21,20 @@ ASKS = NodeStatus(role=Role.UNKNOWN, needs_operator=True)
         (NodeStatus(role=Role.UNKNOWN), Effect.PINNED, []),
     ],
 )
-def test_the_operator_waits_for_every_node_that_has_its_disk(monkeypatch, status, effect, compared):
+@pytest.mark.parametrize("recovered", [None, True])
+def test_the_operator_waits_for_every_node_that_has_its_disk(
+    monkeypatch, status, effect, compared, recovered
+):
     run = Mock(nodes=("n1", "n2"), sampled={"n1": status, "n2": ASKS}, patience_s=0, started=AsyncMock())
     run.episodes.episodes = [Episode(id=0, fault="any", targets=("n1",), effects=(effect,), from_ns=0)]
-    run.state.recovered = None
+    run.state.recovered = recovered
     monkeypatch.setattr(recovery, "REACH_S", 0)
     monkeypatch.setattr(recovery, "_promote_most_advanced", promote := AsyncMock())
 
     async def one_round():
-        asyncio.get_running_loop().call_soon(setattr, run.state, "recovered", True)
-        await recovery.stand_by(run)
+        task = asyncio.create_task(recovery.stand_by(run))
+        await asyncio.sleep(0)
+        assert task.cancel(), "the operator stays for a second recovery"
 
     asyncio.run(one_round())
-    assert [call.args[1] for call in promote.call_args_list] == compared
+    assert [call.args[1] for call in promote.call_args_list] == ([] if recovered else compared)

@@ -18,7 +18,8 @@ SEEDS = range(size(100, 1000))
 
 @pytest.fixture
 def timed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Draw no chains, whose steps follow events and not times."""
+    """Draw no chains, whose steps follow events and not times, and no added overlaps."""
+    monkeypatch.setattr(fault_plans, "OVERLAPPED", 0.0)
     monkeypatch.setattr(fault_plans, "CHAINED", 0.0)
 
 
@@ -110,6 +111,7 @@ def test_some_faults_that_overlap_end_together():
     assert 0.2 < sum(together) / len(together) < 0.5
 
 
+@pytest.mark.usefixtures("timed")
 def test_some_plans_crash_a_partitioned_node_briefly_while_clients_are_quiet():
     aim = drawn_scenarios.Aim(faults=("partition", "kill"))
     quiet = [
@@ -126,23 +128,34 @@ def test_some_plans_crash_a_partitioned_node_briefly_while_clients_are_quiet():
         assert crash.for_s < 0.6
 
 
-@pytest.mark.usefixtures("timed")
-def test_some_plans_end_with_a_crash_of_an_earlier_target():
-    aim = drawn_scenarios.Aim(faults=("partition", "kill"))
-    plans = [drawn_scenarios.scenario(seed, aim).faults for seed in SEEDS]
-    late = [
-        faults[-1]
-        for faults in plans
-        if faults[-1].at_s > drawn_scenarios.SPAN_S - drawn_scenarios.LAST_S - 0.3
-    ]
-    crashes = [step for step in late if step.fault == "kill"]
-    assert 0.2 < len(crashes) / len(SEEDS) < 0.5
-    assert {"all", "primary"} < {step.target for step in crashes}
-    assert any(step.target.startswith("$") for step in crashes)
-    without = drawn_scenarios.Aim(faults=("partition",))
-    assert all(
-        step.fault == "partition" for seed in SEEDS for step in drawn_scenarios.scenario(seed, without).faults
+def draw(count=100, **aim):
+    return [drawn_scenarios.scenario(seed, drawn_scenarios.Aim(**aim)) for seed in range(count)]
+
+
+def test_all_simulated_runs_and_some_real_ones_end_with_a_power_cut():
+    def cuts(**aim):
+        return {each.final_power_cut for each in draw(20, **aim)}
+
+    assert cuts() == cuts(faults=("pause",)) == {True}
+    assert cuts(machines="local") == {False, True}
+    assert cuts(machines="local", faults=("pause",)) == cuts(lacking=("PowerControl",)) == {False}
+    assert cuts(machines="local", system="mirror", modes=(Mode.SYNC,)) == {False}
+    assert cuts(kept={"final_power_cut": False}) == {False}
+
+
+def test_most_plans_have_several_kinds_of_fault_and_a_few_are_long():
+    drawn = draw(200)
+    assert sum(len({step.fault for step in each.faults}) > 1 for each in drawn) > 160
+    long = [each for each in drawn if each.time_limit_s > drawn_scenarios.SPAN_S]
+    assert 3 < len(long) < 20
+    assert min(len(each.faults) for each in long) > 8
+
+
+def test_a_slow_disk_meets_patient_clients_more_often_than_a_kill_does():
+    slow, kill = (
+        sum(each.operation_timeout_s > 1 for each in draw(faults=(kind,))) for kind in ("slow-disk", "kill")
     )
+    assert slow > 1.5 * kill > 0
 
 
 def test_some_scenarios_have_entries_that_are_longer_than_a_sector():

@@ -68,6 +68,7 @@ def test_some_plans_isolate_the_primary_beyond_a_time_out_and_then_fail_over(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(fault_plans, "CHAINED", 0.0)
+    monkeypatch.setattr(fault_plans, "OVERLAPPED", 0.0)
     plans = [
         each.faults for each in draw_scenarios(seeds=80) if each.faults[0].options == {"shape": "isolated"}
     ]

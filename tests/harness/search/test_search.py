@@ -6,6 +6,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 from stand_ins import outcome
 
+from harness.batch.coverage import overlap
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
 from harness.scenario.scenario import FaultStep
@@ -90,3 +91,19 @@ def test_a_scenario_with_many_faults_is_not_mutated() -> None:
         found = outcome(planned, features=(f"feature {planned.scenario.seed}",))
         search.take(replace(planned, scenario=replace(planned.scenario, faults=many)), found)
         assert planned.scenario == drawn_scenarios.scenario(planned.scenario.seed, Aim())
+
+
+def test_a_search_draws_towards_the_overlap_that_earlier_rounds_have_not_shown() -> None:
+    def search_after(feature: str) -> list[PlannedRun]:
+        search, made = Search(Aim(faults=("kill", "pause")), first=0, limit=80, size=SIZE), []
+        for planned in iter(search.next, None):
+            search.take(planned, outcome(planned, features=(feature,)))
+            made.append(planned)
+        return made
+
+    def aimed_again(made: list[PlannedRun]) -> int:
+        return sum(step.target.startswith("$") for each in made for step in each.scenario.faults)
+
+    one, two = (search_after(overlap("kill", "pause", same)) for same in (True, False))
+    assert one[: 2 * SIZE] == two[: 2 * SIZE]
+    assert aimed_again(two) > aimed_again(one) + 15

@@ -1,0 +1,70 @@
+"""A final power cut shows what is on the disks. It hides no violation, and accuses no correct system."""
+
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from harness.api import Mode, Verdict
+from harness.judge.runs import analyse
+from harness.record.recording import Recording
+from harness.record.result import RunResult
+from harness.run import final_reads, running
+from harness.scenario.scenario import FaultStep, Scenario
+
+
+def simulate(folder: Path, mode: Mode, *faults: FaultStep, cut: bool = True, **settings: Any) -> RunResult:
+    scenario = Scenario(
+        name="cut",
+        mode=mode,
+        machines="sim",
+        settings=settings,
+        rate=30,
+        time_limit_s=1,
+        recovery_s=10,
+        faults=faults,
+        final_power_cut=cut,
+    )
+    folder.mkdir(exist_ok=True)
+    return running.perform(Recording(folder, scenario))
+
+
+@pytest.mark.parametrize("mode", Mode)
+def test_a_correct_store_holds_after_the_cut(mode: Mode, tmp_path: Path) -> None:
+    result = simulate(tmp_path, mode)
+    assert (result.verdict, result.lost, result.rto, result.faults.proved) == (Verdict.HOLDS, 0, None, 1)
+    assert [(each.fault, each.targets) for each in result.episodes] == [("power-cut", ("n1", "n2", "n3"))]
+    assert result.clients_s < 1.1
+    assert analyse(Recording(tmp_path)).checks == result.checks
+
+
+def test_the_cut_shows_data_that_was_only_in_memory(tmp_path: Path) -> None:
+    assert simulate(tmp_path / "a", Mode.QUORUM, bug="log-not-replayed", cut=False).verdict is Verdict.HOLDS
+    assert simulate(tmp_path / "b", Mode.QUORUM, bug="log-not-replayed").verdict is Verdict.VIOLATED
+
+
+def test_no_cut_mends_what_the_first_recovery_has_shown(tmp_path: Path) -> None:
+    away = FaultStep(fault="kill", target="replica", at_s=0.2, for_s=0.5)
+    result = simulate(tmp_path, Mode.SYNC, away, bug="never-leave-degraded", degrade_after_ms=100)
+    assert [cause.key for cause in result.causes] == ["liveness/protection-returns"]
+    assert [each.fault for each in result.episodes] == ["kill"]
+
+
+def test_the_cut_does_not_turn_an_earlier_help_of_the_operator_into_a_violation(tmp_path: Path) -> None:
+    result = simulate(tmp_path, Mode.QUORUM, FaultStep(fault="disk-loss", target="primary+holder", at_s=0.5))
+    assert [each.fault for each in result.episodes] == ["disk-loss", "promote", "power-cut"]
+    assert result.verdict is Verdict.HOLDS
+
+
+def test_reads_from_before_the_cut_are_not_final(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    read, skip = final_reads.read, mock.AsyncMock()
+    monkeypatch.setattr(final_reads, "read", lambda run: skip() if run.state.final_cut_ns else read(run))
+    assert simulate(tmp_path, Mode.QUORUM).verdict is Verdict.INCONCLUSIVE
+
+
+def test_a_run_does_not_hold_without_its_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(running, "_holds_so_far", mock.AsyncMock(return_value=False))
+    result = simulate(tmp_path, Mode.QUORUM)
+    assert result.verdict is Verdict.INCONCLUSIVE
+    assert result.checks[0].summary == "the final power cut did not take place"

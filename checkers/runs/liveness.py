@@ -94,6 +94,9 @@ class Liveness(Checker[RecordedRun]):
             if rescue is None:
                 return result_of(self.name, f"not expected to recover: {why}")
             promoted = f"{why}; so an operator promoted {names(rescue.targets)}"
+            if unheard := set(run.contract.nodes).difference(rescue.compared, struck(run.episodes, RUINS)):
+                silent = f"{names(unheard)} did not answer, and may have had newer data"
+                return undecided(self.name, f"{promoted}, but {silent}")
             if came_back:
                 return result_of(self.name, f"{promoted}, and all nodes agreed again")
             return undecided(self.name, f"{promoted}, but nothing shows that all nodes recovered")

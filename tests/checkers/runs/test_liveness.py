@@ -246,6 +246,12 @@ def test_under_manual_failover_an_operator_may_always_help():
     assert result.summary.startswith("only an operator makes a primary; so an operator promoted n3")
 
 
+@pytest.mark.parametrize(("fault", "verdict"), [("kill", Verdict.INCONCLUSIVE), ("disk-loss", Verdict.HOLDS)])
+def test_no_run_holds_whose_operator_passed_over_a_silent_node_with_a_sound_disk(fault, verdict):
+    script = with_rescue(episode(0, fault, "n1"), compared=("n2", "n3"), failover=Failover.MANUAL)
+    assert judge(script, recovered=True, settled=True, survivor="n3").verdict is verdict
+
+
 def test_an_operator_does_not_hide_that_nobody_was_elected():
     result = judge(with_rescue(episode(0, "kill", "n1")), recovered=True, settled=True, survivor="n3")
     assert result.verdict is Verdict.VIOLATED

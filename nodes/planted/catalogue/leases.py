@@ -13,6 +13,7 @@ BUGS = (
         edits=(
             Edit("node.py", "if epoch < core.meta.promised:", "if isinstance(self.role, Primary):"),
             Edit("node.py", "if epoch > core.meta.promised:", "if epoch != core.meta.promised:"),
+            Edit("node.py", "Primary) and self.role.holds_lease(now)", "Primary)"),
             Edit("primary.py", "if message.promised > self.epoch:", "if False:"),
         ),
         where=Where(modes=(Mode.QUORUM, Mode.SEMI_SYNC, Mode.ASYNC)),

@@ -48,6 +48,8 @@ class FaultyImage:
         self._striking = self._flush_failed = False
         self._refused: set[int] = set()
         self._refusals = 0
+        self._repair: tuple[int, int] | None = None
+        """The filled block that has failed, and the number of the next flush."""
         self._init = 0
         self._extents: list[tuple[int, int, int]] = []
 
@@ -89,7 +91,7 @@ class FaultyImage:
         self._count()
         fault, _ = self._active.pop(key, (None, 0))
         if not self.amounts(_ERROR):
-            self._armed_at = None
+            self._armed_at = self._repair = None
         if fault == _LYING and not self.amounts(_LYING):
             self._replaced.clear()
         self.lock.notify_all()
@@ -115,7 +117,7 @@ class FaultyImage:
         if not held and not self._off and not self.amounts(_VOLATILE):
             self._replaced.clear()
         self._active.clear()
-        self._off, self._armed_at, self._striking = True, None, False
+        self._off, self._armed_at, self._repair, self._striking = True, None, None, False
         self.lock.notify_all()
         return held
 
@@ -202,14 +204,20 @@ class FaultyImage:
         """Return whether a write that begins with `block` carries a file's data for a flush that is to fail.
 
         The kernel's background writes are spared while no process flushes, because nobody would see their error.
+        A block that grew during the failed flush is written again by the next one, so that fails too.
         """
-        if self._armed_at is not None:
+        if self._armed_at is not None or self._repair:
             self._count()
-        if self._armed_at is None or self._calls.begun == self._calls.ended:
+        if self._calls.begun == self._calls.ended:
             return False
+        if self._armed_at is None:
+            return self._repair == (offset, self._calls.begun)
         fills = self._changes_tail(block, offset)
         chosen = fills or self._striking or time.monotonic() > self._armed_at + _CHOOSY_S
-        return chosen and self._is_data(block, offset)
+        fails = chosen and self._is_data(block, offset)
+        if fails and fills:
+            self._repair = offset, self._calls.begun + 1
+        return fails
 
     def _is_data(self, block: bytes, offset: int) -> bool:
         """Return False for the zeros of a probe, and for ext4's own blocks, whose loss would make it read-only.

@@ -1,15 +1,21 @@
-"""Who can talk to whom: the shapes of a partition, and the links to cut for them.
+"""Who can talk to whom: the shapes of a partition as graphs, and the links to cut for them.
 
-A link is one direction between two nodes, or between a node and CLIENTS. All functions are pure. The shapes are
-those of Jepsen's nemesis (Kingsbury, 2013 on), with its names where it has one. The shapes that cut off clients
-are ours.
+A graph has the nodes of the cluster and CLIENTS, and an edge for each direction in which packets pass. All
+functions are pure. The shapes are those of Jepsen's nemesis (Kingsbury, 2013 on), with its names where it
+has one; the shapes that cut off clients are ours.
 """
 
 import enum
 import itertools
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Sequence
+from typing import TYPE_CHECKING, TypeAlias
+
+import networkx as nx
 
 from harness.api import CLIENTS, Draws, Link
+
+if TYPE_CHECKING:
+    Graph: TypeAlias = nx.DiGraph[str]
 
 
 class Shape(enum.StrEnum):
@@ -72,30 +78,54 @@ def cut_links(
     `seed` draws what the shape leaves open (the order of the ring, who is on which side of the bridge).
     The result is empty if the shape is impossible, such as a majority ring of two nodes.
     """
+    graph = shaped(shape, nodes, targets, direction=direction, seed=seed)
+    places = (*nodes, CLIENTS)
+    return frozenset(pair for pair in itertools.permutations(places, 2) if not graph.has_edge(*pair))
+
+
+def shaped(
+    shape: Shape,
+    nodes: Sequence[str],
+    targets: Collection[str],
+    *,
+    direction: Direction = Direction.MUTE,
+    seed: int = 0,
+) -> "Graph":
+    """Return the graph of who can send to whom in a network of this shape."""
     order = Draws(seed).shuffled(nodes)
     others = [node for node in order if node not in targets]
+    graph = _everyone(nodes)
     match shape:
         case Shape.HALVES:
-            pairs = set(itertools.product(targets, others))
+            _part(graph, targets, others)
         case Shape.ISOLATED | Shape.PRIMARY_ISOLATED:
-            pairs = set(itertools.product(targets, nodes))
+            for target in targets:
+                _part(graph, [target], [node for node in nodes if node != target])
         case Shape.PRIMARY_CUT_OFF:
-            pairs = set(itertools.product(targets, [*others, CLIENTS]))
+            _part(graph, targets, [*others, CLIENTS])
         case Shape.CLIENTS_CUT_OFF:
-            pairs = set(itertools.product(targets or nodes, [CLIENTS]))
+            _part(graph, targets or nodes, [CLIENTS])
         case Shape.MAJORITY_RING:
-            pairs = set(_apart_in_ring(order, targets))
+            _make_ring(graph, order, targets)
         case Shape.BRIDGE:
-            pairs = set(itertools.product(others[: len(others) // 2], others[len(others) // 2 :]))
+            _part(graph, others[: len(others) // 2], others[len(others) // 2 :])
+        case Shape.ONE_WAY if direction is Direction.MUTE:
+            graph.remove_edges_from(itertools.product(targets, others))
         case Shape.ONE_WAY:
-            senders, receivers = (targets, others) if direction is Direction.MUTE else (others, targets)
-            pairs = set(itertools.product(senders, receivers))
-    if shape is not Shape.ONE_WAY:
-        pairs |= {(other, one) for one, other in pairs}
-    return frozenset(link for link in itertools.permutations((*nodes, CLIENTS), 2) if link in pairs)
+            graph.remove_edges_from(itertools.product(others, targets))
+    return graph
 
 
-def _apart_in_ring(order: Sequence[str], targets: Collection[str]) -> Iterator[Link]:
+def _everyone(nodes: Iterable[str]) -> "Graph":
+    return nx.DiGraph(itertools.permutations((*nodes, CLIENTS), 2))
+
+
+def _part(graph: "Graph", one: Collection[str], other: Collection[str]) -> None:
+    graph.remove_edges_from(itertools.product(one, other))
+    graph.remove_edges_from(itertools.product(other, one))
+
+
+def _make_ring(graph: "Graph", order: Sequence[str], targets: Collection[str]) -> None:
     """Leave each node only as many neighbours to either side of a ring as a majority takes.
 
     Three nodes have no such ring, since there everybody is a neighbour. They become a line, with a target at
@@ -103,9 +133,10 @@ def _apart_in_ring(order: Sequence[str], targets: Collection[str]) -> Iterator[L
     """
     if len(order) == 3:
         line = sorted(order, key=lambda node: node not in targets)
-        yield line[0], line[2]
+        _part(graph, line[:1], line[2:])
         return
     each_side = (len(order) // 2 + 1) // 2
+    ring = nx.circulant_graph(len(order), list(range(1, each_side + 1)))
     for one, other in itertools.combinations(range(len(order)), 2):
-        if each_side < other - one < len(order) - each_side:
-            yield order[one], order[other]
+        if not ring.has_edge(one, other):
+            _part(graph, [order[one]], [order[other]])

@@ -1,11 +1,12 @@
 import itertools
 from collections.abc import Collection
 
+import networkx as nx
 import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from faults.topology import AIMS, Direction, Shape, cut_links
+from faults.topology import AIMS, Direction, Shape, cut_links, shaped
 from harness.api.machine import CLIENTS, Link
 
 NODES = st.integers(2, 12).map(lambda count: tuple(f"n{index}" for index in range(1, count + 1)))
@@ -29,7 +30,7 @@ def sees(nodes: tuple[str, ...], links: Collection[Link], node: str) -> frozense
 
 
 @given(SHAPES, nodes_and_targets(), SEEDS, st.sampled_from(Direction))
-def test_cut_links_are_deterministic_and_go_both_ways_unless_the_shape_is_one_way(
+def test_cut_links_are_deterministic_and_match_the_graph_of_the_shape(
     shape: Shape, cluster: tuple[tuple[str, ...], tuple[str, ...]], seed: int, direction: Direction
 ) -> None:
     nodes, targets = cluster
@@ -37,6 +38,8 @@ def test_cut_links_are_deterministic_and_go_both_ways_unless_the_shape_is_one_wa
     assert links == cut_links(shape, nodes, list(targets), direction=direction, seed=seed)
     assert links <= set(itertools.permutations((*nodes, CLIENTS), 2))
     assert is_symmetric(links) is (shape is not Shape.ONE_WAY or not links)
+    graph = shaped(shape, nodes, targets, direction=direction, seed=seed)
+    assert links == set(nx.complement(graph).edges)
 
 
 @given(SHAPES, nodes_and_targets(), SEEDS)

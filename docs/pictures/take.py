@@ -35,6 +35,6 @@ with sync_playwright() as playwright:
         page.wait_for_selector(".tl-live")
     for name, ends in PICTURES[kind].items():
         first, last = (page.locator(end).first.bounding_box() for end in ends)
-        top, bottom = max(0, first["y"] - 16), last["y"] + last["height"] + 16
+        top, bottom = max(0, first["y"] - 16), last["y"] + last["height"] + 8
         area = {"x": 0, "y": top, "width": WIDTH, "height": bottom - top}
         page.screenshot(path=Path(__file__).with_name(f"{name}.png"), full_page=True, clip=area)

@@ -137,9 +137,8 @@ class Node:
                 self.change_role(BecomeReplica(reason="an operator asked for another primary"), now)
             case ms.TakeOver() if isinstance(role, Replica) and not self.core.reloading:
                 if (role.primary, role.epoch) == (peer, message.epoch):
-                    if (
-                        not self.core.settings.leased
-                    ):  # its voters let it resume with any log after a power cut
+                    # Without leases, its voters let it resume with any log after a power cut.
+                    if not self.core.settings.leased:
                         self.core.flush_now(now)
                     self.change_role(BecomeCandidate(succeeds=message.epoch), now)
             case ms.Hello():

@@ -201,6 +201,10 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
     best = await extremes(MOST_ADVANCED, run.system, reached)
     # Break a tie in favour of a node that may vote, and then of a member of the sync set.
     chosen = min(best, key=lambda node: (not reached[node].counts, node not in members))
+    if chosen in (ruined := runbook.struck(run.episodes.episodes, runbook.RUINS)):
+        for node in nodes:
+            if node not in (*reached, *ruined) and await run.world.runs(node):
+                raise NodeError(f"{node} does not answer, and may have the data that {chosen} has lost")
     fault = assembly.fault(FaultStep(fault=runbook.PROMOTE, at_s=0, options={"force": True}))
     episode = Episode(
         id=_next_id(run),

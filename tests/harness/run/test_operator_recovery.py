@@ -10,7 +10,7 @@ from harness.api.contract import Mode
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.report import html
-from harness.run import running
+from harness.run import recovery, running
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.verdict import Verdict
 
@@ -137,3 +137,12 @@ def test_a_living_primary_needs_no_operator(tmp_path: Path, mode: Mode, summary:
 
 def test_replicas_that_apply_late_on_purpose_are_awaited(tmp_path: Path) -> None:
     assert simulate(tmp_path, apply_delay_ms=25_000).verdict is Verdict.HOLDS
+
+
+def test_an_operator_promotes_no_blank_node_while_a_whole_one_runs_in_silence(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ask = recovery.ask
+    monkeypatch.setattr(recovery, "ask", lambda system, nodes: ask(system, ("n1", "n2")))
+    result = simulate(tmp_path, *lose("n1", "n2"))
+    assert (result.verdict, result.episodes[-1].fault) == (Verdict.INCONCLUSIVE, "disk-loss")

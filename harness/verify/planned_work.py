@@ -27,6 +27,9 @@ from harness.verify.failure_parts import (
 _DELAY = {"delay_ms": 50}
 """Keeps some writes on their way at every moment, and is well within every time-out."""
 
+_SHUTDOWN_DELAY = {"delay_ms": 120}
+"""The newest write must still be on its way when a busy host has delivered the signal."""
+
 _TRICKLE = {"delay_ms": 100, "rate_kbps": 32}
 """Makes even the copy of a small database take seconds. Slow processes would not, so there is no fallback."""
 
@@ -62,7 +65,7 @@ def _rolling_restart(pace: Pace) -> Iterator[FaultStep]:
         yield _stop(0, BRIEF_S, "last")
         return
     at_s = replicas * _TURN_S
-    yield replace(_delay(pace, at_s, 2 * BEAT_S), before=back)
+    yield replace(_delay(pace, at_s, 2 * BEAT_S), before=back, options=_SHUTDOWN_DELAY)
     yield replace(
         _stop(at_s + BEAT_S, BRIEF_S, "last"),
         target="$lag",

@@ -148,7 +148,10 @@ class ReportClassifier:
         return tuple(copy for copy in copies if copy.since_ns(medium) is not None)
 
     def _reason_to_cut(self, write: LedgerRow, copy: Copy, before: Elected) -> Elected | None:
-        """Return the latest election before `before` that justifies the truncation of a copy."""
+        """Return the election before `before` that justifies the truncation of a copy.
+
+        The node followed the latest primary that lacked the write. An ancestor of that one may have dropped it.
+        """
         assert write.epoch is not None and write.offset is not None and copy.lost_ns is not None
         until_ns = copy.lost_ns + self._facts.tolerance_ns
         earlier = [
@@ -156,7 +159,9 @@ class ReportClassifier:
             for election in self._facts.lineage.drops(write.epoch, write.offset)
             if election.at_ns <= until_ns and election.at_ns < before.at_ns
         ]
-        return max(earlier, key=lambda election: election.at_ns, default=None)
+        followed = max(earlier, key=lambda election: election.at_ns, default=None)
+        first = followed and self._facts.lineage.dropped_by(followed.epoch, write.epoch, write.offset)
+        return first if first in earlier else followed
 
     def _promised_ns(self, write: LedgerRow) -> int:
         """Return until when a new copy counts as promised: forever, or until a degraded write's return."""

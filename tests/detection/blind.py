@@ -116,7 +116,7 @@ class Comparison(Struct, frozen=True, kw_only=True):
 
     `losses` counts the lost writes by their true status, their blind status, and their true breach or permit.
     `short` counts the writes with too few copies by the truth, and `found` those of them that the blind judge
-    finds. `accusations` are the blind judge's findings that the truth contradicts.
+    finds. `accusations` are blind findings that the truth contradicts, and all against the correct store.
     """
 
     seed: int
@@ -165,6 +165,7 @@ def compare(drawn: Scenario) -> list[Comparison]:
         if (short & ~copies.short & ~copies.unproved).any() and not unconfirmed:
             accusations.add("too few copies")
         if rows and named and not seed % 2:
+            accusations.update(true.reason for true, _ in pairs if true.status is LossStatus.FORBIDDEN)
             checks = checking.judge_run(blind.run, (), ())
             accusations.update(each.summary for each in checks if each.verdict is Verdict.VIOLATED)
         compared.append(

@@ -1,0 +1,75 @@
+name: seed-101106
+system: reference
+mode: sync
+nodes: 5
+machines: sim
+ip: 4
+settings:
+  segment_kb: 16
+  snapshot_kb: 1024
+  retain_kb: 2
+  sessions: 40
+  degrade_after_ms: 400
+  lease_ms: 1400
+  election_ms: 1500
+  timeout_ms: 300
+  failover: manual
+workload:
+  name: mixed
+  clients: 5
+  rate: 40.0
+  reads: 0.4
+  replica_reads: 0.6
+time_limit_s: 6.0
+operation_timeout_s: 1.0
+ready_s: 60.0
+recovery_s: 20.0
+log_limit_mb: 64
+seed: 101106
+faults:
+- partition:
+    shape: isolated
+  target: replica
+  at_s: 0.734
+  for_s: 1.7
+- promote:
+    force: false
+  target: slowest
+  at_s: 1.711
+  for_s: 0.05
+  as: f0
+- partition:
+    shape: bridge
+    seed: 720
+  target: $f0
+  at_s: 1.764
+  for_s: 1.5
+- power-cut: {}
+  target: primary
+  at_s: 2.234
+  for_s: 0.3
+- promote:
+    force: true
+  target: most-advanced
+  at_s: 2.484
+- flush-hold: {}
+  target: replicas
+  at_s: 2.642
+  for_s: 1.5
+- partition:
+    shape: one-way
+    seed: 261
+    direction: deaf
+  target: $f0
+  at_s: 3.45
+  for_s: 3.0
+- promote:
+    force: true
+  target: holder
+  at_s: 3.48
+  for_s: 0.346
+- stop: {}
+  target: slowest
+  at_s: 3.576
+  for_s: 0.05
+drawn: true

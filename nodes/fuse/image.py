@@ -48,8 +48,8 @@ class FaultyImage:
         self._striking = self._flush_failed = False
         self._refused: set[int] = set()
         self._refusals = 0
-        self._repair: tuple[int, int] | None = None
-        """The filled block that has failed, and the number of the next flush."""
+        self._repair: tuple[int, bytes, int] | None = None
+        """The offset and the start of a filled block that has failed, and the number of the next flush."""
         self._init = 0
         self._extents: list[tuple[int, int, int]] = []
 
@@ -211,12 +211,12 @@ class FaultyImage:
         if self._calls.begun == self._calls.ended:
             return False
         if self._armed_at is None:
-            return self._repair == (offset, self._calls.begun)
+            return self._repair == (offset, block[:-_TAIL_BYTES], self._calls.begun)
         fills = self._changes_tail(block, offset)
         chosen = fills or self._striking or time.monotonic() > self._armed_at + _CHOOSY_S
         fails = chosen and self._is_data(block, offset)
         if fails and fills:
-            self._repair = offset, self._calls.begun + 1
+            self._repair = offset, block[:-_TAIL_BYTES], self._calls.begun + 1
         return fails
 
     def _is_data(self, block: bytes, offset: int) -> bool:

@@ -24,5 +24,6 @@ def test_the_next_flush_does_not_repair_the_block_that_a_flush_error_lost(tmp_pa
         with pytest.raises(OSError, match="Input/output error"):
             disk.write(full, BLOCK)
     assert disk.write(full, 2 * BLOCK) == BLOCK
+    assert disk.write(b"y" * BLOCK, BLOCK) == BLOCK
     calls.return_value = Calls(ended=2, begun=3, io_errors=2)
     assert disk.write(full, BLOCK) == BLOCK

@@ -54,7 +54,7 @@ test-system: install-test-system
 	$(RUN) harness system install mysql 8.4.2
 	$(RUN) $(PYTEST) --target test-system $(PYTEST_ARGS)
 
-# Every sweep whole, and every property with many new examples (tests/support/effort.py).
+# What the two targets above leave out: the rest of each sweep, and new examples (tests/support/effort.py).
 test-long: install-test-system
 	@.ci/host test-system
 	@.ci/host databases

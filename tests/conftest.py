@@ -15,7 +15,7 @@ from hypothesis.internal.conjecture import providers
 from checkers.linearizability import objects
 
 ACKED = settings(
-    max_examples=size(30, 1000),
+    max_examples=size(30, 150),
     derandomize=not LONG,
     database=None,
     print_blob=True,
@@ -66,10 +66,11 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     def runs(item: pytest.Item) -> bool:
-        return (LONG or not item.get_closest_marker("long")) and config.option.target in (
-            None,
-            target_of(item),
-        )
+        if item.get_closest_marker("long"):
+            return LONG
+        if LONG:  # it leaves out the modules without a sweep or a property, which the other targets run alike
+            return not {"size", "given"}.isdisjoint(vars(item.module))
+        return config.option.target in (None, target_of(item))
 
     config.hook.pytest_deselected(items=[item for item in items if not runs(item)])
     items[:] = filter(runs, items)

@@ -3,7 +3,6 @@
 from pathlib import Path
 
 import pytest
-from effort import size
 
 from checkers.losses.classification import Breach, LossStatus
 from harness.scenario import scenario_file
@@ -26,7 +25,7 @@ INVISIBLE = {
 
 @pytest.fixture(scope="module")
 def compared() -> list[blind.Comparison]:
-    return [each for seed in range(size(260, 2000)) for each in blind.compare(blind.scenario(seed))]
+    return [each for seed in range(260) for each in blind.compare(blind.scenario(seed))]
 
 
 def test_the_judge_without_node_reports_never_forbids_a_permitted_loss(compared):

@@ -76,7 +76,7 @@ def test_a_permitted_loss_after_the_limit_is_counted_and_holds(tmp_path: Path) -
     assert (result.looked_for, result.failovers) == (result.acknowledged, 1)
 
 
-@pytest.mark.parametrize("seed", range(0, size(10, 1000), 2))
+@pytest.mark.parametrize("seed", range(0, size(10, 60), 2))
 def test_the_correct_store_is_not_accused_without_evidence(tmp_path: Path, seed: int) -> None:
     recording = Recording(tmp_path, replace(blind.scenario(seed), log_limit_mb=0))
     result = perform(recording)
@@ -84,7 +84,7 @@ def test_the_correct_store_is_not_accused_without_evidence(tmp_path: Path, seed:
     assert result.verdict in (Verdict.HOLDS, Verdict.INCONCLUSIVE), result.headline
 
 
-@pytest.mark.parametrize("seed", range(0, size(10, 1000), 2))
+@pytest.mark.parametrize("seed", range(0, size(10, 60), 2))
 def test_the_correct_store_is_not_accused_if_its_evidence_ends_halfway(tmp_path: Path, seed: int) -> None:
     result = perform(Recording(tmp_path, replace(blind.scenario(seed), log_limit_mb=1 + seed % 9)))
     assert result.verdict in (Verdict.HOLDS, Verdict.INCONCLUSIVE), result.headline

@@ -29,7 +29,7 @@ NOT_RUN = {
     "apt-get install redis-server": INSTALLS,
     "source .venv/bin/activate": "the test puts its own environment first in PATH",
     "sudo make verify": "it installs packages, and the nightly workflow runs the same matrix",
-    "sudo make vm": "it needs a hypervisor, and takes a quarter of an hour",
+    "sudo make vm": "it needs a hypervisor, and takes 40 minutes",
     "sudo make test": "it runs the other tests",
     "sudo make test-system": "it runs this test",
 }

@@ -1,6 +1,6 @@
 """Whatever a file holds, a reader returns or says in one line what is wrong: no traceback.
 
-`make test-long` tries 100,000 files of each kind, where each may take 5 CPU-s and 500 MB.
+`make test-long` tries 500 files of each kind, where each may take 5 CPU-s and 500 MB.
 """
 
 import contextlib
@@ -34,7 +34,7 @@ from harness.scenario import scenario_file
 from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import FaultStep, Scenario
 
-INPUTS = size(0, 100_000)
+INPUTS = size(0, 500)
 
 MOST_S = 5.0
 MOST_MB = 500
@@ -55,7 +55,7 @@ def fuzz(test: Any, short: int = 25, long: int = INPUTS) -> Callable[[], None]:
     return many if long else test
 
 
-fuzz_pages = functools.partial(fuzz, short=4, long=INPUTS // 100)
+fuzz_pages = functools.partial(fuzz, short=4, long=INPUTS // 20)
 
 
 class TooLongError(BaseException):

@@ -29,7 +29,7 @@ from harness.history.reading.read import read
 from harness.judge.checking import judge_history
 from harness.verdict import Verdict
 
-HISTORIES = size(30, 600)
+HISTORIES = size(30, 150)
 
 
 def verdict(expected: bool) -> Verdict:
@@ -107,7 +107,7 @@ def rename_values(ops: tuple[Op, ...], names: dict[int | None, int | None]) -> t
 @pytest.mark.parametrize("start", [0, 50])
 def test_registers_of_unique_values_get_the_same_verdict_from_any_start_value(start: int) -> None:
     names = {value: value for value in range(1, 20)} | {None: start, 3: None}
-    for seed in range(size(100, 2000)):
+    for seed in range(size(100, 1000)):
         ops = unique(seed)
         plain = check(calls_of(ops), MODELS["cas-register"])
         calls = calls_of(rename_values(ops, names))

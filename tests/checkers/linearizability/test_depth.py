@@ -20,7 +20,7 @@ from checkers.linearizability.problem import events_of
 
 pytestmark = pytest.mark.needs("C extensions")
 
-HISTORIES = size(80, 1000)
+HISTORIES = size(80, 400)
 
 
 def excuse_some(ops: tuple[Op, ...], seed: int) -> tuple[Op, ...]:

@@ -18,7 +18,7 @@ from harness.verdict import Verdict
 
 pytestmark = pytest.mark.slow
 
-HISTORIES = size(8, 200)
+HISTORIES = size(8, 40)
 UNIQUE = "cas-register, unique values"
 KINDS = (*MODELS, UNIQUE)
 

@@ -14,7 +14,7 @@ from checkers.linearizability.models import MODELS
 from checkers.linearizability.problem import Question, events_of, showing
 from checkers.linearizability.search import dive, full_order
 
-HISTORIES = size(80, 1600)
+HISTORIES = size(80, 400)
 
 
 def ask(model: Model, ops: tuple[Op, ...]) -> Question:

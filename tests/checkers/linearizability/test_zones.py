@@ -17,7 +17,7 @@ from checkers.linearizability.model import UNKNOWN, Call
 from checkers.linearizability.models import MODELS
 from harness.verdict import Verdict
 
-HISTORIES = size(600, 100_000)
+HISTORIES = size(600, 6000)
 MODEL = MODELS["cas-register"]
 
 

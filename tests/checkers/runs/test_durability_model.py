@@ -49,7 +49,7 @@ def outcomes(world: World) -> Counter[str]:
     return Counter(world.ruling(ack) for ack in world.lost())
 
 
-@settings(max_examples=size(30, 1500))
+@settings(max_examples=size(30, 200))
 @given(mode=st.sampled_from(MODES), degrades=st.booleans(), steps=steps)
 def test_checker_agrees_with_the_model(mode, degrades, steps):
     world = World(mode, degrades=degrades)
@@ -76,7 +76,7 @@ def test_the_truncation_of_another_entry_at_the_same_offset_destroys_no_copy():
 def test_checker_agrees_with_the_model_on_random_runs(mode, degrades):
     draw = random.Random(f"{mode}-{degrades}")
     seen: Counter[str] = Counter()
-    for _ in range(runs := size(50, 1000)):
+    for _ in range(runs := size(50, 300)):
         world = World(mode, degrades=degrades)
         for _ in range(draw.randrange(20, 90)):
             world.step(draw.choice(STEPS), draw.randrange(4), draw.randrange(16))

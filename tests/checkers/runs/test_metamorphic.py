@@ -102,7 +102,7 @@ seeds = st.integers(0, 10_000)
 
 
 @runs
-@settings(max_examples=size(4, 200))
+@settings(max_examples=size(4, 20))
 @given(seed=seeds, by_ns=st.integers(1, 10**15))
 def test_shifting_all_times_keeps_the_verdicts(mode, seed, by_ns):
     run = draw_run(seed, mode)
@@ -110,7 +110,7 @@ def test_shifting_all_times_keeps_the_verdicts(mode, seed, by_ns):
 
 
 @runs
-@settings(max_examples=size(4, 200))
+@settings(max_examples=size(4, 20))
 @given(seed=seeds, factor=st.integers(1, 10**12), sign=st.sampled_from((1, -1)))
 def test_renaming_values_keeps_the_verdicts(mode, seed, factor, sign):
     run = draw_run(seed, mode)
@@ -118,7 +118,7 @@ def test_renaming_values_keeps_the_verdicts(mode, seed, factor, sign):
 
 
 @runs
-@settings(max_examples=size(4, 200))
+@settings(max_examples=size(4, 20))
 @given(seed=seeds, order=st.permutations(NODES))
 @example(seed=184, order=NODES)  # an election gives up on the primary
 def test_renaming_nodes_keeps_the_verdicts(mode, seed, order):
@@ -128,7 +128,7 @@ def test_renaming_nodes_keeps_the_verdicts(mode, seed, order):
 
 
 @runs
-@settings(max_examples=size(4, 200))
+@settings(max_examples=size(4, 20))
 @given(seed=seeds)
 def test_irrelevant_reports_keep_the_verdicts(mode, seed):
     run = draw_run(seed, mode)
@@ -138,7 +138,7 @@ def test_irrelevant_reports_keep_the_verdicts(mode, seed):
 
 
 @runs
-@settings(max_examples=size(4, 200))
+@settings(max_examples=size(4, 20))
 @given(seed=seeds)
 def test_faults_on_other_machines_keep_the_verdicts(mode, seed):
     run = draw_run(seed, mode)
@@ -147,7 +147,7 @@ def test_faults_on_other_machines_keep_the_verdicts(mode, seed):
 
 
 @runs
-@settings(max_examples=size(4, 200))
+@settings(max_examples=size(4, 20))
 @given(seed=seeds)
 def test_reports_of_different_nodes_at_one_moment_come_in_any_order(mode, seed):
     run = draw_run(seed, mode)

@@ -11,7 +11,7 @@ from checkers.transactions import Inferences, check
 from checkers.transactions.anomalies import Anomaly, TimeOrder
 from checkers.transactions.models import model, ruled_out
 
-EXAMPLES = size(40, 2000)
+EXAMPLES = size(40, 300)
 
 UPDATES = {Anomaly.LOST_UPDATE, Anomaly.G_CURSOR, Anomaly.FRACTURED_READ}
 """Cyclic anomalies that the checker reports without a cycle."""

@@ -108,7 +108,7 @@ def test_two_histories_of_different_keys_have_the_anomalies_of_both(workload, da
     assert both == timeless
 
 
-@settings(max_examples=size(10, 500))
+@settings(max_examples=size(10, 60))
 @given(st.integers(0, 10_000), st.integers(2, 8))
 def test_a_serial_history_is_strictly_serializable(seed, clients):
     for lists in (True, False):

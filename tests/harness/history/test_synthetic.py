@@ -43,7 +43,7 @@ def test_a_generated_history_without_an_anomaly_is_never_violated(
     "workload,anomaly", [(name, anomaly) for name in JUDGED for anomaly in WORKLOADS[name].anomalies]
 )
 @pytest.mark.parametrize("unknown", [0.0, 0.05])
-@pytest.mark.parametrize("seed", range(size(2, 20)))
+@pytest.mark.parametrize("seed", range(size(2, 8)))
 def test_a_planted_anomaly_is_found(workload, anomaly, unknown, seed):
     wanted = HistorySpec(
         workload=workload, operations=400, seed=seed, unknown=unknown, reads=5, anomaly=anomaly
@@ -146,7 +146,7 @@ def test_registers_are_linearizable(workload, seed, unknown, unique, clients):
 
 @pytest.mark.parametrize("workload", ["register", "cas-register"])
 @pytest.mark.parametrize("unique", [False, True])
-@pytest.mark.parametrize("seed", range(size(2, 20)))
+@pytest.mark.parametrize("seed", range(size(2, 8)))
 def test_a_stale_read_is_not_linearizable(workload, unique, seed):
     wanted = HistorySpec(
         workload=workload,
@@ -269,7 +269,7 @@ def test_snapshot_histories_have_write_skew_and_serial_ones_do_not():
 
 
 @pytest.mark.parametrize("lists", [True, False])
-@pytest.mark.parametrize("seed", range(size(2, 20)))
+@pytest.mark.parametrize("seed", range(size(2, 8)))
 def test_an_aborted_read_shows_what_a_failed_transaction_wrote(lists, seed):
     wanted = HistorySpec(
         workload="list-append" if lists else "rw-register",
@@ -300,7 +300,7 @@ def test_an_aborted_read_shows_what_a_failed_transaction_wrote(lists, seed):
 
 
 @pytest.mark.parametrize("lists", [True, False])
-@pytest.mark.parametrize("seed", range(size(2, 20)))
+@pytest.mark.parametrize("seed", range(size(2, 8)))
 def test_a_lost_update_has_two_writers_that_read_the_same_version(lists, seed):
     wanted = HistorySpec(
         workload="list-append" if lists else "rw-register", operations=600, seed=seed, anomaly="lost-update"

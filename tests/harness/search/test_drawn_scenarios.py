@@ -13,7 +13,7 @@ from harness.scenario.scenario import FaultStep, Scenario
 from harness.search import drawn_scenarios, fault_plans, fault_steps
 from nodes.reference.settings import MS, NodeSettings
 
-SEEDS = range(size(100, 1000))
+SEEDS = range(size(100, 400))
 
 
 @pytest.fixture

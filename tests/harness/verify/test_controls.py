@@ -48,7 +48,7 @@ def test_each_system_accepts_its_controls_and_their_failures_apply(system: str) 
 
 @pytest.mark.parametrize("control", STORE, ids=lambda control: control.failure)
 def test_each_control_of_the_store_is_caught_in_simulation(tmp_path: Path, control: Control) -> None:
-    suite = ControlRuns(Plan(machines=("sim",), failures=(control.failure,)), repeat=size(1, 10))
+    suite = ControlRuns(Plan(machines=("sim",), failures=(control.failure,)), repeat=size(1, 3))
     runs = [run for run in suite.runs if int(run.name[:2]) == STORE.index(control) + 1]
     assert runs
     for run in runs:

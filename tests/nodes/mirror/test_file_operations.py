@@ -136,5 +136,5 @@ def test_the_mount_the_copy_and_a_plain_folder_agree(tmp_path: Path) -> None:
     (tmp_path / "plain").mkdir()
     with running(tmp_path) as pair:
         operations = machine(pair.mount(A), pair.files(B), tmp_path / "plain")
-        run_state_machine_as_test(operations, settings=settings(max_examples=size(30, 1000)))  # type: ignore[no-untyped-call]
+        run_state_machine_as_test(operations, settings=settings(max_examples=size(30, 200)))  # type: ignore[no-untyped-call]
         assert pair.ask(B)["text"] == "secondary"

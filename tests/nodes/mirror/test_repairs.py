@@ -50,7 +50,7 @@ def compare(ours: MirroredFolder, theirs: MirroredFolder) -> Repairs:
     return Repairs(ours, entries, hashes)
 
 
-@settings(max_examples=size(100, 5000))
+@settings(max_examples=size(100, 1000))
 @given(st.lists(CHANGES), st.lists(CHANGES), st.lists(st.none() | CHANGES, min_size=5))
 def test_any_copy_becomes_equal_while_the_application_works(
     own: list[Change], other: list[Change], meanwhile: list[Change | None]

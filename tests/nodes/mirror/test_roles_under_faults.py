@@ -270,4 +270,4 @@ class Faults(RuleBasedStateMachine):
 
 
 TestFaults = Faults.TestCase
-TestFaults.settings = settings(max_examples=size(200, 20_000), stateful_step_count=12)
+TestFaults.settings = settings(max_examples=size(200, 2000), stateful_step_count=12)

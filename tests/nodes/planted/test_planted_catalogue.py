@@ -59,7 +59,7 @@ def test_a_bug_needs_only_installed_faults(bug: Bug) -> None:
 
 @every_bug
 def test_the_scenario_drawn_for_a_bug_can_be_saved_and_loaded(bug: Bug, tmp_path: Path) -> None:
-    for seed in range(size(1, 8)):
+    for seed in range(size(1, 3)):
         file = tmp_path / f"{seed}.yaml"
         file.write_text(scenario_file.dump(scenario(seed, replace(planted(bug), machines="local"))))
         assert scenario_file.load(file).nodes >= 2

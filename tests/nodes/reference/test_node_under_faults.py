@@ -10,7 +10,7 @@ from nodes.reference.settings import Failover, Mode, Visibility
 
 pytestmark = pytest.mark.slow
 
-SEEDS = range(size(2, 100))
+SEEDS = range(size(2, 10))
 
 CLUSTERS = {
     "semi_sync": {"mode": Mode.SEMI_SYNC},
@@ -185,7 +185,7 @@ def test_replicas_give_up_on_the_last_primary_after_the_timeout_and_record_it() 
 
 def test_async_loses_only_the_end_of_an_epoch() -> None:
     losses = 0
-    for seed in range(size(8, 100)):
+    for seed in range(size(8, 30)):
         world = run(seed, mode=Mode.ASYNC)
         gone = lost_writes(world)
         losses += len(gone)

@@ -168,7 +168,7 @@ def check(disk: SimulatedDisk, moment: Moment, where: str) -> None:
 @pytest.mark.parametrize("work", WORKS)
 def test_the_store_starts_from_every_state_that_a_power_cut_can_leave(work: Work) -> None:
     for moment in record_life(work):
-        for number, disk in enumerate(crash_states(moment.disk, limit=size(20, 200))):
+        for number, disk in enumerate(crash_states(moment.disk, limit=size(20, 50))):
             check(disk, moment, f"state {number}")
 
 

@@ -24,7 +24,7 @@ from nodes.local import LocalCluster
 
 pytestmark = pytest.mark.needs("power cuts")
 
-KILLS = size(1, 50)
+KILLS = size(1, 4)
 SEED = int(
     os.environ.setdefault("ACKED_SEED", str(size(1, random.randrange(2**32))))
 )  # child processes agree

@@ -59,13 +59,16 @@ def _our_conftest(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.parametrize(
-    "long,outcomes", [("", {"passed": 3, "deselected": 2}), ("1", {"passed": 3, "failed": 1, "deselected": 1})]
+    "long,outcomes",
+    [("", {"passed": 3, "deselected": 2}), ("1", {"passed": 3, "failed": 1, "deselected": 1})],
 )
 def test_only_the_long_tests_run_whole_sweeps_and_draw_new_examples(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, long: str, outcomes: dict[str, int]
 ) -> None:
     monkeypatch.setenv("ACKED_LONG", long)
-    pytester.makepyfile(test_it=SWEEP, test_plain="def test(): pass", constants=f"NUMBERS = {list(range(7001, 7100))}")
+    pytester.makepyfile(
+        test_it=SWEEP, test_plain="def test(): pass", constants=f"NUMBERS = {list(range(7001, 7100))}"
+    )
     assert pytester.runpytest_subprocess().parseoutcomes() == outcomes
 
 

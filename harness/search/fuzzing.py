@@ -1,5 +1,6 @@
 """The suite of `acked fuzz`: the seeds of a search."""
 
+import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
@@ -103,7 +104,9 @@ def _reasons(runs: Sequence[JournalEntry], verdict: Verdict) -> Iterator[str]:
     groups: dict[tuple[bool, str], list[JournalEntry]] = {}
     for run in (each for each in runs if each.summary.verdict is verdict):
         summary = run.summary
-        key = next((cause.key for cause in summary.causes if cause.verdict is verdict), summary.headline)
+        key = next((cause.key for cause in summary.causes if cause.verdict is verdict), "")
+        if "/" not in key:  # without a clause, the key names only the check
+            key = re.sub(r"\d+", "", summary.headline)
         groups.setdefault(((summary.lost or 0) <= (summary.permitted or 0), key), []).append(run)
     for (harmless, _), group in sorted(groups.items(), key=lambda each: (each[0][0], -len(each[1]))):
         first, lost = group[0].summary, "" if harmless else " that lost writes"

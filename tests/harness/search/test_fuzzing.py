@@ -13,6 +13,7 @@ from harness.batch import batch_folder
 from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
+from harness.record.causes import RootCause
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
 from harness.search import drawn_scenarios
@@ -153,3 +154,13 @@ def test_a_violation_that_missed_the_journal_guides_the_resumed_search(tmp_path:
     next(tmp_path.glob("*.jsonl")).write_bytes(b"")
     resumed = run_suite(Fuzzing(aim, first=2, limit=1), tmp_path, maker := RuledRuns())
     assert (maker.made, resumed.verdict, resumed.coverage) == ([], Verdict.VIOLATED, whole.coverage)
+
+
+def test_inconclusive_seeds_of_one_check_are_listed_by_their_reasons(tmp_path: Path) -> None:
+    cause = RootCause(verdict=Verdict.INCONCLUSIVE, checker="soundness", key="soundness", title="")
+    reasons = {1: "n1 stayed down", 2: "no fault acted", 3: "n3 stayed down"}
+    maker = RuledRuns(lambda run: {**UNDECIDED, "causes": (cause,), "headline": reasons[run.scenario.seed]})
+    assert fuzz(tmp_path, maker, seeds=3).sections[1].lines == (
+        "2 seeds, such as seed-1: n1 stayed down",
+        "1 seed, such as seed-2: no fault acted",
+    )

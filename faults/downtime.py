@@ -13,7 +13,7 @@ class Downtime:
 
     def __init__(self) -> None:
         self._held: set[str] = set()
-        self._known: set[str] = set()
+        self._emptied: dict[str, bool] = {}
         self._to_start: set[str] = set()
         self._ended: dict[str, Proof] = {}
 
@@ -23,9 +23,9 @@ class Downtime:
             await world.hold(name)
             self._held.add(name)
 
-    def confirm(self, name: str) -> None:
-        """Note that the injection is complete on a node: nothing runs there, or the fault has not touched it."""
-        self._known.add(name)
+    def confirm(self, name: str, *, emptied: bool = False) -> None:
+        """Note that the injection is complete on a node. `emptied` means that it has ended the server."""
+        self._emptied[name] = emptied
 
     async def end(self, world: World, name: str) -> Proof:
         """Release a node and return the evidence of its restart; raises what the system's `start` raises.
@@ -37,9 +37,13 @@ class Downtime:
         if name not in self._held:
             return self._ended.get(name, Proof(what=f"{name} had not been touched", shown=True))
         machine = world.machine(name)
-        if name not in self._known and isinstance(machine, Killable):
+        if name not in self._emptied and isinstance(machine, Killable):
             await machine.kill()  # the injection was cut short: half of the processes may be gone
         again = "" if await database_pids(world.system, machine) else " again"
+        if not again and self._emptied.get(name):
+            # An adapter's command may have begun just after the fault. It must not pass for the server.
+            await database_pids(world.system, machine, kill=True)
+            again = " again"
         self._held.discard(name)
         self._to_start.add(name)
         started = await world.release(name)

@@ -110,7 +110,7 @@ class Kill(_ProcessFault, NodeFault):
             victims = await target.kill()
         else:
             victims = await self._point.crash(world, name, power=False)
-        self._downtime.confirm(name)
+        self._downtime.confirm(name, emptied=bool(victims))
         if not victims:
             return idle(self._point.missed(name) if self._point else f"nothing ran on {name}", name)
         return await _gone(world, name, victims)
@@ -151,7 +151,7 @@ class Stop(_ProcessFault, NodeFault):
             left = await database_pids(world.system, world.machine(name), kill=True)
             gone = await _gone(world, name, left or pids)
             proof = Proof(what=f"{why}, so Acked killed it. {gone.what}", shown=gone.shown, remark=why)
-        self._downtime.confirm(name)
+        self._downtime.confirm(name, emptied=bool(pids))
         return proof
 
     async def _heal_on(self, world: World, name: str) -> tuple[Proof, ...]:

@@ -88,3 +88,16 @@ async def is_reported_late(cluster: LocalCluster) -> None:
 
 def test_a_stop_ends_only_when_the_exit_is_known(tmp_path: Path) -> None:
     on_cluster(is_reported_late, tmp_path, machines=1)
+
+
+async def has_a_stray_command(cluster: LocalCluster) -> None:
+    world, system = await started(cluster, "exit 0")
+    for fault in (Stop({}), Kill({})):
+        await fault.inject(world, ("n1",))
+        stray = await cluster.machines["n1"].start("recovery", ["sleep", "600"])
+        await fault.heal(world, ("n1",))
+        assert (system.server.returncode, stray.returncode) == (None, -9)
+
+
+def test_a_command_that_began_after_the_fault_does_not_pass_for_the_server(tmp_path: Path) -> None:
+    on_cluster(has_a_stray_command, tmp_path, machines=1)

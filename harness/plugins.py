@@ -110,7 +110,7 @@ def load(base: type[P], name: str) -> type[P]:
     """Return the subclass of `base` that `lookup` finds. Raises UsageError for a missing or misspelt method."""
     found, kind = lookup(base.entry_point_group, name), f"{GROUPS[base.entry_point_group]} {name}"
     if not (isinstance(found, type) and issubclass(found, base)):
-        raise UsageError(f"{kind} is not a subclass of harness.api.{base.__name__}")
+        raise UsageError(f"{kind} is not a subclass of harness.api.{base.__name__}; see the changelog of 0.3")
     if mistake := _mistake_in_methods(found):
         raise UsageError(f"{kind} {mistake}")
     return found
@@ -242,12 +242,13 @@ def _misfit(cls: type, name: str, ours: Callable[..., object]) -> str | None:
     parameters = inspect.signature(ours).parameters
     named = [each for each in parameters if parameters[each].kind is inspect.Parameter.KEYWORD_ONLY]
     placed = [each for each in parameters if each not in (*named, "self")]
-    unbound = ["self"] if inspect.isfunction(inspect.getattr_static(cls, name)) else []
+    static = "self" not in parameters  # Acked calls such a method on the class
+    unbound = ["self"] if inspect.isfunction(inspect.getattr_static(cls, name)) and not static else []
     with contextlib.suppress(TypeError):
         inspect.signature(theirs).bind(*unbound, *placed, **dict.fromkeys(named))
         if awaited == any(map(inspect.iscoroutinefunction, (theirs, inspect.unwrap(theirs)))):
             return None
-    return f"must define `{name}` as `{spell_method(ours)}`, or use another name"
+    return f"must define `{name}` as `{'@staticmethod ' * static}{spell_method(ours)}`, or use another name"
 
 
 def _mistake_in_attributes(made: Plugin) -> str | None:

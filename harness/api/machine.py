@@ -5,6 +5,7 @@ callers test with `isinstance`. `Cluster.missing` explains why an ability is una
 """
 
 import signal
+from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple, Protocol, runtime_checkable
@@ -195,6 +196,7 @@ class Machine(Protocol):
     async def exists(self, remote: str) -> bool:
         """Return whether a path exists on the machine."""
 
+    @abstractmethod
     async def flush(self, remote: str, *, file_system: bool = False) -> None:
         """Make a file durable, or the names in a folder. With `file_system`, flush the whole disk that holds it.
 
@@ -218,6 +220,7 @@ class Machine(Protocol):
     async def alive(self) -> Collection[int]:
         """Return the ids of all processes that now run on the machine for the system under test."""
 
+    @abstractmethod
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
         """Send a signal that asks processes to end, without waiting for them. Their end is then no `Death`.
 

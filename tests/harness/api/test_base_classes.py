@@ -71,6 +71,7 @@ def test_the_store_is_refused_if_its_timers_are_called_timeouts(build: Build) ->
         ("async def promote(self, node): ...", "as `async def promote(self, node, *, force=False)`"),
         ("async def stop(self): ...", "as `async def stop(self, node)`, or use another name"),
         ("def form(self): ...", "as `async def form(self)`"),
+        ("def draw_setup(self, draws, wanted): ...", "as `@staticmethod def draw_setup(draws, wanted)`"),
         ("version = '1.0'", "as `async def version(self, node)`"),
         ("def timers(self): ...", "`timers` as a method"),
         ("timers = {'lease': 5}", "must be a tuple of Timer"),

@@ -2,6 +2,8 @@
 
 from itertools import pairwise
 
+from msgspec.structs import replace
+
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.failovers import failovers
 from checkers.evidence.holders import count_copies
@@ -97,6 +99,7 @@ def _takeovers(run: RecordedRun) -> list[Elected]:
 
 def failover(run: RecordedRun, *, expected: bool) -> Answer:
     """Check that no other node took over or, if `expected`, that a failover happened which counts."""
+    run = _before_final_cut(run) if run.final_cut_ns else run
     if expected:
         return _failover_shown(run)
     seen = None
@@ -108,6 +111,22 @@ def failover(run: RecordedRun, *, expected: bool) -> Answer:
         nodes = {op.node for op in wrote if op.node is not None}
         seen = f"{names(nodes)} acknowledged writes" if len(nodes) > 1 else None
     return broken(seen) if seen else met("no other node became the primary")
+
+
+def _before_final_cut(run: RecordedRun) -> RecordedRun:
+    """Return the run until its final power cut. Any node may lead after that, and no client is there to notice."""
+    cut_ns, history = run.final_cut_ns, run.history
+    return replace(
+        run,
+        history=history.until(cut_ns),
+        episodes=[each for each in run.episodes if (each.healing_ns or each.from_ns) < cut_ns],
+        events=[each for each in run.events if each.at_ns < cut_ns],
+        statuses=[each for each in run.statuses if each.at_ns < cut_ns],
+        survivor=run.last_primary,
+        last_primary=None,
+        stopped_ns=int(history.call_ns[history.process >= 0].max(initial=0)),
+        final_cut_ns=0,
+    )
 
 
 def _failover_shown(run: RecordedRun) -> Answer:

@@ -5,6 +5,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
 from harness.api import Mode, Verdict
 from harness.judge.runs import analyse
@@ -13,19 +14,13 @@ from harness.record.result import RunResult
 from harness.run import final_reads, running
 from harness.scenario.scenario import FaultStep, Scenario
 
+CUT = Scenario(
+    name="cut", mode=Mode.QUORUM, machines="sim", rate=30, time_limit_s=1, recovery_s=10, final_power_cut=True
+)
+
 
 def simulate(folder: Path, mode: Mode, *faults: FaultStep, cut: bool = True, **settings: Any) -> RunResult:
-    scenario = Scenario(
-        name="cut",
-        mode=mode,
-        machines="sim",
-        settings=settings,
-        rate=30,
-        time_limit_s=1,
-        recovery_s=10,
-        faults=faults,
-        final_power_cut=cut,
-    )
+    scenario = replace(CUT, mode=mode, settings=settings, faults=faults, final_power_cut=cut)
     folder.mkdir(exist_ok=True)
     return running.perform(Recording(folder, scenario))
 
@@ -68,3 +63,16 @@ def test_a_run_does_not_hold_without_its_cut(tmp_path: Path, monkeypatch: pytest
     result = simulate(tmp_path, Mode.QUORUM)
     assert result.verdict is Verdict.INCONCLUSIVE
     assert result.checks[0].summary == "the final power cut did not take place"
+
+
+@pytest.mark.parametrize("seed", [0, 3])
+def test_the_election_after_the_cut_is_no_failover(seed: int, tmp_path: Path) -> None:
+    recording = Recording(tmp_path, replace(CUT, seed=seed, expect={"failover": "none"}))
+    result = running.perform(recording)
+    assert recording.state and recording.state.survivor != recording.state.first_primary
+    assert (result.verdict, result.failovers) == (Verdict.HOLDS, 0)
+
+
+def test_a_failover_in_the_first_recovery_still_counts(tmp_path: Path) -> None:
+    lost = FaultStep(fault="disk-loss", target="primary", at_s=0.5)
+    assert simulate(tmp_path, Mode.ASYNC, lost, failover="manual").failovers == 1

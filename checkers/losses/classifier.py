@@ -95,6 +95,9 @@ class LossClassifier:
             earlier = rules(UnreportedLoss(facts, trace, at_ns)) if at_ns < loss.successor_ns else found
             if earlier.status is LossStatus.FORBIDDEN:
                 found = unproved(f"{loss.node} lacked the write at {at(at_ns)}, before anything excused that")
+        kept = found.status is LossStatus.PERMITTED and loss.at_final_cut()
+        if kept and (loss.horizon_ns < kept.call_ns or rules(kept).status is not LossStatus.PERMITTED):
+            found = unproved(f"{kept.node} showed the write until the final power cut, which is no excuse")
         if found.status is LossStatus.FORBIDDEN and (lied_to := facts.lied_to(since_ns=loss.call_ns)):
             found = unproved(f"the disks of {names(lied_to)} lied about flushes, and may have lost the write")
         found = self._after_force(found, trace)

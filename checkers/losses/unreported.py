@@ -20,7 +20,7 @@ from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.reach import Nodes, Reach
 from checkers.evidence.sightings import Sightings
 from checkers.evidence.terms import SAMPLE_NS, Promotion, Terms
-from harness.api import Contract, Medium
+from harness.api import Contract, Medium, RecordedRun
 
 
 class WriteTrace(Struct, frozen=True, kw_only=True):
@@ -97,6 +97,20 @@ class UnreportedLoss:
         shown_ns = self._shown_ns(node)
         return shown_ns is not None and node not in crashed(self.run, shown_ns, at_ns)
 
+    def at_final_cut(self) -> "UnreportedLoss | None":
+        """Return the loss as if the recovered primary had taken the write when it showed it before the final cut.
+
+        None if it did not show it, or if a disk was damaged: only a restart may bring that to light.
+        """
+        node = self.run.last_primary
+        if not (self.run.final_cut_ns and node) or any(each.damage for each in self.facts.destructions):
+            return None
+        if (shown_ns := self._shown_ns(node) or 0) <= self.run.derived(_last_write_before_cut_ns):
+            return None
+        write = replace(self._write, node=node, call_ns=shown_ns)
+        trace = WriteTrace(write=write, existed_ns=shown_ns, degraded=self.degraded)
+        return UnreportedLoss(self.facts, trace)
+
     def lacked_ns(self, node: str, promoted_ns: int = FOREVER) -> int | None:
         """Return when a node first showed, as the primary, that it lacked the write. None if it never did.
 
@@ -167,3 +181,8 @@ class UnreportedLoss:
             and term.last_ns >= following.call_ns - SAMPLE_NS
             for term in self.terms.terms
         )
+
+
+def _last_write_before_cut_ns(run: RecordedRun) -> int:
+    calls_ns = RunFacts(run).ledger.call_ns
+    return int(calls_ns[calls_ns < run.final_cut_ns].max(initial=0))

@@ -7,12 +7,15 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
+from checkers.runs.durability import Durability
 from harness.api import Mode, Verdict
+from harness.history.history import History
 from harness.judge.runs import analyse
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import final_reads, running
 from harness.scenario.scenario import FaultStep, Scenario
+from tests.detection import blind
 
 CUT = Scenario(
     name="cut", mode=Mode.QUORUM, machines="sim", rate=30, time_limit_s=1, recovery_s=10, final_power_cut=True
@@ -76,3 +79,25 @@ def test_the_election_after_the_cut_is_no_failover(seed: int, tmp_path: Path) ->
 def test_a_failover_in_the_first_recovery_still_counts(tmp_path: Path) -> None:
     lost = FaultStep(fault="disk-loss", target="primary", at_s=0.5)
     assert simulate(tmp_path, Mode.ASYNC, lost, failover="manual").failovers == 1
+
+
+@pytest.mark.parametrize("failover", ["manual", "automatic"])
+@pytest.mark.parametrize(("outlived", "verdict"), [(True, Verdict.INCONCLUSIVE), (False, Verdict.HOLDS)])
+def test_a_fault_excuses_no_write_that_outlived_it(outlived: bool, verdict: Verdict, failover: str) -> None:
+    lost = FaultStep(fault="disk-loss", target="primary", at_s=0.5)
+    run = blind.simulate(replace(CUT, mode=Mode.ASYNC, faults=(lost,), settings={"failover": failover}))
+    old = {each for op in run.history.until(run.episodes[0].from_ns) for each in run.workload.writes(op)}
+    history = History.of(
+        replace(
+            op,
+            value=[
+                [value for value in values or () if (key, value) not in old]
+                for key, values in zip(op.args[0], op.value, strict=True)
+            ],
+        )
+        if op.f == "peek" and op.value and op.call_ns > outlived * run.final_cut_ns
+        else op
+        for op in run.history
+    )
+    result = Durability().check(blind.blinded(replace(run, history=history), named=True))
+    assert result.figures["lost"] and result.verdict is verdict

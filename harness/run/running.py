@@ -163,7 +163,7 @@ async def _holds_so_far(run: RunContext) -> bool:
     judge = partial(analyse, so_far, live=True)
     with run.phase("judge"):  # in a thread, because an adapter takes a blocked loop for silent nodes
         result = judge() if run.simulated else await run.with_grace(asyncio.to_thread(judge))
-    return result.verdict is Verdict.HOLDS
+    return result.verdict is Verdict.HOLDS and not run.interrupts.stop.is_set()
 
 
 async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> None:

@@ -101,3 +101,12 @@ def test_a_fault_excuses_no_write_that_outlived_it(outlived: bool, verdict: Verd
     )
     result = Durability().check(blind.blinded(replace(run, history=history), named=True))
     assert result.figures["lost"] and result.verdict is verdict
+
+
+def test_no_cut_follows_an_interrupt_during_the_first_judging(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    state = running._completed_state
+    monkeypatch.setattr(running, "_completed_state", lambda run: run.interrupts.stop.set() or state(run))
+    result = simulate(tmp_path, Mode.QUORUM)
+    assert (result.verdict, result.episodes) == (Verdict.INCONCLUSIVE, ())

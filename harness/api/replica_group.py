@@ -122,10 +122,10 @@ class _Member:
     async def join(self, primary: "_Member", *, retry: bool) -> None:
         while True:
             try:
-                if not (isinstance(self.machine, Pausable) and await self.machine.stopped()):
-                    await self._take_role(primary)
-                    self.problem = ""
-                    return
+                await self._outlast_pause()
+                await self._take_role(primary)
+                self.problem = ""
+                return
             except NodeError as error:
                 if not retry and self._process is None:
                     raise
@@ -169,6 +169,7 @@ class _Member:
             await self.server.clone(primary.machine)
             self.log_start = await primary.reach(0)
             self.needs_clone = False
+            await self._outlast_pause()  # a pause does not stop the processes that start after it
         await self.launch(primary.machine)
         await self.reach(0)
         if self is primary:
@@ -177,6 +178,10 @@ class _Member:
             await self.server.follow(primary.machine)
             await self.reach(await primary.reach(0))
         self.caught_up = not self.needs_clone
+
+    async def _outlast_pause(self) -> None:
+        while isinstance(self.machine, Pausable) and await self.machine.stopped():  # noqa: ASYNC110 - no event
+            await asyncio.sleep(_RETRY_S)
 
     async def reach(self, wanted: int) -> int:
         """Wait until the server answers with at least this position, and return its position."""

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import DEFAULT, AsyncMock
 
 import pytest
 
@@ -38,6 +38,33 @@ def test_a_method_that_the_group_cannot_call_is_refused(slip: str, bases: str) -
 def test_a_start_that_returns_no_process_is_refused() -> None:
     with pytest.raises(api.UsageError, match="`start` of MyServer must return the process"):
         asyncio.run(group_of(SERVER).start("n1"))
+
+
+def test_a_node_that_is_paused_during_its_clone_starts_only_afterwards(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("harness.api.replica_group.require_methods", lambda *_: None)
+    servers = {name: AsyncMock(api.ReplicatedServer) for name in ("n1", "n2")}
+    for name, server in servers.items():
+        server.machine = AsyncMock(pause=AsyncMock(), resume=AsyncMock(), stopped=AsyncMock())
+        server.machine.name = name
+        server.machine.start.return_value = AsyncMock(returncode=None, wait=asyncio.Event().wait)
+        server.position.return_value = 0
+        server.has_data.return_value = False
+        server.start.return_value.returncode = None
+    replica, paused = servers["n2"], list[bool]()
+    replica.clone.side_effect = lambda primary: paused.append(True)
+    replica.machine.stopped.side_effect = lambda: bool(paused) and paused.pop()
+    replica.start.side_effect = lambda primary: pytest.fail("started during the pause") if paused else DEFAULT
+
+    async def scenario() -> None:
+        group = api.ReplicaGroup(servers.values(), api.contract_for(api.Mode.ASYNC, tuple(servers)))
+        await group.start("n2")
+        await group.form()
+        await group.disconnect()
+
+    asyncio.run(scenario())
+    assert (replica.clone.call_count, replica.start.call_count, paused) == (1, 1, [])
 
 
 CRASHING = """

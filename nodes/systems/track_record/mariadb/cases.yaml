@@ -87,3 +87,14 @@
   tries: 3
   new: true
   open: Seen once, by `acked verify`. Usually a flush of InnoDB fails, too, and then the server stops in time.
+
+13h-mariadb-reconnect-deadlock:
+  setting: semi-sync, no time-out, slave_net_timeout=4, one replica
+  fault: the primary is cut off from its replica five times
+  documented: A replica reconnects after slave_net_timeout. But two threads of the primary then wait for each other.
+    Replication stops, and so do writes.
+  source: https://mariadb.com/kb/en/replication-and-binary-log-system-variables/#slave_net_timeout
+  verdict: violated
+  checker: liveness
+  tries: 3
+  new: true

@@ -23,6 +23,17 @@
   verdict: holds
   loses: false
 
+11e-mysql-restart-exposes-commits:
+  setting: semi-sync, AFTER_SYNC, no time-out, all logs flushed
+  fault: the primary restarts while commits wait, then a failover
+  documented: A primary that restarts commits the transactions that no replica has acknowledged. It must be discarded.
+  source: https://bugs.mysql.com/bug.php?id=99370
+  verdict: violated
+  loses: false
+  checker: dirty-read
+  tries: 3
+  open: Seen once, by `acked fuzz`. This scenario has not repeated it yet.
+
 12c-mysql-relay-log-unflushed:
   setting: semi-sync, sync_relay_log=10000 (the default)
   fault: the primary and its lagging replica lose power; the replica is promoted
@@ -55,6 +66,15 @@
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html
   verdict: violated
   loses: true
+
+13g-mysql-lost-acknowledgement:
+  setting: semi-sync, AFTER_SYNC, no time-out; all clients write to one row
+  fault: the primary does not hear its replica for 8 s
+  documented: If its acknowledgement is lost, a commit still waits after the replica has reconnected. The
+    acknowledgement of a later commit releases it.
+  source: https://bugs.mysql.com/bug.php?id=104015
+  verdict: violated
+  checker: liveness
 
 25a-mysql-repeatable-read:
   setting: repeatable read (the default), held to the model repeatable-read (Adya's PL-2.99)

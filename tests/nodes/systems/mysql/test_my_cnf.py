@@ -147,3 +147,11 @@ def test_the_answer_of_the_server_outranks_the_file():
 
 def test_each_replica_that_the_source_waits_for_is_a_copy():
     assert system(f"{DURABLE}rpl_semi_sync_source_wait_for_replica_count = 2").contract().copies == 3
+
+
+@pytest.mark.parametrize(("kind", "text"), [(MySQLSystem, SEMI_SYNC), (MariaDBSystem, OLD_WORDS)])
+def test_the_advice_of_an_endless_time_out_names_the_known_stalls(kind, text):
+    made = system(text, kind)
+    (risk,) = (each for each in made.risks() if each.setting.endswith("_timeout"))
+    said = " ".join(made.procedure(risk.remedy).afterwards)
+    assert ("case 13g" in said, "case 13h" in said) == (True, kind is MariaDBSystem)

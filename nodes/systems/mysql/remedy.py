@@ -30,15 +30,11 @@ _AFTERWARDS = {
 }
 _AFTER_SEMI_SYNC = (
     "Commits block while too few replicas answer.",
-    "If the network loses an acknowledgement, that commit keeps its locks even after the replicas reconnect. "
-    "Insert a new row on the primary to release it (case 13g).",
+    "If the network loses an acknowledgement, that commit keeps its locks until a later one arrives (case 13g).",
     "Each failover must move the source side. Give the new primary the primary's commands and lines before it "
     "takes writes. Give the old primary a replica's lines before it starts again.",
 )
-_MARIADB_DEADLOCK = (
-    "After a partition, the primary may never serve its replica again, and all commits block. "
-    "Restart the primary then (case 13h)."
-)
+_MARIADB_DEADLOCK = "After a partition, the primary may deadlock, so that all commits block (case 13h)."
 
 
 def procedure(settings: BaseSettings, remedy: Remedy) -> Procedure:

@@ -177,6 +177,7 @@ class Machine(Protocol):
     def directory(self) -> str:
         """Where the system keeps its data."""
 
+    @abstractmethod
     async def run(
         self,
         argv: Sequence[str],
@@ -187,12 +188,15 @@ class Machine(Protocol):
     ) -> Completed:
         """Run a command to completion. Raises NodeError if the command can't start or times out."""
 
+    @abstractmethod
     async def put(self, local: Path, remote: str) -> None:
         """Copy a file to the machine, and create any missing folders."""
 
+    @abstractmethod
     async def get(self, remote: str, local: Path) -> None:
         """Copy a file or a folder from the machine. Raises NodeError beyond the size limit."""
 
+    @abstractmethod
     async def exists(self, remote: str) -> bool:
         """Return whether a path exists on the machine."""
 
@@ -204,6 +208,7 @@ class Machine(Protocol):
         some builds flush the disks of all local machines. Raises NodeError.
         """
 
+    @abstractmethod
     async def start(
         self,
         name: str,
@@ -217,6 +222,7 @@ class Machine(Protocol):
         Lines of standard output are also given to `on_line` as they arrive.
         """
 
+    @abstractmethod
     async def alive(self) -> Collection[int]:
         """Return the ids of all processes that now run on the machine for the system under test."""
 

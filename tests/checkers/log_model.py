@@ -251,16 +251,16 @@ class World:
         last = max((entry.offset for entry in self._survived() if entry.epoch == ack.entry.epoch), default=0)
         if last > ack.entry.offset:
             return "forbidden"
-        ancestors = self._ancestors(survivor)
         if ack.entry.epoch == survivor.epoch or ack.entry in survivor.log:
             copies = self._on_medium(ack.entry)
             wiped = copies and all(copy.end == "wiped" for copy in copies)
             return "permitted" if wiped and not ack.short else "forbidden"
-        dropped_by = min(
-            (e for e in ancestors if e.epoch > ack.entry.epoch and ack.entry not in e.log),
-            key=lambda e: e.epoch,
-        )
-        return self._ruling_at(ack, dropped_by)
+        return self._ruling_at(ack, self._dropped_by(ack, survivor))
+
+    def _dropped_by(self, ack: Ack, heir: Election) -> Election:
+        """Return the election that began the history in which an heir lacks the entry."""
+        lacking = (e for e in self._ancestors(heir) if e.epoch > ack.entry.epoch and ack.entry not in e.log)
+        return min(lacking, key=lambda e: e.epoch)
 
     def _ruling_at(self, ack: Ack, election: Election) -> str:
         owed, gone, precedent = [], [], False
@@ -280,7 +280,7 @@ class World:
                 ]
                 if not causes:
                     owed.append(copy)
-                elif (earlier := self._ruling_at(ack, causes[-1])) != "permitted":
+                elif (earlier := self._ruling_at(ack, self._dropped_by(ack, causes[-1]))) != "permitted":
                     return earlier
                 else:
                     precedent = True

@@ -71,6 +71,18 @@ def test_the_truncation_of_another_entry_at_the_same_offset_destroys_no_copy():
     assert outcomes(world) == {"permitted": 1}
 
 
+def test_an_election_is_not_blamed_for_what_its_ancestor_dropped():
+    """An operator promotes the blank n3. n1 inherits that log and is elected, so n2 truncates the write."""
+    world = World(Mode.SEMI_SYNC)
+    for step in (
+        *(("append", 2, 8), ("spread", 1, 5), ("wipe", 2, 11), ("wipe", 3, 6), ("promote", 2, 1)),
+        *(("append", 3, 15), ("replicate", 0, 1), ("elect", 0, 8), ("replicate", 1, 1), ("promote", 3, 9)),
+    ):
+        world.step(*step)
+    assert disagreements(world) == []
+    assert outcomes(world) == {"permitted": 1}
+
+
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("degrades", [False, True])
 def test_checker_agrees_with_the_model_on_random_runs(mode, degrades):

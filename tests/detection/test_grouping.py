@@ -16,8 +16,8 @@ GROUPS = {
     "own-epoch-forgotten-by-a-restart": (2, "durability/unique-epochs/forgotten"),
     "snapshot-without-its-offset": (3, "durability/exactly-once"),
     "transaction-in-part": (2, "durability/atomicity"),
-    "skip-an-offset-after-reconnect": (2, "convergence/same-data/lacks-a-write"),
-    "truncate-one-entry-too-many": (1, "truncation/keep-shared-entries"),
+    "compaction-past-a-replica": (10, "convergence/same-data/lacks-a-write"),
+    "log-taken-anew-from-the-snapshot": (10, "truncation/keep-shared-entries"),
     "snapshot-not-flushed": (2, "retention/readable-disk"),
     "never-leave-degraded": (1, "liveness/protection-returns"),
 }

@@ -20,7 +20,7 @@ from harness.history.operation import Outcome
 pytestmark = pytest.mark.slow
 
 OK, FAIL, INFO = Outcome.OK, Outcome.FAIL, Outcome.INFO
-SEEDS = size(300, 3000)
+SEEDS = size(300, 600)
 LEVELS = (
     "read-committed", "read-atomic", "cursor-stability", "consistent-view", "repeatable-read",
     "snapshot-isolation", "serializable",

@@ -100,10 +100,11 @@ class UnreportedLoss:
     def at_final_cut(self) -> "UnreportedLoss | None":
         """Return the loss as if the recovered primary had taken the write when it showed it before the final cut.
 
-        None if it did not show it, or if a disk was damaged: only a restart may bring that to light.
+        None if it did not show it, or if its disk was damaged: only a restart may bring that to light.
         """
         node = self.run.last_primary
-        if not (self.run.final_cut_ns and node) or any(each.damage for each in self.facts.destructions):
+        damaged = any(each.damage and each.node == node for each in self.facts.destructions)
+        if not (self.run.final_cut_ns and node) or damaged:
             return None
         if (shown_ns := self._shown_ns(node) or 0) <= self.run.derived(_last_write_before_cut_ns):
             return None

@@ -138,6 +138,8 @@ async def _recorded_phases(run: RunContext, stack: contextlib.ExitStack) -> None
             if run.final_plan and await _holds_so_far(run):
                 await recovery.cut_power(run)
                 await _recover_and_read(run)
+            elif run.final_plan and run.interrupts.stop.is_set():
+                run.state.interrupted = True
     if "start" in run.state.seconds:
         with _recording_errors(run):
             await phases.fetch_logs(run)

@@ -81,11 +81,18 @@ def test_a_failover_in_the_first_recovery_still_counts(tmp_path: Path) -> None:
     assert simulate(tmp_path, Mode.ASYNC, lost, failover="manual").failovers == 1
 
 
-@pytest.mark.parametrize("failover", ["manual", "automatic"])
+ROT_ON_A_REPLICA = FaultStep(fault="bit-rot", target="n3", at_s=0.8, for_s=0.1)
+
+
+@pytest.mark.parametrize(
+    ("failover", "more"), [("manual", ()), ("automatic", ()), ("manual", (ROT_ON_A_REPLICA,))]
+)
 @pytest.mark.parametrize(("outlived", "verdict"), [(True, Verdict.INCONCLUSIVE), (False, Verdict.HOLDS)])
-def test_a_fault_excuses_no_write_that_outlived_it(outlived: bool, verdict: Verdict, failover: str) -> None:
-    lost = FaultStep(fault="disk-loss", target="primary", at_s=0.5)
-    run = blind.simulate(replace(CUT, mode=Mode.ASYNC, faults=(lost,), settings={"failover": failover}))
+def test_a_fault_excuses_no_write_that_outlived_it(
+    outlived: bool, verdict: Verdict, failover: str, more: tuple[FaultStep, ...]
+) -> None:
+    faults = (FaultStep(fault="disk-loss", target="primary", at_s=0.5), *more)
+    run = blind.simulate(replace(CUT, mode=Mode.ASYNC, faults=faults, settings={"failover": failover}))
     old = {each for op in run.history.until(run.episodes[0].from_ns) for each in run.workload.writes(op)}
     history = History.of(
         replace(
@@ -109,4 +116,4 @@ def test_no_cut_follows_an_interrupt_during_the_first_judging(
     state = running._completed_state
     monkeypatch.setattr(running, "_completed_state", lambda run: run.interrupts.stop.set() or state(run))
     result = simulate(tmp_path, Mode.QUORUM)
-    assert (result.verdict, result.episodes) == (Verdict.INCONCLUSIVE, ())
+    assert (result.verdict, result.episodes, result.interrupted) == (Verdict.INCONCLUSIVE, (), True)

@@ -57,7 +57,7 @@ class DiskLoss(NodeFault):
         self._touched.add(name)
         await target.wipe()
         self._touched.discard(name)
-        self._downtime.confirm(name, emptied=True)
+        self._downtime.confirm(name)
 
     async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
         target = able(world.machine(name), WipeableDisk)

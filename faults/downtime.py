@@ -23,8 +23,8 @@ class Downtime:
             await world.hold(name)
             self._held.add(name)
 
-    def confirm(self, name: str, *, emptied: bool = False) -> None:
-        """Note that the injection is complete on a node. `emptied` means that it has ended the server."""
+    def confirm(self, name: str, *, emptied: bool = True) -> None:
+        """Note that the injection is complete on a node. Without `emptied`, the server may still run there."""
         self._emptied[name] = emptied
 
     async def end(self, world: World, name: str) -> Proof:
@@ -62,7 +62,7 @@ class Downtime:
 
 async def revive(world: World, name: str, *, on: str = "") -> Proof:
     """Start the system on a node where it has ended by itself; one that runs is left alone."""
-    if await world.machine(name).alive():
+    if await database_pids(world.system, world.machine(name)):
         return Proof(what=f"{name} runs", shown=True)
     downtime = Downtime()
     await downtime.begin(world, name)

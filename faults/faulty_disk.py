@@ -28,6 +28,7 @@ from harness.api import (
     RepairableDisk,
     WipeableDisk,
     World,
+    database_pids,
     idle,
     status_of,
     together,
@@ -327,7 +328,7 @@ async def _stays(world: World, name: str) -> bool:
     """Return whether the system keeps running on a node: just after its start it may still refuse its disk."""
     loop = asyncio.get_running_loop()
     end = loop.time() + _REFUSES_S
-    while await world.machine(name).alive():
+    while await database_pids(world.system, world.machine(name)):
         try:
             await status_of(world.system, name)
         except NodeError:

@@ -111,7 +111,7 @@ class PowerCut(NodeFault):
             await able(world.machine(name), PowerControl).cut_power()
         elif not await self._point.crash(world, name, power=True):
             self._touched.discard(name)
-            self._downtime.confirm(name)
+            self._downtime.confirm(name, emptied=False)
             return (idle(self._point.missed(name), name),)
         return ()
 

@@ -110,7 +110,7 @@ class Kill(_ProcessFault, NodeFault):
             victims = await target.kill()
         else:
             victims = await self._point.crash(world, name, power=False)
-        self._downtime.confirm(name, emptied=bool(victims))
+        self._downtime.confirm(name, emptied=bool(victims) or self._point is None)
         if not victims:
             return idle(self._point.missed(name) if self._point else f"nothing ran on {name}", name)
         return await _gone(world, name, victims)
@@ -151,7 +151,7 @@ class Stop(_ProcessFault, NodeFault):
             left = await database_pids(world.system, world.machine(name), kill=True)
             gone = await _gone(world, name, left or pids)
             proof = Proof(what=f"{why}, so Acked killed it. {gone.what}", shown=gone.shown, remark=why)
-        self._downtime.confirm(name, emptied=bool(pids))
+        self._downtime.confirm(name)
         return proof
 
     async def _heal_on(self, world: World, name: str) -> tuple[Proof, ...]:
@@ -212,7 +212,7 @@ class Pause(_ProcessFault, NodeFault):
 
     async def _inject_on(self, world: World, name: str) -> Proof:
         await self._downtime.begin(world, name)
-        self._downtime.confirm(name)
+        self._downtime.confirm(name, emptied=False)
         await world.pause(name, self)
         pids = sorted(await world.machine(name).alive())
         if not pids:

@@ -2,11 +2,15 @@
 
 import asyncio
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from local_cluster import Lines, on_cluster
 
 from checkers.evidence.steps import fault_step
+from faults.downtime import revive
+from faults.faulty_disk import revive_or_replace
+from faults.power import PowerCut
 from faults.process import Kill, Stop
 from harness.api import Death, Effect, Episode, Machine, System
 from harness.run.world import RunWorld
@@ -77,6 +81,20 @@ def test_a_coordinator_outlives_the_fault_and_its_heal(tmp_path: Path) -> None:
     on_cluster(has_a_coordinator, tmp_path, machines=1)
 
 
+async def ends_beside_its_coordinator(cluster: LocalCluster) -> None:
+    world, system = await started(cluster, "exit 0", "server")
+    coordinator = await cluster.machines["n1"].start("coordinator", ["sleep", "600"])
+    for restart in (revive, revive_or_replace):
+        await cluster.machines["n1"].find_processes("server", kill=True)
+        with mock.patch("faults.faulty_disk.status_of"):
+            assert (await restart(world, "n1")).shown
+        assert (system.server.returncode, coordinator.returncode) == (None, None)
+
+
+def test_a_coordinator_does_not_pass_for_a_server_that_has_ended(tmp_path: Path) -> None:
+    on_cluster(ends_beside_its_coordinator, tmp_path, machines=1)
+
+
 async def is_reported_late(cluster: LocalCluster) -> None:
     on_exit = Supervisor._on_exit
     Supervisor._on_exit = lambda *args: asyncio.get_running_loop().call_later(0.5, on_exit, *args)
@@ -97,6 +115,21 @@ async def has_a_stray_command(cluster: LocalCluster) -> None:
         stray = await cluster.machines["n1"].start("recovery", ["sleep", "600"])
         await fault.heal(world, ("n1",))
         assert (system.server.returncode, stray.returncode) == (None, -9)
+
+
+async def has_a_stray_command_after_a_power_cut(cluster: LocalCluster) -> None:
+    world, system = await started(cluster, "exit 0")
+    cut = PowerCut({})
+    await cut.inject(world, ("n1",))
+    await cluster.machines["n1"].restore_power()
+    stray = await cluster.machines["n1"].start("recovery", ["sleep", "600"])
+    await cut.heal(world, ("n1",))
+    assert (system.server.returncode, stray.returncode) == (None, -9)
+
+
+@pytest.mark.needs("power cuts")
+def test_a_command_that_began_with_the_power_does_not_pass_for_the_server(tmp_path: Path) -> None:
+    on_cluster(has_a_stray_command_after_a_power_cut, tmp_path, machines=1)
 
 
 def test_a_command_that_began_after_the_fault_does_not_pass_for_the_server(tmp_path: Path) -> None:

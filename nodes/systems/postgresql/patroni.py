@@ -178,7 +178,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         """Start etcd and Patroni, which starts PostgreSQL."""
         node = self._servers[machine.name]
         self._joining.discard(machine.name)
-        etcd_runs = await machine.alive()
+        etcd_runs = isinstance(machine, NamedProcesses) and await machine.find_processes("etcd")
         await node.admin.close()
         await node.account.make_home()
         await node.account.write("patroni.yml", json.dumps(self._configuration(node)))

@@ -5,7 +5,7 @@ import ipaddress
 from collections.abc import Mapping
 from typing import Any
 
-from harness.api import NodeError, ReplicaGroup
+from harness.api import NamedProcesses, NodeError, ReplicaGroup
 from harness.api.servers import until, write_file
 from nodes.systems.redis.client import ask
 from nodes.systems.redis.server import RedisServer, quoted
@@ -34,7 +34,7 @@ class SentinelGroup:
         """Start both processes. A node with a blank disk is configured for the newest known primary."""
         server = self._servers[node]
         machine, file = server.machine, f"{server.folder}/sentinel.conf"
-        sentinel_runs = await machine.alive()
+        sentinel_runs = isinstance(machine, NamedProcesses) and await machine.find_processes("sentinel")
         if await machine.exists(file):
             await server.restart()
         else:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness import plugins
-from harness.api import Checker, Fault, Mode, SettingError, System, UsageError, Workload
+from harness.api import Checker, Fault, Machine, Mode, SettingError, System, UsageError, Workload
 from harness.errors import PluginError
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
@@ -146,3 +146,10 @@ def test_other_plug_ins_are_held_to_their_base_class(
     )
     with pytest.raises(UsageError, match=f"did you mean `{meant}`"):
         plugins.make(base, f"{tmp_path}/mine.py:Mine", {})
+
+
+@pytest.mark.parametrize("method", ["run", "put", "get", "exists", "flush", "start", "alive", "terminate"])
+def test_a_machine_that_lacks_a_method_is_refused(method: str) -> None:
+    members = {name: None for name in dir(Machine) if not name.startswith("_") and name != method}
+    with pytest.raises(TypeError, match=f"abstract method '?{method}"):
+        type("Mine", (Machine,), members)()

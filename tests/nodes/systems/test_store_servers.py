@@ -124,6 +124,10 @@ async def sentinel(cluster):
         assert await database_pids(system, machine, kill=True)
         await system.start(machine)
         assert await machine.find_processes("sentinel") == watching
+        await machine.kill()
+        await machine.start("stray", ["sleep", "600"])
+        await system.start(machine)
+        assert await machine.find_processes("sentinel")
         await promotion_and_outcomes(system, cluster)
 
 

@@ -44,9 +44,14 @@ _GONE_EVERY_S = 0.05
 class _ProcessFault(Fault):
     """A fault that needs a running process."""
 
+    _keep_coordinator = False
+
     async def suits(self, world: World, name: str) -> bool:
-        """Return whether any process runs on a node."""
-        return bool(await world.machine(name).alive())
+        """Return whether a process that the fault would hit runs on a node."""
+        machine = world.machine(name)
+        return bool(
+            await (database_pids(world.system, machine) if self._keep_coordinator else machine.alive())
+        )
 
 
 class _KillOptions(crash_point.CrashOptions, frozen=True):
@@ -136,6 +141,7 @@ class Stop(_ProcessFault, NodeFault):
     effects: tuple[Effect, ...] = (Effect.KILLED, Effect.SHUT_DOWN)
     in_search = Drawn(strike=_strike_some, place=19)
     in_matrix = Column(variants=aimed_at("primary", "replica", "all"))
+    _keep_coordinator = True
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._grace_s = _StopOptions.read(options).grace_s

@@ -73,6 +73,7 @@ async def has_a_coordinator(cluster: LocalCluster) -> None:
     for fault, status in ((Stop({}), 0), (Kill({"keep_coordinator": True}), -9)):
         await fault.inject(world, ("n1",))
         assert await system.server.wait() == status and await world.down() == {"n1"}
+        assert not await fault.suits(world, "n1") and await Kill({}).suits(world, "n1")
         await fault.heal(world, ("n1",))
         assert (system.server.returncode, coordinator.returncode) == (None, None)
 

@@ -141,7 +141,8 @@ def _is_secret(name: str, value: str) -> bool:
     name, value = name.lower(), _unquoted(value).rstrip(").,")
     count = value.isdigit() and name.endswith(("tokens", "passwords", "secrets"))
     method = value in _METHODS and name.endswith(("auth", "token"))
-    return not (count or method or _SWITCH.fullmatch(value))
+    origin = ".left_out." in name  # a `Configuration` keeps only its file and line
+    return not (count or method or origin or _SWITCH.fullmatch(value))
 
 
 def _in_record(value: Any, name: str, hide: Callable[[str], str], known: Callable[[str], str]) -> Any:

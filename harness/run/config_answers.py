@@ -80,7 +80,8 @@ def describe_refusal(config: Configuration, pattern: str, output: str) -> str | 
     reasons = dict.fromkeys(" ".join(each[1].split()) for each in re.finditer(pattern, output, re.MULTILINE))
     if not reasons:
         return None
-    reason = "; ".join(reasons)
+    # Acked tries a left-out option without its value. A `Mask` would hide all that follows `password='`.
+    reason = "; ".join(re.sub(r"='\.?$", "'", each) for each in reasons)
     words = re.findall(r"[a-z]\w*", reason.lower().replace("-", "_"))
     taken = {each.name.replace("-", "_"): each.origin for each in config.taken}
     named = (origins[word] for origins in (taken, config.left_out) for word in words if word in origins)

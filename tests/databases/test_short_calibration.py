@@ -51,5 +51,5 @@ def test_mysql_from_conda_forge_loses_writes_after_its_time_out_and_refuses_a_mi
         refused = subprocess.run(verify, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert (cell["example"]["verdict"], cell["row"]["version"]) == ("violated", "8.4.2")
     assert refused.stderr.startswith(
-        "acked: my.cnf:3: the server refuses that: unknown variable 'datdir='. Acked ran mysql 8.4.2."
+        "acked: my.cnf:3: the server refuses that: unknown variable 'datdir'. Acked ran mysql 8.4.2."
     )

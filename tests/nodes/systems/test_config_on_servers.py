@@ -52,7 +52,7 @@ def test_verify_blames_the_setting_finds_a_remedy_and_touches_no_configured_path
         (
             "mariadb",
             "[mysqld]\nlog_eror = /made-up\ninnodb_file_format = Barracuda\nlog_bin",
-            "variable 'log_eror='",
+            "variable 'log_eror'",
         ),
         ("redis", "tls-port 6380\nappendfsynk always", "no directive appendfsynk"),
         pytest.param(

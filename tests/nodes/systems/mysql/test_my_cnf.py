@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import Mode, ServerSetting, SystemConfig, UsageError
+from harness.masking import Mask
 from harness.run.config_answers import describe_refusal
 from nodes.systems.mysql.configuration import MYSQL, for_version, unlisted_options
 from nodes.systems.mysql.mariadb import MariaDBSystem
@@ -107,6 +108,13 @@ def test_bad_syntax_is_refused_with_its_line(line):
 def test_the_refusal_of_a_server_leads_to_the_line(error):
     files = read("sync_binlog = 1\ninnodb_flush_method = odirect")
     assert describe_refusal(files, MySQLSystem.refusal, error).startswith("my.cnf:3: ")
+
+
+def test_the_refusal_of_an_option_that_is_named_like_a_secret_keeps_its_line_and_its_advice():
+    files = read("mysql_native_password = ON")
+    error = "[ERROR] [MY-000067] [Server] unknown variable 'mysql_native_password='."
+    said = f"{describe_refusal(files, MySQLSystem.refusal, error)}. Add --set 'settings.version=8.4.2'"
+    assert Mask(files).text(said) == said and said.startswith("my.cnf:2: ")
 
 
 @pytest.mark.parametrize(

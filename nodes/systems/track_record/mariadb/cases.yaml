@@ -86,7 +86,7 @@
   checker: liveness
   tries: 3
   new: true
-  open: Seen once, by `acked verify`. Usually a flush of InnoDB fails, too, and then the server stops in time.
+  open: It repeated in 1 of 10 runs. Usually the error strikes InnoDB's log, and then the server stops in time.
 
 13h-mariadb-reconnect-deadlock:
   setting: semi-sync, no time-out, slave_net_timeout=4, one replica

@@ -32,7 +32,6 @@
   loses: false
   checker: dirty-read
   tries: 3
-  open: Seen once, by `acked fuzz`. This scenario has not repeated it yet.
 
 12c-mysql-relay-log-unflushed:
   setting: semi-sync, sync_relay_log=10000 (the default)

@@ -78,7 +78,7 @@
 
 13f-mariadb-binlog-flush-fails:
   setting: semi-sync, AFTER_SYNC, no time-out, all logs flushed
-  fault: a flush of the primary's binary log fails; a second later its power is cut
+  fault: a flush of the primary's binary log fails; half a second later its power is cut
   documented: With sync_binlog=1 a crash takes no committed transaction from the binary log. The primary goes on
     after the error, and recovers with a shorter log than its replica has. Replication stops, and so do writes.
   source: https://mariadb.com/kb/en/replication-and-binary-log-system-variables/#sync_binlog

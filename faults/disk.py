@@ -1,4 +1,4 @@
-"""Faults of a whole disk: it is lost or detached, its bits flip, or its write cache is lost."""
+"""Faults of a whole disk: it is destroyed, or its bits flip."""
 
 from collections.abc import Mapping
 from typing import Annotated, Any
@@ -10,7 +10,6 @@ from faults.downtime import revive
 from faults.faulty_disk import revive_or_replace
 from harness.api import (
     Ability,
-    DetachableDisk,
     Draws,
     Effect,
     NodeError,
@@ -19,11 +18,9 @@ from harness.api import (
     RottingDisk,
     WipeableDisk,
     World,
-    WriteCache,
     idle,
-    together,
 )
-from harness.api.planning import ONE, Column, Drawn, Strike, aimed_at
+from harness.api.planning import ONE, Column, Drawn, Strike
 from harness.text import plural
 
 
@@ -72,38 +69,6 @@ class DiskLoss(NodeFault):
         )
 
 
-class DiskDetached(NodeFault):
-    """Pulls out the disks of all targets. The heal puts them back and restarts the machines.
-
-    A node may stop when its flushes fail. The restart loses unflushed data, because no file system can continue
-    after its disk was gone.
-    """
-
-    needs: tuple[Ability, ...] = (DetachableDisk,)
-    effects = (Effect.DISK_FAILED, Effect.RESTARTED)
-    in_matrix = Column()
-
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._refusals(world, name) for name in targets)
-
-    async def _inject_on(self, world: World, name: str) -> Proof:
-        self._touched.add(name)
-        said = await able(world.machine(name), DetachableDisk).detach_disk()
-        return Proof(what=f"{name}: a test of the disk: {said or 'no error'}", shown=bool(said))
-
-    async def _refusals(self, world: World, name: str) -> Proof:
-        failed = await able(world.machine(name), DetachableDisk).disk_refusals()
-        return Proof(what=f"{name}: {failed} failed flushes", shown=failed > 0)
-
-    async def _heal_on(self, world: World, name: str) -> Proof:
-        if name in self._touched:
-            await self._downtime.begin(world, name)
-            await able(world.machine(name), DetachableDisk).attach_disk()
-            self._downtime.confirm(name)
-            self._touched.discard(name)
-        return await self._downtime.end(world, name)
-
-
 def _draw_rot(draws: Draws, nodes: int) -> Strike:
     return Strike(target=draws.choice(ONE), options={"bits": draws.choice((1, 1, 1, 8))})
 
@@ -144,66 +109,3 @@ class BitRot(NodeFault):
 
     async def _heal_on(self, world: World, name: str) -> Proof:
         return await (revive_or_replace if name in self._touched else revive)(world, name)
-
-
-class CacheLoss(NodeFault):
-    """Gives the targets' disks a volatile write cache. The heal cuts the power, which empties the cache.
-
-    Every write after the last flush is lost. A system that flushes before it acknowledges loses no acknowledged
-    write.
-    """
-
-    needs: tuple[Ability, ...] = (WriteCache,)
-    effects: tuple[Effect, ...] = (Effect.RESTARTED,)
-    in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"))
-    _lost_flushes = 0
-
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await together(self._taken(world, name) for name in targets)
-
-    async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
-        self._touched.add(name)
-        await able(world.machine(name), WriteCache).begin_caching(lost_flushes=self._lost_flushes)
-        return ()
-
-    async def _taken(self, world: World, name: str) -> Proof:
-        taken = await able(world.machine(name), WriteCache).cached()
-        return Proof(what=f"{name}: the cache has taken {taken} writes and flushes", shown=taken > 0)
-
-    async def _heal_on(self, world: World, name: str) -> tuple[Proof, ...]:
-        if name not in self._touched:
-            return (await self._start(world, name),)
-        await self._downtime.begin(world, name)
-        lost = await able(world.machine(name), WriteCache).lose_cache()
-        self._downtime.confirm(name)
-        self._touched.discard(name)
-        what = (
-            f"{name}: {plural(lost.writes, 'write')} up to the last flush (number {lost.flushes}) stayed, and "
-            f"{plural(lost.forgotten, 'write')} after it went with the power"
-        )
-        return Proof(what=what, shown=lost.flushes > 0), await self._start(world, name)
-
-    async def _start(self, world: World, name: str) -> Proof:
-        """Start the system, unless another fault keeps it down."""
-        return await self._downtime.end(world, name)
-
-
-class _LostFlushOptions(Options, frozen=True):
-    flushes: Annotated[int, Meta(ge=1, description="how many flushes are lost")] = 1
-
-
-class LostFlush(CacheLoss):
-    """Gives the disks a write cache that lies. The heal cuts the power, which loses the last flushes.
-
-    No contract covers such a disk. A node may refuse to start on it; the node then gets a blank one.
-    """
-
-    effects = (Effect.FLUSHES_LIED, Effect.RESTARTED)
-    in_matrix = Column()
-
-    def __init__(self, options: Mapping[str, Any]) -> None:
-        self._lost_flushes = _LostFlushOptions.read(options).flushes
-
-    async def _start(self, world: World, name: str) -> Proof:
-        await super()._start(world, name)
-        return await revive_or_replace(world, name)

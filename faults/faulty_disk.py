@@ -1,4 +1,4 @@
-"""Faults of single writes and flushes: errors, lies, delays, a full disk, lost and misdirected writes.
+"""Faults of single writes and flushes: errors, lies, delays and a full disk.
 
 The disk counts how often the fault hit the system. Where possible, a probe also writes and flushes a small file.
 """
@@ -20,7 +20,6 @@ from harness.api import (
     Effect,
     FaultyDisk,
     HoldsFlushes,
-    MisplacesWrites,
     NodeError,
     Options,
     OwnTime,
@@ -267,19 +266,11 @@ class FlushHold(NodeFault):
         return Proof(what=f"{name}: {state}", shown=True)
 
 
-class DamagingFault(BrokenDisk):
-    """A fault that may destroy data, which the heal does not restore.
+class LyingFlush(BrokenDisk):
+    """Lets flushes succeed without making anything durable.
 
     A node may refuse to start on the damaged disk. The heal then gives it a blank one, as an operator would.
     """
-
-    async def restart(self, world: World, name: str) -> tuple[Proof, ...]:
-        """Start the system again; replace the disk only if the fault hit it."""
-        return (await (revive if name in self.spared else revive_or_replace)(world, name),)
-
-
-class LyingFlush(DamagingFault):
-    """Lets flushes succeed without making anything durable."""
 
     fault = DiskFault.LYING_FLUSH
     effects = (Effect.FLUSHES_LIED,)
@@ -289,23 +280,9 @@ class LyingFlush(DamagingFault):
         super().__init__(options)
         self._shown_by = lambda probe: not probe.durable
 
-
-class LostWrite(DamagingFault):
-    """Keeps the next write readable, but never makes it durable."""
-
-    needs = (MisplacesWrites,)
-    fault = DiskFault.LOST_WRITE
-    effects = (Effect.FLUSHES_LIED, Effect.DISK_DAMAGED)
-    in_search = Drawn(place=17, covered=False)
-
-
-class MisdirectedWrite(DamagingFault):
-    """Stores the next write at a wrong offset of its file."""
-
-    needs = (MisplacesWrites,)
-    fault = DiskFault.MISDIRECTED_WRITE
-    effects = (Effect.FLUSHES_LIED, Effect.DISK_DAMAGED)
-    in_search = Drawn(place=18, covered=False)
+    async def restart(self, world: World, name: str) -> tuple[Proof, ...]:
+        """Start the system again; replace the disk only if the fault hit it."""
+        return (await (revive if name in self.spared else revive_or_replace)(world, name),)
 
 
 async def revive_or_replace(world: World, name: str) -> Proof:

@@ -1,4 +1,4 @@
-"""Power cuts and kernel panics: processes, connections and all that was not flushed are gone in one instant."""
+"""Power cuts: processes, connections and all that was not flushed are gone in one instant."""
 
 import asyncio
 from collections.abc import Mapping
@@ -14,10 +14,7 @@ from harness.api import (
     CrashPoints,
     DiskFault,
     Effect,
-    Fault,
     FaultyDisk,
-    Options,
-    OwnKernel,
     OwnTime,
     PowerControl,
     Proof,
@@ -29,9 +26,6 @@ from harness.api import (
 )
 from harness.api.planning import Column, Drawn, aimed_at
 
-_CACHING_S = 1.0
-"""How long the system writes into a cache that was just put in front of its disk."""
-
 
 class _PowerOptions(crash_point.CrashOptions, frozen=True):
     volatile_cache: Annotated[
@@ -42,8 +36,8 @@ class _PowerOptions(crash_point.CrashOptions, frozen=True):
 class PowerCut(NodeFault):
     """Cuts the power of all targets at the same time, and restores it at the heal."""
 
-    effects: tuple[Effect, ...] = (Effect.KILLED, Effect.MEMORY_LOST)
-    in_search: Drawn | None = Drawn(strike=crash_point.strike, place=3, crash=True)
+    effects = (Effect.KILLED, Effect.MEMORY_LOST)
+    in_search = Drawn(strike=crash_point.strike, place=3, crash=True)
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=3)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -73,13 +67,13 @@ class PowerCut(NodeFault):
 
     async def _add_cache(self, world: World, name: str) -> None:
         machine = world.machine(name)
-        empty = isinstance(machine, WriteCache)  # other disks know their unflushed writes at all times
-        if not await self.suits(world, name) or (empty and WriteCache.__name__ in world.cluster.missing):
+        unsupported = isinstance(machine, WriteCache) and WriteCache.__name__ in world.cluster.missing
+        if not await self.suits(world, name) or unsupported:
             return
         self._cached.add(name)
         await able(machine, FaultyDisk).break_disk(self.key, DiskFault.VOLATILE)
-        if empty:
-            await asyncio.sleep(_CACHING_S)
+        if isinstance(machine, WriteCache):
+            await asyncio.sleep(machine.caching_s)
 
     def _assumed_disk(self, name: str) -> Proof:
         has, fate = ("a", "are lost") if name in self._cached else ("no", "may survive")
@@ -96,24 +90,17 @@ class PowerCut(NodeFault):
             return (idle(f"{name} had no power already", name),)
         ran = len(await world.machine(name).alive())
         self._touched.add(name)
-        struck = await self._strike(world, name)
-        if not all(proof.shown for proof in struck):
-            return struck
-        self._downtime.confirm(name)
-        answers = await world.cluster.reach(CLIENTS, name)
-        network = f"{name}, where {ran} processes ran, {'answers' if answers else 'answers nobody'}"
-        disk = () if isinstance(world.cluster, OwnTime) else (self._assumed_disk(name),)
-        return *struck, await self._is_off(world, name), Proof(what=network, shown=not answers), *disk
-
-    async def _strike(self, world: World, name: str) -> tuple[Proof, ...]:
-        """Cut the power; return an idle proof if the step was not reached."""
         if self._point is None:
-            await able(world.machine(name), PowerControl).cut_power()
+            await target.cut_power()
         elif not await self._point.crash(world, name, power=True):
             self._touched.discard(name)
             self._downtime.confirm(name, emptied=False)
             return (idle(self._point.missed(name), name),)
-        return ()
+        self._downtime.confirm(name)
+        answers = await world.cluster.reach(CLIENTS, name)
+        network = f"{name}, where {ran} processes ran, {'answers' if answers else 'answers nobody'}"
+        disk = () if isinstance(world.cluster, OwnTime) else (self._assumed_disk(name),)
+        return await self._is_off(world, name), Proof(what=network, shown=not answers), *disk
 
     async def _is_off(self, world: World, name: str) -> Proof:
         powered = await able(world.machine(name), PowerControl).powered()
@@ -134,25 +121,3 @@ class PowerCut(NodeFault):
         proofs.append(await self._downtime.end(world, name))
         self._touched.discard(name)
         return tuple(proofs)
-
-
-class KernelPanic(PowerCut):
-    """Panics the kernels of all targets by sysrq. The heal resets the machines.
-
-    A machine loses its memory and falls silent without closing its connections.
-    """
-
-    effects = (*PowerCut.effects, Effect.PANICKED)
-    untold = (*Fault.untold, "volatile_cache")
-    in_search = None
-    in_matrix = Column(variants=PowerCut.in_matrix.variants)
-
-    def __init__(self, options: Mapping[str, Any]) -> None:
-        Options.read(options)
-        super().__init__({})
-        self.needs = (OwnKernel,)
-
-    async def _strike(self, world: World, name: str) -> tuple[Proof, ...]:
-        target = able(world.machine(name), OwnKernel)
-        said = await target.panic()
-        return (Proof(what=f"the console of {name}: {said}", shown=bool(said)),)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from harness.api import Effect, Episode, RecordedRun, Role
-from harness.api.episode import DAMAGE, POWER_LOST, UNSOUND_DISK
+from harness.api.episode import DAMAGE, UNSOUND_DISK
 
 FOREVER = (1 << 62) - 1
 
@@ -38,8 +38,7 @@ def destructions(episodes: Sequence[Episode], *, kills: bool = False) -> tuple[D
     """Return the disk losses, disk damages and power cuts, by time. With `kills`, a kill destroys memory, too.
 
     An injection that failed half-way counts as having destroyed its target at any time until its heal. Such a run
-    is inconclusive anyway. Damage lasts until the heal, when a node that refuses to start gets a blank disk. A
-    fault that restarts the machine at the heal also destroys until then.
+    is inconclusive anyway. Damage lasts until the heal, when a node that refuses to start gets a blank disk.
     """
     found = [
         destruction
@@ -59,10 +58,9 @@ def _destruction(
     )
     killed = kills and episode.has_effect(Effect.KILLED, Effect.PARTLY_KILLED)
     killed = killed and not episode.has_effect(Effect.SHUT_DOWN)
-    if not (damage or killed or episode.has_effect(Effect.DISK_LOST, *POWER_LOST)):
+    if not (damage or killed or episode.has_effect(Effect.DISK_LOST, Effect.MEMORY_LOST)):
         return None
-    at_the_heal = damage or episode.has_effect(Effect.RESTARTED)
-    ends_ns = () if at_the_heal else (episode.injected_ns, episode.healing_ns)
+    ends_ns = () if damage else (episode.injected_ns, episode.healing_ns)
     return Destruction(
         node=node,
         from_ns=episode.from_ns,
@@ -70,13 +68,13 @@ def _destruction(
         disk=damage or episode.has_effect(Effect.DISK_LOST),
         episode=episode.id,
         damage=damage,
-        power=episode.has_effect(*POWER_LOST),
+        power=episode.has_effect(Effect.MEMORY_LOST),
     )
 
 
 def _cut_during(lie: Episode, node: str, episodes: Sequence[Episode]) -> bool:
     active = active_episodes(episodes, since_ns=lie.from_ns, until_ns=_first(lie.until_ns))
-    return any(each.has_effect(*POWER_LOST) and node in each.targets for each in active)
+    return any(each.has_effect(Effect.MEMORY_LOST) and node in each.targets for each in active)
 
 
 class LyingDisk(Struct, frozen=True, kw_only=True):
@@ -88,13 +86,9 @@ class LyingDisk(Struct, frozen=True, kw_only=True):
 
 
 def lying_disks(episodes: Iterable[Episode]) -> tuple[LyingDisk, ...]:
-    """Return when each disk lied. A lie ends with its fault, unless the fault also damaged the disk."""
+    """Return when each disk lied. A lie ends with its fault."""
     return tuple(
-        LyingDisk(
-            node=node,
-            from_ns=episode.from_ns,
-            until_ns=FOREVER if episode.has_effect(*DAMAGE) else _first(episode.until_ns),
-        )
+        LyingDisk(node=node, from_ns=episode.from_ns, until_ns=_first(episode.until_ns))
         for episode in episodes
         if episode.has_effect(Effect.FLUSHES_LIED)
         for node in episode.targets
@@ -145,7 +139,7 @@ def crashed(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[str]:
     found = {death.node for death in run.deaths if since_ns <= death.at_ns <= until_ns}
     for episode in active_episodes(run.episodes, since_ns=since_ns, until_ns=until_ns):
         sudden = episode.has_effect(Effect.KILLED, Effect.PARTLY_KILLED, Effect.MEMORY_LOST, Effect.DISK_LOST)
-        lasting = episode.has_effect(Effect.RESTARTED, Effect.DISK_FAILED, *UNSOUND_DISK)
+        lasting = episode.has_effect(Effect.DISK_FAILED, *UNSOUND_DISK)
         if lasting or (sudden and _first(episode.injected_ns) >= since_ns):
             found.update(episode.targets)
     return frozenset(found)

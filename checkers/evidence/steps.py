@@ -14,7 +14,6 @@ from harness.api.diagnosis import in_order
 
 _EFFECTS = {
     (Effect.KILLED, Effect.DISK_LOST): ("{} loses its disk", "{} lose their disks"),
-    (Effect.PANICKED,): ("the kernel of {} crashes", "the kernels of {} crash"),
     (Effect.KILLED, Effect.MEMORY_LOST): ("{} loses power", "{} lose power"),
     (Effect.DISK_LOST,): ("{} loses its data", "{} lose their data"),
     (Effect.MEMORY_LOST,): ("{} loses its unflushed data", "{} lose their unflushed data"),
@@ -64,8 +63,6 @@ def fault_step(episode: Episode) -> StoryStep:
         text = f"{fault_name(episode)} begins{detail}"
     if detail and episode.has_effect(Effect.KILLED) and episode.injected_ns is not None:
         text += f", by {at(episode.injected_ns)}"  # a crash at a step waits for that step
-    if episode.has_effect(Effect.RESTARTED) and episode.heal_proven and episode.until_ns is not None:
-        text += f"; it ends by {at(episode.until_ns)} with a restart that loses unflushed data"
     return StoryStep(episode.from_ns, text)
 
 

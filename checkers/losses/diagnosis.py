@@ -19,7 +19,7 @@ from checkers.evidence.text import at, listed, seconds
 from checkers.losses.classification import Breach, Classification, LossStatus
 from checkers.losses.classifier import LostElement
 from harness.api import Cause, Diagnosis, Elected, Episode, StoryStep, decisive
-from harness.api.episode import POWER_LOST, Effect, only_planned_work
+from harness.api.episode import Effect, only_planned_work
 from harness.api.system import LEAST_ADVANCED
 from harness.text import lost_of, plural
 
@@ -225,7 +225,7 @@ def _vanished(
     handovers = [each for each in faults if each in facts.switchovers]
     if alone and kind == Breach.COPY_REMAINED:
         turn, kind = acknowledged, "acknowledged-while-cut-off"
-    elif not (successor or found.copies) and later and later[0].has_effect(*POWER_LOST):
+    elif not (successor or found.copies) and later and later[0].has_effect(Effect.MEMORY_LOST):
         kind += "+power-cut"
     if found.how == Breach.NOT_IN_STATE:
         sentence = f"The final state of {survivor} lacks {writes}, which no election had dropped."

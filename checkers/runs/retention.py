@@ -39,7 +39,7 @@ from harness.api import (
     result_of,
     violation,
 )
-from harness.api.episode import POWER_LOST, UNSOUND_DISK
+from harness.api.episode import UNSOUND_DISK
 from harness.text import plural
 
 _AFTER = {Effect.BIT_FLIPPED: "after-a-flipped-bit", Effect.DISK_FAILED: DISK_ERROR}
@@ -178,7 +178,7 @@ class _DurableLog:
         if self._struck(at_ns, (Effect.DISK_DAMAGED, Effect.FLUSHES_LIED)):
             return True
         flips = self._struck(at_ns, (Effect.BIT_FLIPPED,))
-        return len(flips) > 1 or (bool(flips) and bool(self._struck(at_ns, POWER_LOST)))
+        return len(flips) > 1 or (bool(flips) and bool(self._struck(at_ns, (Effect.MEMORY_LOST,))))
 
     def _struck(self, at_ns: int, effects: Sequence[Effect]) -> list[Episode]:
         """Return the faults with one of these effects that may have struck the node by this time."""

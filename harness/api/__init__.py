@@ -50,21 +50,17 @@ from harness.api.controls import (
     CrashPoints,
     Killable,
     NamedProcesses,
-    OwnKernel,
     Pausable,
     Point,
     PowerControl,
 )
 from harness.api.diagnosis import Diagnosis, StoryStep, decisive
 from harness.api.disks import (
-    CacheContents,
     CountsUse,
-    DetachableDisk,
     DiskFault,
     DiskProbe,
     FaultyDisk,
     HoldsFlushes,
-    MisplacesWrites,
     RepairableDisk,
     RottingDisk,
     SealedDisk,

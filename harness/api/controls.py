@@ -83,17 +83,6 @@ class PowerControl(Protocol):
         """Return whether the machine is on."""
 
 
-@runtime_checkable
-class OwnKernel(Protocol):
-    """A machine with its own kernel, which can be made to panic."""
-
-    async def panic(self) -> str:
-        """Make the kernel panic, and return its console message.
-
-        The machine counts as off until `restore_power`.
-        """
-
-
 class ClockReading(Struct, frozen=True, kw_only=True):
     """A machine's monotonic clock, and its wall clock in nanoseconds since 1970."""
 

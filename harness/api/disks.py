@@ -40,10 +40,6 @@ class DiskFault(enum.StrEnum):
     """There is room for no more than `amount` bytes."""
     SLOW = "slow"
     """Each flush takes `amount` nanoseconds longer. Its data is not durable before it ends."""
-    LOST_WRITE = "lost write"
-    """The next write is readable until the power fails, but never becomes durable."""
-    MISDIRECTED_WRITE = "misdirected write"
-    """The next write lands at a wrong offset of its file, and destroys the data there."""
     VOLATILE = "write cache"
     """A power cut also loses the direct writes since the disk's last flush. Only a power cut may end this."""
 
@@ -64,7 +60,7 @@ class DiskProbe(Struct, frozen=True, kw_only=True):
 
 @runtime_checkable
 class FaultyDisk(Protocol):
-    """A machine whose disk supports each `DiskFault`, apart from those of `MisplacesWrites`.
+    """A machine whose disk supports each `DiskFault`.
 
     A power cut or a wipe may end the faults.
     """
@@ -86,11 +82,6 @@ class FaultyDisk(Protocol):
 
         Raises NodeError if the machine has no power, or loses it meanwhile.
         """
-
-
-@runtime_checkable
-class MisplacesWrites(FaultyDisk, Protocol):
-    """A `FaultyDisk` that also supports lost and misdirected writes, unless `Cluster.missing` names this."""
 
 
 @runtime_checkable
@@ -144,36 +135,12 @@ class RottingDisk(Protocol):
 
 
 @runtime_checkable
-class DetachableDisk(Protocol):
-    """A machine whose disk can be detached while it runs."""
-
-    async def detach_disk(self) -> str:
-        """Make all reads and writes fail, and return the error that a probe gets."""
-
-    async def attach_disk(self) -> None:
-        """Kill all processes and mount the disk again. Unflushed data is lost. Safe to call twice."""
-
-    async def disk_refusals(self) -> int:
-        """Return how many flushes have failed because the disk was not there; probes do not count."""
-
-
-class CacheContents(Struct, frozen=True, kw_only=True):
-    """The writes and flushes that a write cache received, and the writes that it lost in the power cut."""
-
-    writes: int
-    flushes: int
-    forgotten: int
-
-
-@runtime_checkable
 class WriteCache(Protocol):
-    """A machine whose disk can have a volatile write cache."""
+    """A machine that puts an empty cache in front of its disk for `DiskFault.VOLATILE`.
 
-    async def begin_caching(self, *, lost_flushes: int = 0) -> None:
-        """Enable the cache. At the power cut, the last `lost_flushes` flushes will have had no effect."""
+    Other disks know their unflushed writes at all times. If `Cluster.missing` names this, no cache is available.
+    """
 
-    async def cached(self) -> int:
-        """Return the number of writes and flushes that the cache has received, or 0 without a cache."""
-
-    async def lose_cache(self) -> CacheContents:
-        """Power-cycle the machine, and lose all writes since the last flush. Returns zeros without a cache."""
+    @property
+    def caching_s(self) -> float:
+        """How long the system should write into the new cache before the power is cut."""

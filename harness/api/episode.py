@@ -13,10 +13,6 @@ class Effect(enum.StrEnum):
 
     MEMORY_LOST = "memory-lost"
     """Unflushed data is lost at the injection, as in a power cut."""
-    PANICKED = "panicked"
-    """The kernel crashes. Only stories tell this from a power cut."""
-    RESTARTED = "restarted"
-    """The machine restarts at the heal, and loses the data that is unflushed at that time."""
     DISK_LOST = "disk-lost"
     """All stored data is lost, and the node returns with a blank disk."""
     DISK_DAMAGED = "disk-damaged"
@@ -24,7 +20,7 @@ class Effect(enum.StrEnum):
     BIT_FLIPPED = "bit-flipped"
     """One stored bit is changed. A node that verifies checksums must notice."""
     FLUSHES_LIED = "flushes-lied"
-    """Flushed data is not durable until the heal. With `DISK_DAMAGED`, it never becomes durable."""
+    """Flushed data is not durable until the heal."""
     DISK_FAILED = "disk-failed"
     """Reads, writes or flushes fail with an error."""
     KILLED = "killed"
@@ -64,9 +60,6 @@ DAMAGE = (Effect.DISK_DAMAGED, Effect.BIT_FLIPPED)
 
 UNSOUND_DISK = (*DAMAGE, Effect.FLUSHES_LIED)
 """After these effects, a node may refuse to use its disk."""
-
-POWER_LOST = (Effect.MEMORY_LOST, Effect.RESTARTED)
-"""These effects destroy data that is only in memory."""
 
 
 class Hold(Struct, frozen=True, kw_only=True):

@@ -9,7 +9,7 @@ A node whose disk was hit by a fault does not count in an election until its `No
 from collections.abc import Collection, Iterable, Sequence
 
 from harness.api.contract import Contract, Failover
-from harness.api.episode import POWER_LOST, UNSOUND_DISK, Effect, Episode
+from harness.api.episode import UNSOUND_DISK, Effect, Episode
 from harness.api.events import Elected, NodeEvent, Stored
 
 STEPS = (
@@ -58,7 +58,7 @@ def reason(
     if contract.limits_lag:
         return f"faults struck the disk of {', '.join(gone)}, and the others may lag too far to be promoted"
     if contract.elects(left, last=(last := _last_primary(events))):
-        powerless = left.intersection(struck(episodes, POWER_LOST)).difference(counted)
+        powerless = left.intersection(struck(episodes, (Effect.MEMORY_LOST,))).difference(counted)
         if contract.elects(left, last=last, doubtful=powerless):
             return None
         return (

@@ -1,8 +1,7 @@
-"""Offers `nodes.injectors` to the harness: faults of a remote host's disk, network, clocks and kernel."""
+"""Offers `nodes.injectors` to the harness: faults of a remote host's disk, network and clocks."""
 
 import asyncio
 import os
-import threading
 import time
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
@@ -13,9 +12,6 @@ from nodes.agent.service import MachineService
 from nodes.injectors import clock, mapped_disk, mapper, netem
 from nodes.injectors.mapped_disk import MappedDisk
 from nodes.injectors.netem import ShapedLink
-
-_SYSRQ = Path("/proc/sysrq-trigger")
-_PANIC_DELAY_S = 0.5
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -47,7 +43,6 @@ class Injectors:
         reasons = {
             "TrafficShaper": await self._run(netem.why_not, self._interfaces),
             "Clocks": clock.why_not(),
-            "OwnKernel": None if await self._run(_SYSRQ.exists) else "its kernel has no CONFIG_MAGIC_SYSRQ",
             "WriteCache": None if logs_writes else "its kernel has no dm-log-writes",
         }
         return {ability: why for ability, why in reasons.items() if why}
@@ -99,15 +94,6 @@ class Injectors:
         outcome = await self._run(mapped_disk.check)
         await machine.hardware.switch_on()
         return outcome
-
-    async def lost_cache(self) -> dict[str, int]:
-        """Return the fields of the `CacheContents` at the last power cut."""
-        return self._disk.replayed._asdict()
-
-    async def panic(self) -> None:
-        """Make the kernel panic and hang, after a delay in which the reply can leave."""
-        await self._run(Path("/proc/sys/kernel/panic").write_text, "0")
-        threading.Timer(_PANIC_DELAY_S, _SYSRQ.write_text, ["c"]).start()
 
     def close(self) -> None:
         """Undo all faults. The machine must be off. Blocks."""

@@ -20,7 +20,6 @@ from nodes.injectors import mapper, memory, own_files, syscall_errors, write_cac
 from nodes.injectors.damage import OneShotWatch
 from nodes.injectors.memory import MemoryDevice
 from nodes.injectors.write_cache import VolatileCache
-from nodes.injectors.write_log import ReplayCounts
 from nodes.linux import kernel
 from nodes.linux.disk import LONGEST_HOLD_S, RELEASE_S, make_ext4, mount_ext4
 from nodes.linux.extents import BlockDevice
@@ -31,8 +30,6 @@ LOOP = "loop"
 
 _MERGE_S = 60.0
 
-ONCE = frozenset({"flush error", "lost write", "misdirected write"})
-"""The faults that end after they have struck once."""
 SHARED = frozenset({"slow", "full"})
 """Several episodes of such a fault may overlap. Different faults never do: the heal of one could end the other."""
 
@@ -54,8 +51,6 @@ class MappedDisk:
         self._device = device = _loop_device(folder / "disk.img", size_mb) if device == LOOP else device
         self._memory = MemoryDevice(folder / "memory")
         self._cache = VolatileCache(folder, device)
-        self.replayed = ReplayCounts(0, 0, 0)
-        """The outcome of the last power cut with a write cache."""
         self._sectors = 0
         self._journal = mapper.Range(0, 0)
         self._active: dict[str, ActiveFault] = {}
@@ -104,8 +99,7 @@ class MappedDisk:
         await asyncio.to_thread(_await_release)
         # Only now, so that no process sees the writes of a lying disk disappear.
         if self._cache.active:
-            lost = max(self._amounts("write cache"))
-            self.replayed = await asyncio.to_thread(self._cache.lose, self._sectors, flushes=lost)
+            await asyncio.to_thread(self._cache.lose, self._sectors)
         await asyncio.to_thread(self._reset)
 
     def identity(self) -> str:
@@ -131,17 +125,14 @@ class MappedDisk:
                     syscall_errors.begin(errno.ENOSPC)
             case "slow":
                 active = active._replace(before=mapper.flushes(self._device))
-            case "detached":
-                syscall_errors.begin(errno.EIO)
-                mapper.exchange(mapper.gone(self._sectors))
             case "write cache":
                 self._cache.begin(self._sectors)
             case "lying flush":
                 mapper.exchange(mapper.lying(self._device, self._sectors, self._memory.make()))
                 active = active._replace(before=_snapshot_sectors())
-            case _:
+            case "flush error":
                 healthy = mapper.linear(self._device, self._sectors)
-                active = active._replace(watch=OneShotWatch(fault, healthy, self._device, folder))
+                active = active._replace(watch=OneShotWatch(healthy, folder))
         self._active[key] = active
         self._apply(folder)
         if active.watch is not None:
@@ -171,10 +162,10 @@ class MappedDisk:
         return dict(counts)
 
     def probe(self, root: Path) -> dict[str, Any]:
-        """Return the fields of a `DiskProbe`. Leave the disk alone while a fault that strikes once is active."""
+        """Return the fields of a `DiskProbe`. Leave the disk alone while a flush error is pending."""
         faults = self._faults()
         durable = "lying flush" not in faults
-        if faults & ONCE:
+        if "flush error" in faults:
             return {"error": "", "full": False, "took_ns": 0, "durable": durable}
         return {**own_files.probe(Path(f"{root}{self.directory}")), "durable": durable}
 
@@ -199,15 +190,11 @@ class MappedDisk:
         slow_ns = sum(self._amounts("slow"))
         if "flush error" in faults:
             mapper.exchange(mapper.failing(self._device, self._sectors, self._journal))
-        elif faults & {"lost write", "misdirected write"}:
-            mapper.exchange(mapper.dropping(self._device, self._sectors, self._journal))
         elif slow_ns:
             delay_ms = max(1, slow_ns // 1_000_000)
             mapper.exchange(mapper.slow(self._device, self._sectors, self._journal, delay_ms))
-        elif not faults & {"lying flush", "detached", "write cache"}:
+        elif not faults & {"lying flush", "write cache"}:
             mapper.exchange(mapper.linear(self._device, self._sectors))
-        if "detached" in faults:
-            return  # the file system is unusable
         own_files.fill(Path(folder), min(self._amounts("full"), default=None))
 
     def _merge_snapshot(self) -> None:
@@ -227,10 +214,8 @@ class MappedDisk:
             self._bites[active.fault] += self._count(active)
             if active.watch is not None:
                 active.watch.end()
-        faults = self._faults()
-        for fault, error in (("full", errno.ENOSPC), ("detached", errno.EIO)):
-            if fault in faults:
-                syscall_errors.end(error)
+        if "full" in self._faults():
+            syscall_errors.end(errno.ENOSPC)
         self._active.clear()
         self._cache.forget(self._sectors)
         if mapper.PATH.exists() and self._sectors:
@@ -246,10 +231,6 @@ class MappedDisk:
                 return mapper.flushes(self._device) - active.before
             case "full":
                 return syscall_errors.count(errno.ENOSPC, without=(os.getpid(), *_threads()))
-            case "detached":
-                return syscall_errors.count(errno.EIO, without=(os.getpid(), *_threads()))
-            case "write cache":
-                return self._cache.logged() if self._cache.active else 0
         return active.watch.struck if active.watch is not None else 0
 
 

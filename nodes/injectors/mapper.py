@@ -52,13 +52,11 @@ def holding(device: str, sectors: int, delay_ms: int, *, writes: bool) -> str:
 
 
 def failing(device: str, sectors: int, spared: Range) -> str:
-    """Return a table that fails all writes outside the spared range."""
-    return _flakey(device, sectors, spared, "error_writes")
+    """Return a table that fails all writes outside the spared range.
 
-
-def dropping(device: str, sectors: int, spared: Range) -> str:
-    """Return a table that silently drops all writes outside the spared range."""
-    return _flakey(device, sectors, spared, "drop_writes")
+    The dm-flakey target is up for 0 s and down for 1 s, which means that it is always down.
+    """
+    return _around(device, sectors, spared, f"flakey {device} {{start}} 0 1 1 error_writes")
 
 
 def lying(device: str, sectors: int, memory: str) -> str:
@@ -81,22 +79,12 @@ def logged(device: str, sectors: int, log: str) -> str:
     return f"0 {sectors} log-writes {device} {log}\n"
 
 
-def logged_entries(status: str) -> int:
-    """Return the number of entries from the status of a log: `start length target entries …`."""
-    return int(status.split()[3])
-
-
 def kept_sectors(status: str) -> tuple[int, int]:
     """Return the used and metadata sectors from a snapshot's status: `start length target used/all metadata`."""
     fields = status.split()
     if len(fields) < 5 or "/" not in fields[3]:
         raise RuntimeError(f"the device that keeps writes is broken: {status.strip()}")
     return int(fields[3].split("/")[0]), int(fields[4])
-
-
-def _flakey(device: str, sectors: int, spared: Range, feature: str) -> str:
-    """Return a dm-flakey table that is up for 0 s and down for 1 s, which means always down."""
-    return _around(device, sectors, spared, f"flakey {device} {{start}} 0 1 1 {feature}")
 
 
 def _around(device: str, sectors: int, spared: Range, target: str) -> str:
@@ -150,24 +138,14 @@ def remove(name: str = NAME) -> None:
         call("dmsetup", "remove", "--verifyudev", "--retry", name)
 
 
-def sectors_written(device: str) -> int:
-    """Return the kernel's count of sectors written to a device."""
-    return _statistic(device, 7)
-
-
 def flushes(device: str) -> int:
-    """Return the kernel's count of a device's flushes."""
-    return _statistic(device, 16)
+    """Return the kernel's count of a device's flushes, which is field 16 in Documentation/block/stat.rst."""
+    return int(_attribute(device, "stat").split()[15])
 
 
 def needs_flushes(device: str) -> bool:
     """Return whether only a flush makes a write durable: the device has a write cache, and no FUA to bypass it."""
     return (_attribute(device, "queue/write_cache"), _attribute(device, "queue/fua")) == ("write back", "0")
-
-
-def _statistic(device: str, field: int) -> int:
-    """Return a field of Documentation/block/stat.rst, counted from 1."""
-    return int(_attribute(device, "stat").split()[field - 1])
 
 
 def _attribute(device: str, name: str) -> str:

@@ -9,7 +9,6 @@ from pathlib import Path
 
 from nodes.injectors import mapper, write_log
 from nodes.injectors.memory import MemoryDevice
-from nodes.injectors.write_log import ReplayCounts
 from nodes.linux.extents import BlockDevice
 
 BASE = "acked-base"
@@ -35,19 +34,15 @@ class VolatileCache:
         mapper.create(mapper.lying(self._device, sectors, writes), BASE)
         mapper.exchange(mapper.logged(str(mapper.path_of(BASE)), sectors, log))
 
-    def logged(self) -> int:
-        """Return how many writes and flushes have been logged."""
-        return mapper.logged_entries(mapper.status())
-
-    def lose(self, sectors: int, *, flushes: int) -> ReplayCounts:
-        """Remove the cache and keep the flushed writes, ignoring the last `flushes`. The disk must be closed."""
+    def lose(self, sectors: int) -> None:
+        """Remove the cache and keep the flushed writes. The disk must be closed."""
         try:
             if mapper.status().split()[-1] == "logging_disabled":
                 raise RuntimeError("the write log ran out of memory: make the fault shorter")
             mapper.exchange(mapper.linear(self._device, sectors))  # this ends the log
             mapper.remove(BASE)
             with closing(BlockDevice(Path(self._device))) as disk:
-                return write_log.replay(self._log.image, disk, without=flushes)
+                write_log.replay(self._log.image, disk)
         finally:
             self.forget(sectors)
 

@@ -28,14 +28,6 @@ class LoggedWrite(NamedTuple):
     durable: bool
 
 
-class ReplayCounts(NamedTuple):
-    """How many writes and flushes were replayed, and how many later writes were dropped."""
-
-    writes: int
-    flushes: int
-    forgotten: int
-
-
 def entries(log: Path) -> Iterator[LoggedWrite]:
     """Yield the entries of a closed log; raises RuntimeError if the file is not such a log."""
     with log.open("rb") as file:
@@ -51,14 +43,13 @@ def entries(log: Path) -> Iterator[LoggedWrite]:
             yield LoggedWrite(start * SECTOR, data, bool(flags & (_FLUSH | _FUA)))
 
 
-def replay(log: Path, disk: BlockDevice, *, without: int = 0) -> ReplayCounts:
-    """Replay a log up to its last flush, ignoring the last `without` flushes.
+def replay(log: Path, disk: BlockDevice) -> None:
+    """Replay a log up to its last flush.
 
     The disk must be in the state that it had when the log began.
     """
     done = list(entries(log))
-    flushes = [number for number, entry in enumerate(done, start=1) if entry.durable]
-    last = flushes[-1 - without] if len(flushes) > without else 0
+    last = max((number for number, entry in enumerate(done, start=1) if entry.durable), default=0)
     for entry in done[:last]:
         at, data = entry.physical, memoryview(entry.data)
         while data:  # a direct write may cover only some sectors of a block
@@ -67,8 +58,3 @@ def replay(log: Path, disk: BlockDevice, *, without: int = 0) -> ReplayCounts:
             old = disk.read(at - skip) if len(part) < BLOCK else b""
             disk.write(at - skip, old[:skip] + part + old[skip + len(part) :])
             at += len(part)
-    return ReplayCounts(
-        writes=sum(bool(entry.data) for entry in done[:last]),
-        flushes=sum(entry.durable for entry in done[:last]),
-        forgotten=sum(bool(entry.data) for entry in done[last:]),
-    )

@@ -11,8 +11,8 @@ from functools import partial
 from pathlib import Path
 
 from harness import files, host, interpreter, ownership
-from harness.api.controls import Clocks, OwnKernel
-from harness.api.disks import DetachableDisk, FaultyDisk, HoldsFlushes, MisplacesWrites, WriteCache
+from harness.api.controls import Clocks
+from harness.api.disks import FaultyDisk, HoldsFlushes
 from harness.api.machine import CLIENTS, Check, Cluster, ClusterConfig, Elsewhere, require
 from harness.api.machine_kind import MachineKind
 from harness.api.network import ResetsConnections
@@ -32,15 +32,8 @@ from nodes.local.shaper import BridgeShaper
 from nodes.local.switch import PROBE_PORT
 
 ELSEWHERE: Mapping[str, Elsewhere] = {
-    ability.__name__: Elsewhere(why, kinds)
-    for kinds, ability, why in (
-        (["sim"], ResetsConnections, "the network of local machines can't reset connections"),
-        (["sim", "vagrant"], MisplacesWrites, "the disks of local machines can't lose or misdirect a write"),
-        (["sim", "vagrant"], Clocks, "local machines share the host's clocks"),
-        (["vagrant"], DetachableDisk, "the disks of local machines can't be detached"),
-        (["vagrant"], WriteCache, "the disks of local machines have no write cache"),
-        (["vagrant"], OwnKernel, "local machines share the host's kernel"),
-    )
+    ResetsConnections.__name__: Elsewhere("the network of local machines can't reset connections", ["sim"]),
+    Clocks.__name__: Elsewhere("local machines share the host's clocks", ["sim", "vagrant"]),
 }
 """The abilities that only other kinds of machines have, and why."""
 

@@ -5,9 +5,7 @@ import datetime
 from collections.abc import Collection, Mapping
 from functools import partial
 
-from harness.api.controls import OwnKernel
-from harness.api.disks import DetachableDisk, WriteCache
-from harness.api.machine import CLIENTS, Cluster, ClusterConfig, Elsewhere
+from harness.api.machine import CLIENTS, Cluster, ClusterConfig
 from harness.api.machine_kind import MachineKind
 from harness.errors import HarnessError
 from nodes.links import PacketNetwork
@@ -18,16 +16,6 @@ from nodes.simulated.process import SimulatedKernel, SimulatedProcess
 from nodes.simulated.scheduler import Owner
 from nodes.simulated.streams import TcpNetwork
 from nodes.simulated.tape import Tape
-
-VIRTUAL_ONLY: Mapping[str, Elsewhere] = {
-    ability.__name__: Elsewhere(why, ["vagrant"])
-    for ability, why in (
-        (DetachableDisk, "simulated disks can't be pulled out"),
-        (WriteCache, "a simulated power cut takes all that was not flushed in any case"),
-        (OwnKernel, "simulated machines have no kernel"),
-    )
-}
-"""The abilities that only virtual machines have, and why simulated machines lack them."""
 
 _BEGIN = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
 
@@ -56,7 +44,7 @@ class SimulatedCluster(PacketNetwork):
     """A `Cluster` of simulated machines, with every ability in `harness.api.network`."""
 
     kind = "sim"
-    missing = VIRTUAL_ONLY
+    missing: Mapping[str, str] = {}
     exposed, patience_s = "", 0.0
 
     def __init__(self, config: ClusterConfig) -> None:

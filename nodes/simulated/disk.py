@@ -34,8 +34,6 @@ class Malfunction(enum.Enum):
     FLUSH_ERROR = enum.auto()
     FULL = enum.auto()
     SLOW = enum.auto()
-    LOST_WRITE = enum.auto()
-    MISDIRECTED_WRITE = enum.auto()
     VOLATILE = enum.auto()
     """Changes nothing, because no write bypasses the page cache."""
 
@@ -44,7 +42,7 @@ class Malfunction(enum.Enum):
 class DiskFaultState:
     """The active faults of a disk, and their counters. The fields may change at any time.
 
-    `sync_error` and `next_write` wait until they make a difference, and then reset themselves.
+    `sync_error` waits until it makes a difference, and then resets itself.
     """
 
     lying: bool = False
@@ -52,8 +50,6 @@ class DiskFaultState:
     sync_error: bool = False
     """The next flush of a file raises EIO. As on Linux, the data stays visible but is never written, and later
     flushes succeed (Rebello and others 2020, "Can applications recover from fsync failures?")."""
-    next_write: Malfunction | None = None
-    """Whether the next write is lost or misdirected on its way from the page cache to the disk."""
     stall_ns: int = 0
     capacity_bytes: int | None = None
     """The limit for the total size of all files. A call that exceeds it raises ENOSPC and changes nothing."""
@@ -177,17 +173,6 @@ class SimulatedDisk:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self.used_bytes += size
 
-    def misplace(self, fault: Malfunction, file: File, data: bytes, offset: int) -> int | None:
-        """Return the offset at which a faulty write reaches the disk, or None if the write is lost."""
-        landing = (
-            file.elsewhere(data, offset, self._choices) if fault is Malfunction.MISDIRECTED_WRITE else None
-        )
-        if not data or (fault is Malfunction.MISDIRECTED_WRITE and landing is None):
-            return offset
-        self.faults.next_write = None
-        self.faults.bites[fault] += 1
-        return landing
-
     def flush(self, file: File, count: int) -> None:
         """Make the first `count` unflushed changes of a file durable, unless a fault prevents that."""
         faults = self.faults
@@ -294,10 +279,7 @@ class DiskView:
             if not data:
                 return
             disk.reserve(end - file.size)
-        landing: int | None = offset
-        if disk.faults.next_write is not None:
-            landing = disk.misplace(disk.faults.next_write, file, data, offset)
-        file.write(data, offset, landing=landing)
+        file.write(data, offset)
 
     def size(self, descriptor: int) -> int:
         return self._file(descriptor).size

@@ -51,11 +51,11 @@ class File:
         """Read from the page cache."""
         return _cut_out(self.cached, self.size, offset, offset + size)
 
-    def write(self, data: bytes, offset: int, *, landing: int | None) -> None:
-        """Write to the page cache. A flush puts the data at `landing` on the disk, or nowhere if that is None."""
+    def write(self, data: bytes, offset: int) -> None:
+        """Write to the page cache."""
         _apply(self.cached, offset, data)
         self.size = max(self.size, offset + len(data))
-        self.unflushed.append((offset, b"", self.size) if landing is None else (landing, data, self.size))
+        self.unflushed.append((offset, data, self.size))
 
     def allocate(self, size: int) -> None:
         """Extend the file with zeros."""
@@ -139,15 +139,6 @@ class File:
                 yield start // SECTOR_BYTES, list(found[start])
 
     # Damage
-
-    def elsewhere(self, data: bytes, offset: int, choices: Choices) -> int | None:
-        """Choose a wrong offset for a write, whole sectors away. Return None if the file is too small."""
-        within = offset % SECTOR_BYTES
-        places = (self.size - len(data) - within) // SECTOR_BYTES + 1
-        if places < 2:
-            return None
-        place = choices.below("misdirected to", places - 1)
-        return within + (place + (place >= offset // SECTOR_BYTES)) * SECTOR_BYTES
 
     def rot(self, choices: Choices) -> int | None:
         """Flip a durable bit, and its cached copy unless that is dirty. Return the byte's offset, or None.

@@ -13,7 +13,6 @@ from nodes.simulated.disk import Malfunction, SimulatedDisk
 from nodes.simulated.disk_file import File
 from nodes.simulated.tape import Tape
 
-_OF_ONE_WRITE = (DiskFault.LOST_WRITE, DiskFault.MISDIRECTED_WRITE)
 _OF_FLUSHES = (DiskFault.LYING_FLUSH, DiskFault.FLUSH_ERROR, DiskFault.SLOW)
 _PROBE = Path("/probe")
 
@@ -35,8 +34,6 @@ class DiskFaultInjector:
         self._active[key] = fault, amount
         if fault is DiskFault.FLUSH_ERROR:
             self._disk.faults.sync_error = True
-        elif fault in _OF_ONE_WRITE:
-            self._disk.faults.next_write = Malfunction[fault.name]
         else:
             self._set_lasting()
 
@@ -50,8 +47,6 @@ class DiskFaultInjector:
             return False
         if fault is DiskFault.FLUSH_ERROR:
             faults.sync_error = False
-        elif faults.next_write is Malfunction[fault.name]:
-            faults.next_write = None
         if fault is DiskFault.LYING_FLUSH:
             self._write_out()
         return True
@@ -117,13 +112,13 @@ class DiskFaultInjector:
     def _uncounted(self) -> Iterator[None]:
         """Use the disk without changing its counters or triggering a one-time fault."""
         faults = self._disk.faults
-        bites, error, next_write = Counter(faults.bites), faults.sync_error, faults.next_write
+        bites, error = Counter(faults.bites), faults.sync_error
         writes, flushes = faults.writes, faults.flushes
-        faults.sync_error, faults.next_write = False, None
+        faults.sync_error = False
         try:
             yield
         finally:
-            faults.bites, faults.sync_error, faults.next_write = bites, error, next_write
+            faults.bites, faults.sync_error = bites, error
             faults.writes, faults.flushes = writes, flushes
 
     def _write_probe(self) -> DiskProbe:

@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from harness.api.controls import Clocks, CrashPoints, OwnKernel
-from harness.api.disks import DetachableDisk, FaultyDisk, HoldsFlushes, MisplacesWrites, WriteCache
+from harness.api.controls import Clocks, CrashPoints
+from harness.api.disks import FaultyDisk, HoldsFlushes
 from harness.api.hosts import Hosts
 from harness.api.machine import CLIENTS, ClusterConfig, Elsewhere
 from harness.api.network import Cloggable, ResetsConnections, Switch
@@ -31,10 +31,6 @@ _ELSEWHERE: Mapping[type, str | Elsewhere] = {
     ResetsConnections: Elsewhere("connections between hosts can't be reset", ["sim"]),
     FaultyDisk: Elsewhere("the disks of hosts can't be made to fail", ["sim", "vagrant"]),
     HoldsFlushes: Elsewhere("the disks of hosts can't hold their flushes", ["sim", "local", "vagrant"]),
-    MisplacesWrites: Elsewhere("the disks of hosts can't be made to fail", ["sim", "vagrant"]),
-    DetachableDisk: Elsewhere("the disks of hosts can't be detached", ["vagrant"]),
-    WriteCache: Elsewhere("the disks of hosts can't be given a write cache", ["vagrant"]),
-    OwnKernel: Elsewhere("a host would not come back from a kernel panic", ["vagrant"]),
     CrashPoints: Elsewhere("processes on hosts can't be crashed at a chosen step", ["sim"]),
 }
 _ANSWER_S = 2.0

@@ -2,8 +2,7 @@
 
 from functools import partial
 
-from harness.api.controls import OwnKernel
-from harness.api.disks import DetachableDisk, FaultyDisk, HoldsFlushes, MisplacesWrites, WriteCache
+from harness.api.disks import FaultyDisk, HoldsFlushes
 from harness.api.machine import CLIENTS, ClusterConfig
 from harness.errors import NodeError, UsageError
 from nodes.ssh.cluster import SshCluster
@@ -26,7 +25,7 @@ class VagrantCluster(SshCluster):
         super().__init__(config, vms.hosts, partial(VagrantMachine, vms=vms, network=self))
         self.patience_s = vms.settings.patience_s
         self._vms = vms
-        for ability in (FaultyDisk, HoldsFlushes, MisplacesWrites, DetachableDisk, WriteCache, OwnKernel):
+        for ability in (FaultyDisk, HoldsFlushes):
             del self.missing[ability.__name__]
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:

@@ -30,9 +30,6 @@ _BOOT_S = 600.0
 _PATIENCE_S = 120.0
 """How long an agent waits for the harness, which a busy host may delay."""
 _TRY_S = 60.0
-_PANIC_S = 60.0
-_PANIC = "Kernel panic"
-_POLL_S = 0.05
 _BETWEEN_TRIES_S = 0.5
 _TAIL_LINES = 15
 _NODES_FILE = "nodes.yaml"
@@ -48,23 +45,15 @@ class ConsoleLog:
     def __init__(self, path: Path) -> None:
         self._path = path
 
-    def size(self) -> int:
-        """Return the size of the log in bytes."""
-        return self._path.stat().st_size if self._path.exists() else 0
-
-    def lines(self, offset: int = 0) -> list[str]:
-        """Return the non-blank lines after a byte offset."""
+    def tail(self) -> list[str]:
+        """Return the last few non-blank lines."""
         try:
-            text = self._path.read_bytes()[offset:].decode(errors="replace")
+            text = self._path.read_bytes().decode(errors="replace")
         except FileNotFoundError:
             return []
         except OSError as error:
             return [f"(the console can't be read: {error})"]
-        return [line for line in text.splitlines() if line.strip()]
-
-    def tail(self) -> list[str]:
-        """Return the last few non-blank lines."""
-        return self.lines()[-_TAIL_LINES:]
+        return [line for line in text.splitlines() if line.strip()][-_TAIL_LINES:]
 
 
 class VirtualMachines:
@@ -169,15 +158,6 @@ class VirtualMachines:
                 if time.monotonic() > deadline:
                     raise self._error(f"{name} accepted no login for {_BOOT_S:g} s: {error}") from error
             await asyncio.sleep(_BETWEEN_TRIES_S)
-
-    async def wait_for_panic(self, name: str, offset: int) -> str:
-        """Wait for a kernel panic on a machine's console after `offset`; return its message. Raises NodeError."""
-        deadline = time.monotonic() + _PANIC_S
-        while not (found := [line for line in self.console(name).lines(offset) if _PANIC in line]):
-            if time.monotonic() > deadline:
-                raise self._error(f"{name}: its kernel did not panic within {_PANIC_S:g} s")
-            await asyncio.sleep(_POLL_S)
-        return found[0][found[0].index(_PANIC) :].strip()
 
     async def _host_keys(self, hosts: Sequence[VagrantHost]) -> Mapping[str, Sequence[str]]:
         """Return the machines' public keys: the box's known key, or the keys that they have at first contact."""

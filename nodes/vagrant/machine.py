@@ -1,32 +1,28 @@
-"""A Vagrant machine: an SSH machine whose host can lose power, can panic, and has a disk that can fail."""
+"""A Vagrant machine: an SSH machine whose host can lose power, and has a disk that can fail."""
 
-import asyncio
 import signal
 from collections import Counter
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Any
 
-from harness.api.disks import CacheContents, DiskFault, DiskProbe
+from harness.api.disks import DiskFault, DiskProbe
 from harness.errors import NodeError
 from nodes.agent.host import MachineFacts, MachineSpec
 from nodes.ssh.machine import SshMachine
 from nodes.ssh.network import HostNetwork
 from nodes.vagrant.lifecycle import VirtualMachines
 
-_PANIC_S = 5.0
-_DETACHED = "detached"
-"""The fault that `nodes.injectors.mapped_disk` has in addition to `DiskFault`."""
-
 
 class VagrantMachine(SshMachine):
-    """A virtual machine (also `OwnKernel`, and all abilities of `harness.api.disks` but `CountsUse`).
+    """A virtual machine with all capabilities of `harness.api.disks` except `CountsUse`.
 
     The hypervisor cuts the power, which ends the agent and all faults of the disk and the clocks. Until the power
     is back, this class answers in place of the agent.
     """
 
     seal = "a disk of the virtual machine, made for the cluster and blank when a run begins"
+    caching_s = 1.0
 
     def __init__(self, *arguments: Any, vms: VirtualMachines, network: HostNetwork) -> None:
         super().__init__(*arguments)
@@ -34,7 +30,6 @@ class VagrantMachine(SshMachine):
         self._network = network
         self._injectors = self.host.injectors
         self._off = False
-        self._panicked = False
         self._caching = False
         self._pending_wipes = 0
         self._earlier_bites = Counter[str]()
@@ -50,28 +45,14 @@ class VagrantMachine(SshMachine):
             await self._before_outage()
             self._off = True
         await self._vms.power.cut(self.name)
-        await self._after_outage()
-
-    async def panic(self) -> str:
-        self._require_power()
-        offset = self._vms.console(self.name).size()
-        async with self._without_holds(outage=True):
-            await self._before_outage()
-            self._off = self._panicked = True
-        with suppress(NodeError, TimeoutError):  # the kernel may panic before the reply leaves
-            async with asyncio.timeout(_PANIC_S):
-                await self._injectors.panic()
-        try:
-            return await self._vms.wait_for_panic(self.name, offset)
-        finally:
-            await self._after_outage()
+        await self.channel.detach()
+        self.processes.abandon()
+        self._drifts.clear()
+        await self._network.host_down(self.name)
 
     async def restore_power(self) -> None:
         if not self._off:
             return
-        if self._panicked:
-            await self._vms.power.cut(self.name)
-            self._panicked = False
         await self._vms.power.restore(self.name)
         await self._vms.wait_for_login(self.name)
         await self.channel.open()
@@ -133,7 +114,9 @@ class VagrantMachine(SshMachine):
             await super().hold_flushes(key)
 
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
-        await self._break(key, fault, amount)
+        self._caching |= fault is DiskFault.VOLATILE
+        async with self._without_holds():
+            await self._injectors.break_disk(key, fault, amount)
 
     async def mend_disk(self, key: str) -> bool:
         async with self._without_holds():
@@ -157,46 +140,12 @@ class VagrantMachine(SshMachine):
         async with self._without_holds():
             return await self._injectors.repair_disk()
 
-    async def detach_disk(self) -> str:
-        await self._break(_DETACHED, _DETACHED, 0)
-        return (await self.probe_disk()).error
-
-    async def attach_disk(self) -> None:
-        await self._restart()
-
-    async def disk_refusals(self) -> int:
-        return (await self._bites())[_DETACHED]
-
-    async def begin_caching(self, *, lost_flushes: int = 0) -> None:
-        await self._break("cache", DiskFault.VOLATILE, lost_flushes)
-
-    async def cached(self) -> int:
-        return (await self._bites())[DiskFault.VOLATILE]
-
-    async def lose_cache(self) -> CacheContents:
-        await self._restart()
-        if self._off:
-            return CacheContents(writes=0, flushes=0, forgotten=0)
-        return CacheContents(**await self._injectors.lost_cache())
-
-    async def _break(self, key: str, fault: str, amount: int) -> None:
-        self._caching |= fault == DiskFault.VOLATILE
-        async with self._without_holds():
-            await self._injectors.break_disk(key, fault, amount)
-
     async def _bites(self) -> Counter[str]:
         return Counter({} if self._off else await self._injectors.disk_bites())
 
     def _require_power(self) -> None:
         if self._off:
             raise NodeError(f"{self.name} has no power")
-
-    async def _restart(self) -> None:
-        """Cut and restore the power of the machine while its host keeps running."""
-        if not self._off:
-            await super().cut_power()
-            self._caching = False
-            await super().restore_power()
 
     async def _before_outage(self) -> None:
         """Save the counts that only the agent has, and let a write cache put its flushed part on the disk."""
@@ -206,9 +155,3 @@ class VagrantMachine(SshMachine):
             await super().cut_power()
             self._caching = False
         await self.host.expect_outage()
-
-    async def _after_outage(self) -> None:
-        await self.channel.detach()
-        self.processes.abandon()
-        self._drifts.clear()
-        await self._network.host_down(self.name)

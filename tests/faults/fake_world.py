@@ -6,7 +6,6 @@ from typing import Any
 from fakes import StubSystem
 
 from harness.api.contract import Contract, Mode, contract_for
-from harness.api.disks import CacheContents
 from harness.api.machine import Link
 from harness.api.system import NodeStatus, Role
 from harness.errors import NodeError
@@ -24,10 +23,6 @@ class FakeMachine:
         self.on = True
         self.is_paused = False
         self.disk = 0
-        self.says = "Kernel panic"
-        self.lost_flushes = 0
-        self.refused = 0
-        self.taken = 0
         self.fails: set[str] = set()
         self.calls: list[str] = []
 
@@ -59,35 +54,6 @@ class FakeMachine:
     async def cut_power(self) -> None:
         self._call("cut_power")
         self.on, self.running = False, set()
-
-    async def panic(self) -> str:
-        self._call("panic")
-        self.on, self.running = False, set()
-        return self.says
-
-    async def detach_disk(self) -> str:
-        self._call("detach_disk")
-        self.refused = 0
-        return "Input/output error"
-
-    async def attach_disk(self) -> None:
-        self._call("attach_disk")
-        self.running = set()
-
-    async def disk_refusals(self) -> int:
-        return self.refused
-
-    async def begin_caching(self, *, lost_flushes: int = 0) -> None:
-        self._call("begin_caching")
-        self.taken, self.lost_flushes = 0, lost_flushes
-
-    async def cached(self) -> int:
-        return self.taken
-
-    async def lose_cache(self) -> CacheContents:
-        self._call("lose_cache")
-        self.running = set()
-        return CacheContents(writes=self.taken, flushes=self.taken // 2, forgotten=3)
 
     async def restore_power(self) -> None:
         self._call("restore_power")
@@ -151,7 +117,6 @@ class FakeSystem(StubSystem):
         super().__init__()
         self.promoted: tuple[str, bool] | None = None
         self.listens = True
-        self.refuses: set[str] = set()
 
     def contract(self) -> Contract:
         return contract_for(Mode.ASYNC, ("n1", "n2", "n3"))
@@ -161,8 +126,7 @@ class FakeSystem(StubSystem):
         if machine.running:
             raise NodeError(f"{machine.name}: runs already")
         assert machine.on, "started without power"
-        if await machine.disk_identity() not in self.refuses:
-            machine.running = {next(FakeMachine.pids)}
+        machine.running = {next(FakeMachine.pids)}
 
     async def promote(self, node: str, *, force: bool = False) -> None:
         self.promoted = (node, force)

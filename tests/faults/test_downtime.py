@@ -5,7 +5,7 @@ import pytest
 from fake_world import FakeWorld
 
 from faults.disk import DiskLoss
-from faults.power import KernelPanic, PowerCut
+from faults.power import PowerCut
 from faults.process import Kill
 from harness.api.episode import idle
 from harness.api.fault import Fault
@@ -13,7 +13,7 @@ from harness.errors import NodeError
 from harness.tasks import together
 
 N1 = ("n1",)
-FAULTS = [Kill, PowerCut, KernelPanic, DiskLoss]
+FAULTS = [Kill, PowerCut, DiskLoss]
 
 
 def run(scenario: Callable[[], Awaitable[None]]) -> None:

@@ -4,19 +4,17 @@ from typing import Any
 import pytest
 
 from faults.clock import ClockDrift, ClockJump
-from faults.disk import BitRot, CacheLoss, DiskDetached, DiskLoss, LostFlush
+from faults.disk import BitRot, DiskLoss
 from faults.faulty_disk import (
     DiskFull,
     FlushError,
-    LostWrite,
     LyingFlush,
-    MisdirectedWrite,
     SlowDisk,
 )
 from faults.network import Partition
 from faults.operator import Promote
 from faults.packets import Clog, Flaky, Reset
-from faults.power import KernelPanic, PowerCut
+from faults.power import PowerCut
 from faults.process import Kill, Pause, Slow
 from faults.topology import AIMS, Shape
 from harness import plugins
@@ -61,18 +59,11 @@ SHAPES = tuple(shape.value for shape in Shape)
         (Clog, {"shape": "halves"}, "shape", ("clients", "swizzle_ms", "seed")),
         (Clog, {"swizzle_ms": 2000}, "swizzle_ms", ()),
         (Reset, {"clients": "yes"}, "clients", ("true", "false")),
-        (KernelPanic, {"at": "write"}, "at", ()),
-        (DiskDetached, {"x": 1}, "x", ()),
-        (CacheLoss, {"flushes": 1}, "flushes", ()),
-        (LostFlush, {"flushes": 0}, "flushes", ()),
-        (LostFlush, {"x": 1}, "x", ("flushes",)),
         (LyingFlush, {"x": 1}, "x", ()),
         (FlushError, {"count": 2}, "count", ()),
         (DiskFull, {"free_kb": -1}, "free_kb", ()),
         (SlowDisk, {"delay_ms": 10_000}, "delay_ms", ()),
         (BitRot, {"bits": 0}, "bits", ()),
-        (LostWrite, {"x": 1}, "x", ()),
-        (MisdirectedWrite, {"x": 1}, "x", ()),
         (ClockDrift, {"ppm": 0}, "ppm", ()),
         (ClockDrift, {"ppm": -900_001}, "ppm", ()),
         (ClockDrift, {"ppm": 0.5}, "ppm", ()),
@@ -100,10 +91,6 @@ def test_unknown_fault_options_are_refused(
         ("pause", controls.Pausable, "primary"),
         ("slow", controls.Pausable, "primary"),
         ("power-cut", controls.PowerControl, "primary"),
-        ("kernel-panic", controls.OwnKernel, "primary"),
-        ("disk-detached", disks.DetachableDisk, "primary"),
-        ("cache-loss", disks.WriteCache, "primary"),
-        ("lost-flush", disks.WriteCache, "primary"),
         ("disk-loss", disks.WipeableDisk, "primary"),
         ("promote", System.promote, "replica"),
         ("flaky", network.TrafficShaper, "primary"),
@@ -114,8 +101,6 @@ def test_unknown_fault_options_are_refused(
         ("disk-full", disks.FaultyDisk, "primary"),
         ("slow-disk", disks.FaultyDisk, "primary"),
         ("bit-rot", disks.RottingDisk, "primary"),
-        ("lost-write", disks.MisplacesWrites, "primary"),
-        ("misdirected-write", disks.MisplacesWrites, "primary"),
         ("clock-drift", controls.Clocks, "primary"),
         ("clock-jump", controls.Clocks, "primary"),
     ],

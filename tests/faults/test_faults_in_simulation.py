@@ -12,7 +12,6 @@ from effort import sample
 
 from harness import plugins
 from harness.api.contract import Mode
-from harness.api.disks import MisplacesWrites
 from harness.api.episode import Proof
 from harness.api.fault import Fault
 from harness.api.machine import ClusterConfig
@@ -36,8 +35,8 @@ from nodes.systems.reference import ReferenceSystem
 pytestmark = pytest.mark.slow
 
 NAMES = (
-    "flaky", "clog", "reset", "lying-flush", "flush-error", "disk-full", "slow-disk", "bit-rot", "lost-write",
-    "misdirected-write", "clock-drift", "clock-jump",
+    "flaky", "clog", "reset", "lying-flush", "flush-error", "disk-full", "slow-disk", "bit-rot",
+    "clock-drift", "clock-jump",
 )  # fmt: skip
 
 
@@ -414,8 +413,7 @@ def test_each_ability_is_offered_by_local_machines_or_has_a_reason_why_not() -> 
     for name in plugins.installed("acked.faults"):
         fault = plugins.load(Fault, name)
         for ability in (fault if fault.needs or name == "operate" else fault({})).needs:
-            # This ability has no method of its own, so only the reason shows that it is missing.
-            offered = ability is not MisplacesWrites and any(
+            offered = any(
                 issubclass(kind, ability) if isinstance(ability, type) else plugins.implements(kind, ability)
                 for kind in (LocalCluster, LocalMachine, ReferenceSystem, ManagedSystem)
             )

@@ -9,7 +9,7 @@ from typing import Any
 
 import disk_conformance
 import pytest
-from disk_conformance import MS, until_struck, write
+from disk_conformance import MS, write
 
 from harness.api.disks import DiskFault
 from harness.api.machine import CLIENTS, ClusterConfig
@@ -107,31 +107,6 @@ def test_a_repair_keeps_the_data_that_can_still_be_written(
     assert durable(say, blocks=1) == "a"
 
 
-def test_a_lost_write_is_shown_and_not_durable(
-    machine: VagrantMachine, runner: asyncio.Runner, say: Say
-) -> None:
-    for block, letter in enumerate("abc"):
-        say(write(letter, block=block))
-    runner.run(machine.break_disk("k", DiskFault.LOST_WRITE))
-    say(write("X", block=1))
-    runner.run(until_struck(machine, DiskFault.LOST_WRITE))
-    assert say("dd if=log bs=1 skip=4096 count=1 2>/dev/null") == "X"
-    assert durable(say, blocks=3) == "abc"
-    runner.run(machine.mend_disk("k"))
-
-
-def test_a_misdirected_write_destroys_another_block(
-    machine: VagrantMachine, runner: asyncio.Runner, say: Say
-) -> None:
-    for block, letter in enumerate("abc"):
-        say(write(letter, block=block))
-    runner.run(machine.break_disk("k", DiskFault.MISDIRECTED_WRITE))
-    say(write("X", block=1))
-    runner.run(until_struck(machine, DiskFault.MISDIRECTED_WRITE))
-    assert durable(say, blocks=3) in ("Xbc", "abX")
-    runner.run(machine.mend_disk("k"))
-
-
 def test_bit_rot_flips_bits_of_durable_data(
     machine: VagrantMachine, runner: asyncio.Runner, say: Say
 ) -> None:
@@ -177,65 +152,20 @@ def test_a_power_cut_keeps_only_flushed_data(
     assert runner.run(machine.probe_disk()).durable
 
 
-def test_a_detached_disk_fails_and_comes_back_with_its_flushed_data(
-    machine: VagrantMachine, runner: asyncio.Runner, say: Say
-) -> None:
-    say(f"{write('a', block=0)}; sync .")
-    assert runner.run(machine.detach_disk())
-    assert runner.run(machine.disk_refusals()) == 0, "probes do not count"
-    assert "rror" in say(f"{write('b', block=0)} 2>&1 || true")
-    runner.run(machine.attach_disk())
-    assert runner.run(machine.probe_disk()).error == ""
-    assert durable(say, blocks=1) == "a"
-
-
 def test_a_lost_write_cache_keeps_only_flushed_data(
     machine: VagrantMachine, runner: asyncio.Runner, say: Say
 ) -> None:
     say(f"{write('a', block=0)}; {write('b', block=1)}; sync .")
-    runner.run(machine.begin_caching())
+    runner.run(machine.break_disk("k", DiskFault.VOLATILE))
     say(write("A", block=0))
     # Written to the disk, but not flushed there: a write past the page cache, after the last flush.
     say(
         'head -c 4096 /dev/zero | tr "\\0" B | dd of=log bs=4096 seek=1 oflag=direct conv=notrunc iflag=fullblock'
     )
-    assert runner.run(machine.cached()) > 0
-    lost = runner.run(machine.lose_cache())
-    assert lost.flushes > 0 and lost.writes > 0 and lost.forgotten > 0, lost
+    runner.run(machine.cut_power())
+    runner.run(machine.restore_power())
     assert durable(say, blocks=2) == "Ab"
-    assert runner.run(machine.cached()) == 0
     assert runner.run(machine.probe_disk()).durable
-
-
-def test_a_cache_that_lies_loses_flushes_too(
-    machine: VagrantMachine, runner: asyncio.Runner, say: Say
-) -> None:
-    say(f"{write('a', block=0)}; sync .")
-    runner.run(machine.begin_caching(lost_flushes=10_000))
-    say(write("A", block=0))
-    assert durable(say, blocks=1) == "A"
-    lost = runner.run(machine.lose_cache())
-    assert lost.writes == lost.flushes == 0 and lost.forgotten > 0, lost
-    assert durable(say, blocks=1) == "a"
-
-
-def test_a_kernel_that_panics_says_so_and_comes_back(
-    cluster: VagrantCluster, machine: VagrantMachine, runner: asyncio.Runner, say: Say
-) -> None:
-    say(f"{write('a', block=0)}; sync .; {write('b', block=1, flush=False)}")
-
-    async def outage() -> None:
-        assert "Kernel panic" in await machine.panic()
-        assert not await machine.powered()
-        assert not await machine.alive()
-        assert not await cluster.reach(CLIENTS, "n1")
-        await machine.restore_power()
-        assert await machine.powered()
-        assert await cluster.reach("n2", "n1", timeout_s=5.0)
-
-    runner.run(outage())
-    assert durable(say, blocks=1) == "a"
-    assert say("stat --format=%s log") == "4096\n"
 
 
 def test_clocks_jump_and_drift(machine: VagrantMachine, runner: asyncio.Runner) -> None:

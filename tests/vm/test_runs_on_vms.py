@@ -33,9 +33,7 @@ def test_a_planted_bug_is_found(tmp_path: Path, file: Path) -> None:
     assert acked("run", file, "--machines", "vagrant", cwd=tmp_path)["verdict"] == "violated"
 
 
-@pytest.mark.parametrize(
-    "fault", ["kernel-panic", "disk-detached", "cache-loss", "lying-flush", "clock-jump"]
-)
+@pytest.mark.parametrize("fault", ["lying-flush", "clock-jump"])
 def test_the_store_holds_under_the_faults_of_virtual_machines(tmp_path: Path, fault: str) -> None:
     cell = ("--mode", "quorum", "--fault", f"{fault}:primary", "--time-limit", "6")
     result = acked("verify", "--machines", "vagrant", *cell, cwd=tmp_path)

@@ -184,9 +184,7 @@ def draw_replicated_run(r):
             script.events.append(Degraded(node=node, at_ns=at_ns, epoch=epoch, in_sync=in_sync))
     for _ in range(r.choice((0, 0, 1, 2))):
         at, until = r.randrange(30), r.choice((None, r.randrange(35, 60)))
-        fault = r.choice(
-            ("kill", "pause", "power-cut", "disk-loss", "partition", "lying-flush", "lost-write")
-        )
+        fault = r.choice(("kill", "pause", "power-cut", "disk-loss", "partition", "lying-flush"))
         episode = script.episode(fault, r.choice(NODES), at=at, until=until)
         if r.random() < 0.2:
             fields = {name: getattr(episode, name) for name in episode.__struct_fields__}
@@ -211,10 +209,10 @@ class CopyModel:
         )  # fmt: skip
 
     def deceived(self, node):
-        lies = [each for each in self.run.episodes if each.fault in ("lying-flush", "lost-write")]
+        lies = [each for each in self.run.episodes if each.fault == "lying-flush"]
         return any(
             node in lie.targets and lie.from_ns <= self.by_ns
-            and (lie.fault == "lost-write" or lie.until_ns is None or self.write.call_ns <= lie.until_ns)
+            and (lie.until_ns is None or self.write.call_ns <= lie.until_ns)
             for lie in lies
         )  # fmt: skip
 
@@ -228,7 +226,7 @@ class CopyModel:
         ]
         return any(
             each.injected_ns <= self.write.call_ns
-            and (each.healing_ns is None or self.by_ns <= each.healing_ns)
+            and (each.healing_ns is None or self.write.return_ns <= each.healing_ns)
             for each in stops
         )
 

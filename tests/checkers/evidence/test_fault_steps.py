@@ -24,13 +24,7 @@ def step(fault, *targets, options=None, **fields):
         ("kill", {"process": "patroni"}, "some processes of n2 are killed (process: patroni)"),
         ("power-cut", {}, "n2 loses power"),
         ("power-cut", {"at": "flush"}, "n2 loses power (at: flush), by 0.101 s"),
-        ("kernel-panic", {}, "the kernel of n2 crashes"),
         ("reset", {}, "the fault 'reset' on n2 begins"),
-        (
-            "cache-loss",
-            {},
-            "the fault 'cache-loss' on n2 begins; it ends by 0.900 s with a restart that loses unflushed data",
-        ),
     ],
 )
 def test_a_fault_step_describes_the_effect_of_the_fault(fault, options, text):

@@ -33,22 +33,11 @@ def test_a_disk_loss_destroys_the_disk_a_power_cut_the_memory_and_a_kill_nothing
     ]
 
 
-def test_a_fault_that_restarts_the_node_at_its_heal_destroys_memory_until_the_heal():
-    for fault in ("disk-detached", "cache-loss"):
-        (gone,) = destructions([episode(fault, "n1", times=(10, 20, 50, 60))])
-        assert (gone.disk, gone.damage, gone.from_ns, gone.until_ns) == (False, False, 10, 60)
-        assert lying_disks([episode(fault, "n1", times=(10, 20, 50, 60))]) == ()
-    (gone,) = destructions([episode("kernel-panic", "n1", times=(10, 20, 50, 60))])
-    assert (gone.disk, gone.until_ns) == (False, 20)
-
-
-def test_a_lost_flush_damages_the_disk_without_any_other_fault():
-    lie = episode("lost-flush", "n1", times=(10, 20, 50, 60))
-    (gone,) = destructions([lie])
-    assert (gone.disk, gone.damage, gone.until_ns) == (True, True, 60)
+def test_a_lying_flush_destroys_nothing_without_a_power_cut():
+    lie = episode("lying-flush", "n1", times=(10, 20, 50, 60))
     (deception,) = lying_disks([lie])
     assert (deception.from_ns, deception.until_ns) == (10, 60)
-    assert destructions([episode("lying-flush", "n1", times=(10, 20, 50, 60))]) == ()
+    assert destructions([lie]) == ()
 
 
 def test_a_lying_flush_damages_the_disk_only_if_a_power_cut_overlaps_it():

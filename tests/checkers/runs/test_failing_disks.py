@@ -105,11 +105,10 @@ def test_async_permits_a_loss_if_the_primarys_disk_had_lied():
     assert status(script, "n1")[0] == "permitted"
 
 
-@pytest.mark.parametrize("fault", ["bit-rot", "lost-write", "misdirected-write"])
-def test_copies_on_damaged_disks_count_as_lost(fault):
+def test_copies_on_damaged_disks_count_as_lost():
     for nodes, expected in ((("n1", "n2"), "permitted"), (("n1",), "forbidden")):
         script = lost_write(on=("n1", "n2"), heard=("n3",))
-        script.episode(fault, *nodes, at=300, until=350)
+        script.episode("bit-rot", *nodes, at=300, until=350)
         found, story = status(script)
         assert found == expected
         assert ("its disk was damaged" if expected == "permitted" else "n2 still held the write") in story
@@ -140,7 +139,7 @@ def test_copies_made_after_the_heal_must_survive():
     assert status(script)[0] == "forbidden"
 
 
-@pytest.mark.parametrize("fault", [LIE, "lost-write", "misdirected-write", "bit-rot"])
+@pytest.mark.parametrize("fault", [LIE, "bit-rot"])
 def test_no_disk_fault_excuses_a_hole_in_the_log(fault):
     script = Script(Mode.QUORUM)
     script.bootstrap()
@@ -166,8 +165,7 @@ def test_a_flush_error_that_is_swallowed_excuses_nothing():
     assert copies.figures["short"] == 1
 
 
-@pytest.mark.parametrize("fault", [LIE, "lost-write", "misdirected-write"])
-def test_a_lying_disk_counts_as_a_copy_while_it_lies(fault):
+def test_a_lying_disk_counts_as_a_copy_while_it_lies():
     for target, at, expected in (
         ("n1", 150, Verdict.HOLDS),
         ("n2", 150, Verdict.VIOLATED),
@@ -176,7 +174,7 @@ def test_a_lying_disk_counts_as_a_copy_while_it_lies(fault):
         script = Script(Mode.SEMI_SYNC)
         script.bootstrap()
         script.write(1, at=200, entry=(1, 1), on=("n2",))
-        script.episode(fault, target, at=at, until=350)
+        script.episode(LIE, target, at=at, until=350)
         for node in NODES:
             script.stored(node, (1, 50), at=900)
         assert CopiesAtAck().check(script.run()).verdict is expected, (target, at)

@@ -92,7 +92,6 @@ BEGAN_TWICE = "n2 began epoch 1102 twice"
         ("bit-rot", ("n1", "n2"), "n1, n2 elected it"),
         ("disk-loss", ("n2",), None),
         ("bit-rot", ("n2",), None),
-        ("lost-flush", ("n1", "n2"), None),
     ],
 )
 def test_a_node_may_forget_an_epoch_only_after_a_disk_loss_and_if_it_heard_nobody(fault, heard, why, again):

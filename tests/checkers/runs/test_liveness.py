@@ -77,7 +77,7 @@ def test_liveness_is_inconclusive_if_writes_recovered_but_no_survivor_is_known()
     assert judge(script, recovered=True).verdict is Verdict.INCONCLUSIVE
 
 
-@pytest.mark.parametrize("fault", ["bit-rot", "lost-write", "misdirected-write", "lying-flush"])
+@pytest.mark.parametrize("fault", ["bit-rot", "lying-flush"])
 def test_a_node_may_refuse_a_damaged_disk_and_stay_behind(fault):
     script = after(episode(0, fault, "n2"))
     assert judge(script, recovered=True, survivor="n1").verdict is Verdict.HOLDS

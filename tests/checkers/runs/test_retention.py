@@ -89,16 +89,13 @@ def test_retention_is_not_judged_without_reports():
     assert "not judged" in judge(script).summary
 
 
-@pytest.mark.parametrize("fault", ["lying-flush", "lost-flush", "lost-write", "misdirected-write"])
-def test_a_faulty_disk_excuses_missing_entries(fault):
+def test_a_faulty_disk_excuses_missing_entries():
     script = story(0)
-    script.episode(fault, "n2", at=50, until=60)
+    script.episode("lying-flush", "n2", at=50, until=60)
     assert judge(script).verdict is Verdict.HOLDS
 
 
-@pytest.mark.parametrize(
-    "fault", ["lying-flush", "kill", "power-cut", "cache-loss", "disk-detached", "flush-error", "bit-rot"]
-)
+@pytest.mark.parametrize("fault", ["lying-flush", "kill", "power-cut", "flush-error", "bit-rot"])
 def test_other_faults_and_faults_of_other_nodes_excuse_no_missing_entry(fault):
     script = story(0)
     script.episode(fault, "n1" if fault == "lying-flush" else "n2", at=50, until=60)
@@ -151,7 +148,7 @@ def test_a_node_that_refuses_a_sound_disk_is_blamed():
         assert finding.lines == ("0.900 s: entry 4 is missing",)
 
 
-@pytest.mark.parametrize("fault", ["bit-rot", "lying-flush", "lost-write", "misdirected-write"])
+@pytest.mark.parametrize("fault", ["bit-rot", "lying-flush"])
 def test_a_node_may_refuse_a_damaged_disk(fault):
     assert refusing((fault, "n2")).verdict is Verdict.HOLDS
 

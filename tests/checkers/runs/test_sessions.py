@@ -204,7 +204,7 @@ def test_session_guarantees_that_are_not_promised_are_measured_but_not_judged(se
     assert result.figures["primary_read_your_writes"] == 1
 
 
-@pytest.mark.parametrize("fault", ["disk-loss", "bit-rot", "lost-write", "promote"])
+@pytest.mark.parametrize("fault", ["disk-loss", "bit-rot", "promote"])
 def test_faults_that_excuse_losses_excuse_session_violations(fault):
     script = missed_own_write()
     script.episode(fault, "n2", at=0.5, until=2)

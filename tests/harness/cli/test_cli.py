@@ -123,7 +123,7 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
         (["run", "s.yaml", "--machines", "sim"], "acked: --machines sim: machines: no kind of machines is"),
         (["run", "s.yaml", "--system", "mysql"], "acked: --system mysql: system: no system is called 'mysql'"),
         (["verify", "--mode", "semisync"], "acked: --mode semisync: unknown mode; did you mean 'semi_sync'?"),
-        (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: bit-rot, cache-loss"),
+        (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: bit-rot, clock-drift"),
         (["verify", "--failure", "primary-lots"], "unknown failure; did you mean 'primary-lost'?"),
         (["verify", "--case", "nothing"], "acked: --case nothing: unknown case"),
         (["verify", "--machines", "sim"], "acked: --machines sim: no kind of machines is called 'sim' (installed"),

@@ -34,7 +34,9 @@ def test_a_killed_harness_is_one_cause(tmp_path):
 
 
 def test_a_skipped_run_has_no_figures(tmp_path):
-    assert running.perform(recording(tmp_path, "faults: [{kernel-panic: {}, at_s: 1}]")).skipped
+    assert running.perform(
+        recording(tmp_path, "faults: [{failover-command: {command: [echo]}, at_s: 1}]")
+    ).skipped
     assert "<dt>Acknowledged" not in html.write(tmp_path).read_text()
 
 

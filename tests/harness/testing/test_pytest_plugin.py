@@ -72,7 +72,7 @@ def test_mistake(acked):
     acked.run(mode="qorum")
 
 def test_unsupported(acked_cluster):
-    acked_cluster.inject("kernel-panic", "n1")
+    acked_cluster.inject("failover-command", "n1", command=["echo"])
 
 def test_no_hosts(acked):
     acked.start(machines="ssh")
@@ -201,7 +201,7 @@ def test_a_cluster_finishes_if_pytest_is_killed(tmp_path: Path) -> None:
         ("mistake", "<failure.*qorum.*quorum"),
         ("raises", "<failure.*'kil'.*kill"),
         ("no_hosts", "<failure.*--node"),
-        ("unsupported", "<skipped.*a kernel of their own"),
+        ("unsupported", "<skipped.*can identify the server"),
     ],
 )
 def test_a_test_that_cannot_run_says_why(suite: Path, name: str, message: str) -> None:

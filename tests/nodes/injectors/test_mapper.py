@@ -20,7 +20,6 @@ def sector_ranges(table: str) -> list[tuple[int, int]]:
         mapper.failing(DEVICE, 1000, Range(200, 50)),
         mapper.failing(DEVICE, 1000, Range(0, 50)),
         mapper.failing(DEVICE, 1000, Range(950, 50)),
-        mapper.dropping(DEVICE, 1000, Range(200, 50)),
         mapper.lying(DEVICE, 1000, "/dev/loop0"),
         mapper.merging(DEVICE, 1000, "/dev/loop0"),
         mapper.gone(1000),

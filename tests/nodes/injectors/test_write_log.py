@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from nodes.injectors import write_log
-from nodes.injectors.write_log import ReplayCounts
 from nodes.linux.extents import BLOCK
 
 FLUSH, FUA, DISCARD, MARK = 1, 2, 4, 8
@@ -49,7 +48,7 @@ def test_writes_after_the_last_flush_are_dropped(tmp_path: Path) -> None:
         (0, "", MARK),
     )
     disk = Disk()
-    assert write_log.replay(log, disk) == ReplayCounts(writes=3, flushes=2, forgotten=1)
+    write_log.replay(log, disk)
     assert {block // BLOCK: content[:1] for block, content in disk.blocks.items()} == {
         0: b"d",
         5: b"b",
@@ -57,20 +56,9 @@ def test_writes_after_the_last_flush_are_dropped(tmp_path: Path) -> None:
     }
 
 
-def test_replay_can_restore_the_disk_as_of_any_flush(tmp_path: Path) -> None:
-    log = log_of(tmp_path / "log", *((0, letter, FLUSH) for letter in "abc"), (0, "d", 0))
-    kept = []
-    for without in range(4):
-        disk = Disk()
-        counts = write_log.replay(log, disk, without=without)
-        assert counts == ReplayCounts(writes=3 - without, flushes=3 - without, forgotten=1 + without)
-        kept.append(disk.blocks.get(0, b"-")[:1])
-    assert kept == [b"c", b"b", b"a", b"-"]
-
-
 def test_without_a_flush_nothing_is_kept(tmp_path: Path) -> None:
     disk = Disk()
-    assert write_log.replay(log_of(tmp_path / "log", (0, "a", 0)), disk) == ReplayCounts(0, 0, 1)
+    write_log.replay(log_of(tmp_path / "log", (0, "a", 0)), disk)
     assert not disk.blocks
 
 

@@ -18,6 +18,7 @@ from store_lives import BLANK, HOME, SETTINGS, Life, Moment, Promise
 from nodes.reference.files import CorruptDiskError
 from nodes.reference.storage import FatalError, Storage
 from nodes.simulated.disk import Malfunction, SimulatedDisk
+from nodes.simulated.disk_file import File
 
 pytestmark = pytest.mark.slow
 
@@ -303,32 +304,27 @@ def test_damage_before_a_power_cut_is_noticed_but_for_the_last_flush(work: Work)
         opened_or_refused(cut_off, final_promise(moments), where)
 
 
-class _Mishap(Life):
-    """A store one of whose writes has a mishap."""
-
-    def __init__(self, disk: SimulatedDisk, write: int, mishap: Malfunction) -> None:
-        self._until_write = write
-        self._mishap = mishap
-        super().__init__(disk)
-
-    def _step(self, name: str, path: Path | None) -> None:
-        super()._step(name, path)
-        if name == "write":
-            self._until_write -= 1
-            self.disk.faults.next_write = self._mishap if self._until_write == 0 else None
-
-
-@pytest.mark.parametrize("mishap", [Malfunction.LOST_WRITE, Malfunction.MISDIRECTED_WRITE])
 @pytest.mark.parametrize("work", [group_commit, rotation, snapshot_and_compaction])
-def test_a_write_that_did_not_reach_its_place_is_noticed_but_for_the_last(
-    work: Work, mishap: Malfunction
+def test_a_write_that_did_not_reach_the_disk_is_noticed_but_for_the_last(
+    work: Work, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    write_to_cache, remaining = File.write, 0
+
+    def drop_one_write(file: File, data: bytes, offset: int) -> None:
+        nonlocal remaining
+        write_to_cache(file, data, offset)
+        remaining -= 1
+        if remaining == 0:
+            file.unflushed[-1] = (offset, b"", file.size)
+
+    monkeypatch.setattr(File, "write", drop_one_write)
     for write in itertools.count(1):
-        disk = SimulatedDisk(Seeded(write))
-        life = _Mishap(disk, write, mishap)
+        remaining = write
+        life = Life(SimulatedDisk(Seeded(write)))
         work(life)
         life.stop()
-        if not disk.faults.bites:
+        if remaining > 0:
+            assert write > 1
             break
         opened_or_refused(
             after_power_cut(life.moments[-1], kept=False), final_promise(life.moments), f"write {write}"

@@ -162,51 +162,6 @@ def test_pending_writes_hide_a_rotten_bit() -> None:
     assert disk.durable_bytes(F) == b"xyz", "it was written over"
 
 
-def test_a_lost_write_is_seen_until_the_cache_is_gone() -> None:
-    disk, view, descriptor = ready()
-    disk.faults.next_write = Malfunction.LOST_WRITE
-    view.write(descriptor, b"", 0)
-    assert disk.faults.next_write is Malfunction.LOST_WRITE, "nothing was written that could get lost"
-    view.write(descriptor, b"abc", 0)
-    view.write(descriptor, b"d", 3)
-    view.sync(descriptor)
-    assert view.read(descriptor, 9, 0) == b"abcd"
-    disk.power_cut()
-    assert read_file(disk, F) == b"\0\0\0d"
-    assert disk.faults.next_write is None
-    assert disk.faults.bites == {Malfunction.LOST_WRITE: 1}
-
-
-@pytest.mark.parametrize("seed", range(5))
-def test_a_misdirected_write_damages_another_place(seed: int) -> None:
-    disk, view, descriptor = ready(seed=seed)
-    view.write(descriptor, b"a" * 2048, 0)
-    view.sync(descriptor)
-    disk.faults.next_write = Malfunction.MISDIRECTED_WRITE
-    view.write(descriptor, b"b" * 10, 520)
-    view.write(descriptor, b"c", 0)
-    view.sync(descriptor)
-    assert view.read(descriptor, 10, 520) == b"b" * 10
-    disk.power_cut()
-    found = read_file(disk, F)
-    assert len(found) == 2048
-    at = found.index(b"b" * 10)
-    assert (at % 512, at == 520) == (8, False)
-    assert found == (b"c" + b"a" * (at - 1) + b"b" * 10).ljust(2048, b"a")
-    assert disk.faults.bites == {Malfunction.MISDIRECTED_WRITE: 1}
-
-
-def test_a_misdirected_write_waits_for_a_file_with_another_place() -> None:
-    disk, view, descriptor = ready(seed=1)
-    disk.faults.next_write = Malfunction.MISDIRECTED_WRITE
-    view.write(descriptor, b"abc", 0)
-    view.write(descriptor, b"", 0)
-    view.sync(descriptor)
-    assert disk.durable_bytes(F) == b"abc"
-    assert disk.faults.next_write is Malfunction.MISDIRECTED_WRITE
-    assert not disk.faults.bites
-
-
 def test_disk_faults_belong_to_the_machine_and_stay_with_a_new_disk() -> None:
     disk, _, _ = ready(seed=1)
     disk.faults.lying = True

@@ -3,7 +3,6 @@
 from pathlib import Path
 
 import pytest
-from disk_spec import read_file
 from little_cluster import Little, World
 
 from harness.api.disks import DiskFault
@@ -76,12 +75,11 @@ def test_a_flush_error_strikes_the_system_and_no_probe(world: World) -> None:
     world.run(scenario)
 
 
-@pytest.mark.parametrize("fault", [DiskFault.FLUSH_ERROR, DiskFault.LOST_WRITE, DiskFault.MISDIRECTED_WRITE])
-def test_a_healed_fault_that_never_struck_has_no_effect(world: World, fault: DiskFault) -> None:
+def test_a_healed_fault_that_never_struck_has_no_effect(world: World) -> None:
     async def scenario(little: Little) -> None:
         machine = little["n1"]
         create_file(little)
-        await machine.break_disk("a", fault)
+        await machine.break_disk("a", DiskFault.FLUSH_ERROR)
         assert await machine.mend_disk("a")
         write_and_flush(little, b"new")
         assert machine.disk.durable_bytes(FILE)[:3] == b"new"
@@ -129,32 +127,5 @@ def test_bit_rot_flips_bits_at_once_and_only_if_the_disk_has_data(world: World) 
         create_file(little, bytes(100) + b"\xff" * 900)
         assert await machine.rot(3) == 3
         assert machine.disk.durable_bytes(FILE) != bytes(100) + b"\xff" * 900
-
-    world.run(scenario)
-
-
-def test_a_lost_write_is_seen_until_the_power_goes(world: World) -> None:
-    async def scenario(little: Little) -> None:
-        machine = little["n1"]
-        create_file(little, b"old")
-        await machine.break_disk("a", DiskFault.LOST_WRITE)
-        await machine.probe_disk()
-        write_and_flush(little, b"new")
-        assert read_file(machine.disk, FILE) == b"new"
-        await machine.cut_power()
-        assert read_file(machine.disk, FILE) == b"old"
-        assert (await machine.disk_bites())[DiskFault.LOST_WRITE] == 1
-
-    world.run(scenario)
-
-
-def test_a_misdirected_write_damages_another_place(world: World) -> None:
-    async def scenario(little: Little) -> None:
-        machine = little["n1"]
-        create_file(little, b"o" * 1024)
-        await machine.break_disk("a", DiskFault.MISDIRECTED_WRITE)
-        write_and_flush(little, b"new")
-        await machine.cut_power()
-        assert read_file(machine.disk, FILE) == b"o" * 512 + b"new" + b"o" * 509
 
     world.run(scenario)

@@ -6,7 +6,7 @@ from unittest.mock import create_autospec
 
 import pytest
 
-from harness.api.disks import DiskFault
+from harness.api.disks import DiskFault, WriteCache
 from harness.api.machine import ClusterConfig
 from harness.errors import NodeError
 from nodes.agent.host import HostService, MachineSpec
@@ -71,7 +71,7 @@ def test_counts_and_a_pending_wipe_survive_an_outage(machine: VagrantMachine, wi
     async def outage() -> None:
         await machine.create(SPEC)
         machine.host.injectors.disk_bites.return_value = {"slow": 3}
-        await machine.panic()
+        await machine.cut_power()
         machine.host.injectors.disk_bites.return_value = {"slow": 1}
         assert (await machine.disk_bites())[DiskFault.SLOW] == 3
         assert not await machine.alive() and not await machine.find_processes("store")
@@ -80,6 +80,22 @@ def test_counts_and_a_pending_wipe_survive_an_outage(machine: VagrantMachine, wi
         await machine.restore_power()
         machine.host.create.assert_awaited_with(SPEC, blank=wiped)
         assert (await machine.disk_bites())[DiskFault.SLOW] == 4
+
+    asyncio.run(outage())
+
+
+def test_a_write_cache_keeps_its_flushed_writes_before_the_hypervisor_cuts_the_power(
+    machine: VagrantMachine,
+) -> None:
+    async def outage() -> None:
+        await machine.create(SPEC)
+        assert isinstance(machine, WriteCache)
+        await machine.break_disk("k", DiskFault.VOLATILE)
+        machine.host.injectors.break_disk.assert_awaited_with("k", "write cache", 0)
+        machine.host.expect_outage.side_effect = machine.service.cut_power.assert_awaited_once
+        await machine.cut_power()
+        machine.host.expect_outage.assert_awaited_once()
+        assert not machine.channel.opened
 
     asyncio.run(outage())
 

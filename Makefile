@@ -80,7 +80,7 @@ docs: install-docs
 	@echo "The documentation: build/docs/index.html"
 
 # Installs the real databases and runs each case of the track record once (as root). A second call resumes.
-databases: install-databases install-check
+databases: install-databases
 	@.ci/host databases
 	$(RUN) harness calibrate --install --third-party --resume runs/databases $(ARGS)
 

@@ -17,11 +17,7 @@ from urllib.parse import unquote
 
 from harness import interpreter
 
-EXTENSIONS = (
-    "harness.history.reading._scan",
-    "checkers.linearizability._sweep",
-    "checkers.linearizability._dive",
-)
+EXTENSIONS = ("harness.history.reading._scan",)
 """The optional C extensions. pip leaves them out in silence if it has no compiler."""
 
 _REINSTALL = ("--force-reinstall", "--no-deps", "--no-cache-dir")

@@ -11,9 +11,6 @@ from pathlib import Path
 
 MB = 1_000_000
 
-WORKER_MB = 120
-"""The approximate size of one parser process."""
-
 
 @contextlib.contextmanager
 def limit(limit_mb: int) -> Iterator[None]:
@@ -32,20 +29,9 @@ def used_mb() -> int:
     return _kilobytes(Path("/proc/self/status"), "VmData:") * 1024 // MB
 
 
-def left_mb() -> int | None:
-    """Return how much more memory this process may allocate, or None without a limit."""
-    soft, _ = resource.getrlimit(resource.RLIMIT_DATA)
-    return None if soft == resource.RLIM_INFINITY else soft // MB - used_mb()
-
-
 def available_mb() -> int:
     """Return how large this process can grow before the host runs out of memory."""
     return _kilobytes(Path("/proc/meminfo"), "MemAvailable:") * 1024 // MB + used_mb()
-
-
-def count_workers(jobs: int, limit_mb: int) -> int:
-    """Return how many of `jobs` parser processes fit into a quarter of the limit."""
-    return max(1, min(jobs, limit_mb // 4 // WORKER_MB))
 
 
 def _kilobytes(path: Path, name: str) -> int:

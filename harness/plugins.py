@@ -33,7 +33,6 @@ GROUPS = {
     "acked.faults": "fault",
     "acked.workloads": "workload",
     "acked.checkers": "checker",
-    "acked.pictures": "picture",
     "acked.expectations": "expectation",
     "acked.cases": "package of cases",
     "acked.commands": "command",

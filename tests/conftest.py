@@ -3,7 +3,6 @@
 import os
 import signal
 from collections import Counter
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -11,8 +10,6 @@ from effort import LONG, size
 from host_abilities import ABILITIES, lacks
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
-
-from checkers.linearizability import objects
 
 ACKED = settings(
     max_examples=size(30, 150),
@@ -113,16 +110,6 @@ def _same_start_everywhere() -> None:
         "SUDO_GID",
     ):
         os.environ.pop(name, None)
-
-
-@pytest.fixture(autouse=True)
-def _no_hurry_to_explain(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Lift the checkers' own time budgets, under which a slow host finds larger windows than a quick one."""
-    with pytest.MonkeyPatch.context() as patch:
-        if not request.node.get_closest_marker("time_budget"):
-            for name in ("LEAST_EXPLAIN_S", "REFUTATION_S"):
-                patch.setattr(objects, name, 600.0)
-        yield
 
 
 class Outcomes:

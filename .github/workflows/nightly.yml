@@ -31,7 +31,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$PWD" # so that the night can record commits
           .ci/host vm
-          make install install-check
+          make install
       - name: Restore the earlier nights # the box is not cached, because it holds a private key
         uses: actions/cache/restore@v6
         with:
@@ -72,7 +72,7 @@ jobs:
         with:
           persist-credentials: false
       - name: Install Acked
-        run: sudo make install install-check
+        run: sudo make install
       - name: Restore the earlier nights
         uses: actions/cache/restore@v6
         with:
@@ -138,7 +138,7 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: sudo make install install-check
+      - run: sudo make install
       - name: Verify every mode against every fault
         run: sudo .venv/bin/acked verify --full --seed "$GITHUB_RUN_NUMBER"
       - name: Write the job summary
@@ -162,7 +162,7 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: sudo make install install-check
+      - run: sudo make install
       - name: Search for an hour, with other seeds each night
         run: .venv/bin/acked fuzz --budget 1h --seed "${GITHUB_RUN_NUMBER}000000"
       - name: Find every planted bug, and accuse no correct store

@@ -4,16 +4,13 @@ The primary answers every `get` and performs every write. Reads of a named node 
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import Struct
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.text import NO_RECOVERY, names
-from checkers.linearizability import MODELS, UNKNOWN, CallsBuilder, CallTable, Model
-from checkers.linearizability.composed import TOGETHER, Composed
-from checkers.transactions import STRICTEST, Builder, Transactions
 from harness.api import Operation, Outcome, RecordedRun, UsageError
 
 _MODEL_NAMES: Mapping[str, str] = {
@@ -21,12 +18,8 @@ _MODEL_NAMES: Mapping[str, str] = {
 }  # fmt: skip
 """Maps the name of each single-key operation to the name that models use."""
 
-_ALLOWED: Mapping[str, frozenset[str]] = {
-    "list-append": frozenset({"read", "append"}),
-    "set": frozenset({"read", "add"}),
-    "cas-register": frozenset({"read", "write", "cas"}),
-}
-"""The operations that each model allows on a key."""
+STRICTEST = "strict-serializable"
+"""The only isolation level at which transactions must respect real time."""
 
 NODE_READS = frozenset({"peek", "get_within"})
 """Reads of a named node. They change nothing and may be stale."""
@@ -122,73 +115,6 @@ def increments(operation: Operation) -> list[tuple[str, int]]:
     """Return the counters that an operation changes if it happens, each with its amount."""
     steps: Any = operation.args[0] if operation.f == "txn" else [(operation.f, *operation.args)]
     return [(step[1], step[2]) for step in steps if step[0] == "increment"]
-
-
-def calls_by_model(read: Mapping[str, Sequence[KeyAccess]]) -> Iterable[tuple[Model, CallTable]]:
-    """Yield each model with the calls on its keys. A key that one transaction touches twice needs `Composed`."""
-    groups: dict[tuple[str, bool], dict[str, Sequence[KeyAccess]]] = {}
-    for key, accesses in read.items():
-        called = {part.f for each in accesses for part in each.parts}
-        if model := next((model for model, known in _ALLOWED.items() if called <= known), None):
-            together = any(len(each.parts) > 1 for each in accesses)
-            groups.setdefault((model, together), {})[key] = accesses
-    for (model, together), group in groups.items():
-        builder = CallsBuilder()
-        for key, accesses in group.items():
-            for access in accesses:
-                add_call(builder, access.operation, *_call(access), key=key)
-        yield Composed(MODELS[model]) if together else MODELS[model], builder.build()
-
-
-def add_call(
-    builder: CallsBuilder, op: Operation, f: str, args: tuple[Any, ...], result: Any, *, key: Any = None
-) -> None:
-    """Add an operation as the call `f(*args)`. Its result and its return count only if it was acknowledged."""
-    known = op.outcome is Outcome.OK
-    builder.add(
-        id=op.id,
-        f=f,
-        args=args,
-        result=result if known else UNKNOWN,
-        call_ns=op.call_ns,
-        return_ns=op.return_ns if known else None,
-        key=key,
-        process=op.process,
-    )
-
-
-def _call(accesses: KeyAccess) -> tuple[str, tuple[Any, ...], Any]:
-    """Return the name, the arguments and the result that a model expects. Blind writes have no result."""
-    if len(accesses.parts) == 1:
-        part = accesses.parts[0]
-        return part.f, part.args, _answer(part.f, part.answer)
-    parts = tuple((part.f, part.args) for part in accesses.parts)
-    return TOGETHER, (parts,), tuple(_answer(part.f, part.answer) for part in accesses.parts)
-
-
-def _answer(f: str, answer: Any) -> Any:
-    return answer if f in ("read", "cas") else None
-
-
-def list_transactions(run: RecordedRun, unanswered: Collection[int] = ()) -> Transactions:
-    """Return the appends to the run's lists and the primary's reads of them, as transactions.
-
-    The operations with the ids in `unanswered` get an unknown outcome.
-    """
-    others = {key for each in run.history for key, part in parts(each) if part.f not in ("read", "append")}
-    builder = Builder()
-    for operation in run.history:
-        accesses = [(key, part) for key, part in parts(operation) if key not in others]
-        if accesses:
-            builder.add(
-                [(part.f, key, part.answer if part.f == "read" else part.args[0]) for key, part in accesses],
-                id=operation.id,
-                process=operation.process,
-                call_ns=operation.call_ns,
-                return_ns=operation.return_ns,
-                outcome=Outcome.INFO if operation.id in unanswered else operation.outcome,
-            )
-    return builder.build()
 
 
 def why_not_ordered(run: RecordedRun) -> str:

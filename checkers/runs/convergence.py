@@ -46,7 +46,7 @@ _NOTHING = {"keys": 0, "differing": 0}
 _encode = msgspec.json.Encoder().encode
 
 
-class Convergence(Checker[RecordedRun]):
+class Convergence(Checker):
     """Checks that the final reads of all data nodes are equal."""
 
     name = "convergence"

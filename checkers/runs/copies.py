@@ -51,7 +51,7 @@ STORIES = 10
 """The number of acknowledgements that get a story. The others are only counted."""
 
 
-class CopiesAtAck(Checker[RecordedRun]):
+class CopiesAtAck(Checker):
     """Checks that each write had the promised copies when it was acknowledged."""
 
     name = "copies"

@@ -55,7 +55,7 @@ _UNACKNOWLEDGED = "never-acknowledged"
 _CURE = " Only `peek` showed such writes. If it may show writes that still wait, set `eager_peek` in the contract."
 
 
-class DirtyReads(Checker[RecordedRun]):
+class DirtyReads(Checker):
     """Checks that no read showed a value that was lost later, unless the contract permits that."""
 
     name = "dirty-read"

@@ -39,7 +39,7 @@ from harness.api import (
 from harness.text import first_few, plural
 
 
-class Durability(Checker[RecordedRun]):
+class Durability(Checker):
     """Checks that no acknowledged write is lost unless the contract permits it."""
 
     name = "durability"

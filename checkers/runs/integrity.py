@@ -19,7 +19,7 @@ from harness.api import (
 from harness.api.episode import UNSOUND_DISK
 
 
-class Integrity(Checker[RecordedRun]):
+class Integrity(Checker):
     """Checks that the system's own tool finds no damage in the files of any node."""
 
     name = "integrity"

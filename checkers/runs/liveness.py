@@ -68,7 +68,7 @@ RESUME_S = 3.0
 """The time that servers get to resume after their timers have passed."""
 
 
-class Liveness(Checker[RecordedRun]):
+class Liveness(Checker):
     """Checks that a cluster recovers if it can, and reports why if it can't."""
 
     name = "liveness"

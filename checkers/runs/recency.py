@@ -36,7 +36,7 @@ STORIES = 5
 """The number of missed writes that get a story."""
 
 
-class Recency(Checker[RecordedRun]):
+class Recency(Checker):
     """Checks that reads from the primary miss no earlier write. O(elements of the key) per read."""
 
     name = "recency"

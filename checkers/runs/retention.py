@@ -45,7 +45,7 @@ from harness.text import plural
 _AFTER = {Effect.BIT_FLIPPED: "after-a-flipped-bit", Effect.DISK_FAILED: DISK_ERROR}
 
 
-class Retention(Checker[RecordedRun]):
+class Retention(Checker):
     """Checks that nodes keep what they reported as durable."""
 
     name = "retention"

@@ -68,7 +68,7 @@ class _Breach(Struct, frozen=True):
     shown_by: int | None = None
 
 
-class Sessions(Checker[RecordedRun]):
+class Sessions(Checker):
     """Checks session guarantees, such as that a client reads its own writes. O(elements of its keys) per read."""
 
     name = "sessions"

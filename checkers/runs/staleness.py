@@ -39,7 +39,7 @@ DRIFT = 0.1
 """The relative error allowed for the clock with which a replica measures its lag."""
 
 
-class Staleness(Checker[RecordedRun]):
+class Staleness(Checker):
     """Checks that reads of replicas keep their bound. O(elements of the key) per read."""
 
     name = "staleness"

@@ -5,22 +5,15 @@ must be those that the transfers with surviving ids add up to, whatever the faul
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
-
-from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import increments
 from checkers.evidence.steps import last_fault, with_story
-from checkers.evidence.text import NO_FINAL_STATE
-from checkers.histories.bank import Bank
-from checkers.histories.isolation import ModelOptions
-from checkers.histories.text import with_examples
-from checkers.transactions.anomalies import Anomaly
-from checkers.transactions.models import ruled_out
+from checkers.evidence.text import NO_FINAL_STATE, at
+from checkers.transactions import FORBIDDEN, ModelOptions
 from harness.api import (
-    BareHistory,
     Checker,
     CheckResult,
     Diagnosis,
@@ -28,16 +21,20 @@ from harness.api import (
     Operation,
     Outcome,
     RecordedRun,
-    Verdict,
+    StoryStep,
     decisive,
     doubt,
     result_of,
+    violation,
 )
 from harness.history.history import History
-from harness.text import plural
+from harness.text import plural, share_of
+
+_EXAMPLES = 5
+"""A finding lists at most this many cases."""
 
 
-class Transfers(Checker[RecordedRun]):
+class Transfers(Checker):
     """Checks that money is conserved in a run of the workload `bank`. O(operations)."""
 
     name = "transfers"
@@ -51,11 +48,13 @@ class Transfers(Checker[RecordedRun]):
 
     def check(self, run: RecordedRun) -> CheckResult:
         transactions, model = run.history.take(run.history.rows("txn")), self._options.model(run)
-        audits = History.of(_as_read(each) for each in transactions if _is_audit(run, each))
-        totals = Bank({"total": 0, "negative": True}).check(BareHistory(audits))
-        summary = f"{plural(len(audits), 'audit')}, {totals.figures['wrong-total']} with a wrong total"
-        findings = [*totals.findings] if len(audits) else [doubt("no audit was acknowledged")]
-        if totals.findings and not run.contract.snapshot_reads and model not in ruled_out([Anomaly.G_SINGLE]):
+        audits = [each for each in transactions if _is_audit(run, each)]
+        unbalanced = [each for each in audits if _total(each) != 0]
+        summary = f"{plural(len(audits), 'audit')}, {len(unbalanced)} with a wrong total"
+        findings = (
+            [*_wrong_totals(unbalanced, len(audits))] if audits else [doubt("no audit was acknowledged")]
+        )
+        if unbalanced and not run.contract.snapshot_reads and "G-single" not in FORBIDDEN[model]:
             summary, findings = f"{summary}, as {model} allows", []
         balances = _final_balances(run, transactions)
         wrong = {key: (found, due) for key, (found, due) in balances.items() if found != due}
@@ -65,7 +64,7 @@ class Transfers(Checker[RecordedRun]):
             findings.append(doubt(NO_FINAL_STATE))
         figures = {
             "audits": len(audits),
-            "wrong_totals": totals.figures["wrong-total"],
+            "wrong_totals": len(unbalanced),
             "wrong_balances": len(wrong),
         }
         return result_of(self.name, summary, (*_wrong_balances(run, wrong), *findings), figures=figures)
@@ -75,10 +74,35 @@ def _is_audit(run: RecordedRun, transaction: Operation) -> bool:
     return transaction.outcome is Outcome.OK and not run.workload.writes(transaction)
 
 
-def _as_read(audit: Operation) -> Operation:
-    """Return an audit as `Bank` takes it. The accounts of all banks get the same numbers."""
-    balances = {account: balance or 0 for account, (_, _, balance) in enumerate(audit.value)}
-    return replace(audit, f="read", args=(), value=balances)
+def _total(audit: Operation) -> int | None:
+    """Return the sum of the balances that an audit read, or None if one is missing or is not an integer."""
+    balances = [balance or 0 for _, _, balance in audit.value]
+    complete = len(balances) == len(audit.args[0]) and all(type(each) is int for each in balances)
+    return sum(balances) if complete else None
+
+
+def _wrong_totals(wrong: Sequence[Operation], audits: int) -> Iterator[Finding]:
+    if not wrong:
+        return
+    first, cases = wrong[0], [_describe_audit(each) for each in wrong]
+    call = StoryStep(first.call_ns, f"process {first.process} calls operation {first.id}, an audit")
+    diagnosis = Diagnosis(
+        clause="wrong-total",
+        title=f"{share_of(len(wrong), audits, 'audit')} showed a total other than 0",
+        sentence=f"At {at(first.return_ns or first.call_ns)} {cases[0]}.",
+        steps=(call, decisive(first.return_ns, cases[0])),
+        operations=[each.id for each in wrong],
+    )
+    title = f"{plural(len(wrong), 'audit')} with a total other than 0"
+    yield violation(title, *_examples(cases), diagnosis=diagnosis)
+
+
+def _describe_audit(audit: Operation) -> str:
+    total = _total(audit)
+    problem = "are incomplete or not all integers" if total is None else f"add up to {total}"
+    return (
+        f"operation {audit.id} read the balances {[each[2] for each in audit.value]!r:.200}, which {problem}"
+    )
 
 
 def _final_balances(run: RecordedRun, transactions: History) -> dict[str, tuple[Any, int]]:
@@ -110,4 +134,9 @@ def _wrong_balances(run: RecordedRun, wrong: Mapping[str, tuple[Any, int]]) -> I
         sentence=f"In the end {cases[0]}.",
         follows=("durability/exactly-once", "convergence"),
     )
-    yield from with_examples(Verdict.VIOLATED, title, cases, len(cases), with_story(diagnosis, *faults, read))
+    yield violation(title, *_examples(cases), diagnosis=with_story(diagnosis, *faults, read))
+
+
+def _examples(cases: Sequence[str]) -> Sequence[str]:
+    more = len(cases) - _EXAMPLES
+    return (*cases[:_EXAMPLES], f"and {more} more") if more > 0 else cases

@@ -38,7 +38,7 @@ STORIES = 10
 """The number of truncations that get a story, violations first. The summary counts all."""
 
 
-class Truncation(Checker[RecordedRun]):
+class Truncation(Checker):
     """Checks that no node truncates an acknowledged entry that its primary holds."""
 
     name = "truncation"

@@ -42,7 +42,7 @@ HOLDS = 2
 """So many holds must agree before acknowledgements count as waiting. The host may have stalled during one."""
 
 
-class Waits(Checker[RecordedRun]):
+class Waits(Checker):
     """Measures which copies an acknowledgement waits for. The probe of `acked verify` asks for this checker."""
 
     name = "waits"

@@ -9,14 +9,11 @@ limit and pace a generator are in `generators`, and the helpers for real servers
 
 from harness.api import generators, servers, sharing
 from harness.api.checker import (
-    BareHistory,
     Checker,
     CheckResult,
-    Evidence,
     Finding,
     Limits,
     RecordedRun,
-    Request,
     doubt,
     not_judged,
     result_of,

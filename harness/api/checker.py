@@ -1,14 +1,10 @@
-"""The interface of checkers. A checker is a pure function from evidence to a verdict and its reasons.
-
-There are two kinds of evidence. A `BareHistory` holds only what clients saw, and may come from any tool. A
-`RecordedRun` adds the contract, the faults and the nodes' reports.
-"""
+"""The interface of checkers. A checker is a pure function from a recorded run to a verdict and its reasons."""
 
 import math
 from abc import abstractmethod
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -25,36 +21,7 @@ from harness.history.history import History
 from harness.plugins import Plugin
 from harness.verdict import NOT_JUDGED, Verdict, merge
 
-LINEARIZABLE = ("linearizable", "strict-serializable", "strong-serializable")
-"""The consistency models in which a read must show every write that completed before the read began."""
-
-MODEL_MEMBERS = ("name", "init", "step", "describe")
-"""The members that every `checkers.linearizability.Model` has."""
-
 T = TypeVar("T")
-
-
-class Request(Struct, frozen=True, kw_only=True):
-    """What the user asks of the checkers of a bare history.
-
-    `model` names the type of the objects, and `consistency` the promise to check. None lets the checker choose.
-    `own_model` is the user's own `checkers.linearizability.Model`. A check that exceeds a limit is inconclusive.
-    `jobs` is the number of processes that a checker may use.
-    """
-
-    model: str | None = None
-    own_model: Any = None
-    consistency: str | None = None
-    time_limit_s: float | None = None
-    memory_limit_mb: int | None = None
-    jobs: int = 1
-
-
-class BareHistory(Struct, frozen=True):
-    """Evidence that consists of a history alone: no contract, no faults and no reports of nodes."""
-
-    history: History
-    request: Request = Request()
 
 
 class Limits(Struct, frozen=True, kw_only=True):
@@ -68,7 +35,7 @@ class Limits(Struct, frozen=True, kw_only=True):
 
 
 class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
-    """Evidence that consists of a whole run. All times are nanoseconds since the history's origin."""
+    """Everything that a run recorded. All times are nanoseconds since the history's origin."""
 
     contract: Contract
     history: History
@@ -165,8 +132,7 @@ class CheckResult(Struct, frozen=True, kw_only=True):
     """A checker's conclusion.
 
     `figures` are named numbers for tables, with times in seconds (`…_s`). `anomalies` uses the names from the
-    literature. `pictures` maps the name of a plug-in of `acked.pictures` to the plain values that it draws.
-    `applies` is False if the checker found nothing to judge, and then the summary says why.
+    literature. `applies` is False if the checker found nothing to judge, and then the summary says why.
     """
 
     checker: str
@@ -175,7 +141,6 @@ class CheckResult(Struct, frozen=True, kw_only=True):
     findings: tuple[Finding, ...] = ()
     figures: Mapping[str, Any] = {}
     anomalies: tuple[str, ...] = ()
-    pictures: Mapping[str, Sequence[Any]] = {}
     applies: bool = True
 
     @property
@@ -211,30 +176,13 @@ def result_of(checker: str, summary: str, findings: Iterable[Finding] = (), **fi
     return CheckResult(checker=checker, verdict=verdict, summary=summary, findings=findings, **fields)
 
 
-Evidence = BareHistory | RecordedRun
-
-E_contra = TypeVar("E_contra", bound=Evidence, contravariant=True)
-
-
-class Checker(Plugin, Generic[E_contra]):
+class Checker(Plugin):
     """The base class of checkers. Each checks one property."""
 
     entry_point_group = "acked.checkers"
 
     name: str
     """The checker's name in results."""
-
-    accepts: tuple[type[Evidence], ...] = (RecordedRun,)
-    """On the class: the kinds of evidence that `check` takes."""
-
-    descriptive: bool = False
-    """On the class: the checker only describes a history. It always runs, and its pass proves nothing."""
-
-    levels: tuple[str, ...] = ()
-    """The consistency models that the checker takes as `Request.consistency`."""
-
-    history_options: tuple[str, ...] = ()
-    """The options that apply only to bare histories. A scenario that sets one is refused."""
 
     position: float = math.inf
     """The place of a built-in checker among a run's results. The others follow, sorted by name."""
@@ -248,13 +196,9 @@ class Checker(Plugin, Generic[E_contra]):
             raise SettingError(option, f"{self.name} has no options")
 
     @abstractmethod
-    def check(self, evidence: E_contra, /) -> CheckResult:
-        """Judge the evidence. The same evidence must give the same result."""
+    def check(self, run: RecordedRun, /) -> CheckResult:
+        """Check the run. The same run must give the same result."""
 
-    def fits(self, evidence: E_contra, /) -> bool:
+    def fits(self, run: RecordedRun, /) -> bool:
         """Return whether Acked may choose the checker for this workload. By default it may."""
         return True
-
-    def knows(self, evidence: BareHistory, /) -> Collection[str] | None:
-        """Return the operations that the checker understands, or None for all. Others make it inconclusive."""
-        return None

@@ -121,7 +121,7 @@ class Contract(Struct, frozen=True, kw_only=True):
     If it `limits_lag`, it promotes no replica that is far behind a lost primary, and waits for an operator.
     `reconnect_s` is the sum of the servers' timers for replacing a broken connection, or None if unknown.
     Replicas may apply a write up to `apply_delay_s` late by design.
-    `isolation` is the consistency model of transactions, by its name in `checkers.transactions`. With
+    `isolation` is the isolation level of transactions, a key of `checkers.transactions.FORBIDDEN`. With
     `snapshot_reads`, a transaction that only reads sees one state, whatever that model allows.
     """
 

@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import BareHistory, Checker, Fault, RecordedRun, System, Workload
+from harness.api import Fault, System, Workload
 from harness.api.contract import TEXTS, Mode
 from harness.api.options import OptionField, OptionSurvey
 from harness.cli import schemas
@@ -50,8 +50,6 @@ OF_EVERY_STEP = (
     OptionField("or", meaning="another fault or `nothing`, for machines that can't do this one"),
 )
 """The fields of a step of a fault plan, apart from the fault and its target."""
-
-_EVIDENCE = {RecordedRun: "runs on all machines", BareHistory: "history files"}
 
 
 class CatalogueEntry(Struct, frozen=True, kw_only=True):
@@ -150,16 +148,8 @@ def _describe_checker(group: str, name: str) -> _Draft:
         description = f"{OF_THE_HARNESS[name]} Acked adds this check by itself."
         return CatalogueEntry(name=name, description=[description]), None
     entry, _ = _describe_plugin(group, name)
-    checker, fields = _survey(lambda survey: assembly.checker(Asked(name=name, options=survey)))
-    source = checker or plugins.load(Checker, name)
-    accepts = source.accepts
-    facts = {
-        "judges": " and ".join(text for kind, text in _EVIDENCE.items() if kind in accepts),
-        "--consistency": ", ".join(source.levels),
-        "example": f"`acked check FILE --checker {name}`" if BareHistory in accepts else "",
-        "set a field": f"`--set {name}.FIELD=VALUE`" if BareHistory in accepts and fields else "",
-    }
-    return replace(entry, facts=facts, fields=fields), None
+    _, fields = _survey(lambda survey: assembly.checker(Asked(name=name, options=survey)))
+    return replace(entry, fields=fields), None
 
 
 def _describe_workload(group: str, name: str) -> _Draft:

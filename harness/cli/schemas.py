@@ -8,7 +8,7 @@ import msgspec
 from harness.nights.outcome import NightResult
 from harness.nights.plan import CellList
 from harness.record.batch_result import BatchResult
-from harness.record.summary import CommandFailure, HistorySummary, RunSummary
+from harness.record.summary import CommandFailure, RunSummary
 from harness.search.fuzzing import FuzzResult
 from harness.search.selftest import SelfTest
 from harness.verify.controls import ControlsResult
@@ -18,7 +18,7 @@ from harness.verify.verification import VerifyResult
 RECORDS: Mapping[str, tuple[str, tuple[type, ...]]] = {
     "run": ("The output of acked run --json", (RunSummary, BatchResult)),
     "verify": ("The output of acked verify --json", (VerifyResult,)),
-    "check": ("The output of acked check --json", (HistorySummary, RunSummary)),
+    "check": ("The output of acked check --json", (RunSummary,)),
     "nightly": ("The output of acked nightly --json", (NightResult, CellList)),
     "fuzz": ("The output of acked fuzz --json", (FuzzResult,)),
     "selftest": ("The output of acked selftest --json", (SelfTest, ControlsResult)),

@@ -5,7 +5,6 @@ import errno
 import gc
 import traceback
 from collections.abc import Callable, Iterator
-from concurrent.futures.process import BrokenProcessPool
 
 from harness.api.checker import CheckResult, Finding, RecordedRun, result_of, undecided
 from harness.errors import DamagedError, SettingError, UsageError
@@ -49,9 +48,9 @@ def blaming_damage(run: RecordedRun) -> Iterator[None]:
 
 
 def ran_out(error: BaseException) -> bool:
-    """Return whether an error means that this process or a child ran out of memory."""
+    """Return whether an error means that this process ran out of memory."""
     match error:
-        case MemoryError() | BrokenProcessPool():
+        case MemoryError():
             return True
         case OSError():
             return error.errno == errno.ENOMEM

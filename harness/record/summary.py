@@ -1,8 +1,8 @@
-"""The JSON summaries of runs and of checked histories. `acked list schemas` publishes them."""
+"""The JSON summaries of runs. `acked list schemas` publishes them."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Self
+from typing import Self
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -28,12 +28,10 @@ class CheckLine(Struct, frozen=True, kw_only=True):
     summary: str
 
     @classmethod
-    def of(cls, check: CheckResult, **more: Any) -> Self:
-        """Summarize a check. `more` are the fields of a subclass."""
+    def of(cls, check: CheckResult) -> Self:
+        """Summarize a check."""
         verdict = None if check.outcome == NOT_JUDGED else check.verdict
-        return cls(
-            checker=check.checker, verdict=verdict, applies=check.applies, summary=check.summary, **more
-        )
+        return cls(checker=check.checker, verdict=verdict, applies=check.applies, summary=check.summary)
 
     @property
     def outcome(self) -> str:
@@ -146,40 +144,6 @@ def summarise(result: RunResult, *, folder: Path | None) -> RunSummary:
     fields.update(only_planned_work=only_planned_work(result.episodes) and not result.deaths)
     place = None if folder is None else str(folder)
     return RunSummary(folder=place, **fields)
-
-
-class FindingLines(Struct, frozen=True):
-    """One thing that a checker found: a title, and the lines of its story."""
-
-    verdict: Verdict
-    title: str
-    lines: tuple[str, ...]
-
-
-class CheckDetails(CheckLine, frozen=True, kw_only=True):
-    """One check of a history."""
-
-    anomalies: tuple[str, ...]
-    figures: Mapping[str, Any]
-    findings: tuple[FindingLines, ...]
-
-
-class HistorySummary(Struct, frozen=True, kw_only=True):
-    """The output of `acked check --json` for a history. `chosen` names the checkers that Acked chose itself."""
-
-    verdict: Verdict
-    headline: str
-    causes: tuple[RootCause, ...]
-    anomalies: tuple[str, ...]
-    operations: int
-    seconds: float
-    reading_seconds: float
-    file: str
-    format: str
-    chosen: tuple[str, ...]
-    notes: tuple[str, ...]
-    checks: tuple[CheckDetails, ...]
-    page: str | None
 
 
 class CommandFailure(Struct, frozen=True, kw_only=True):

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from xml.etree import ElementTree as ET
 
 from harness.record.batch_result import BatchResult, CellResult, CellState
-from harness.record.summary import HistorySummary, RunSummary
+from harness.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.text import brief, escape_invisible
 from harness.verdict import Verdict
@@ -26,12 +26,9 @@ _NOT_XML = re.compile("[\ufffe\uffff]")
 
 def of_run(run: RunSummary) -> bytes:
     """Return the report of one run."""
-    return _document({"acked run": [_judged(run, run.mode, run.name, run.skipped)]})
-
-
-def of_history(checked: HistorySummary) -> bytes:
-    """Return the report of `acked check` on a history."""
-    return _document({"acked check": [_judged(checked, "history", checked.file, None)]})
+    message, verdict = run.skipped or overview.finding(run), None if run.skipped else run.verdict
+    case = _case(run.mode, run.name, verdict, message, _details(run, message), seconds=run.seconds)
+    return _document({"acked run": [case]})
 
 
 def of_batch(result: BatchResult) -> bytes:
@@ -54,13 +51,6 @@ def _of_cell(cell: CellResult) -> ET.Element:
         tag = "flakyError" if first.verdict is Verdict.ERROR else "flakyFailure"
         element.insert(0, _element(tag, type=first.verdict, message=summary_text.first_try(first)))
     return element
-
-
-def _judged(
-    result: RunSummary | HistorySummary, classname: str, name: str, skipped: str | None
-) -> ET.Element:
-    message, verdict = skipped or overview.finding(result), None if skipped else result.verdict
-    return _case(classname, name, verdict, message, _details(result, message), seconds=result.seconds)
 
 
 def _case(
@@ -96,7 +86,7 @@ def _document(suites: Mapping[str, Sequence[ET.Element]]) -> bytes:
     return bytes(ET.tostring(root, encoding="utf-8", xml_declaration=True)) + b"\n"
 
 
-def _details(result: RunSummary | HistorySummary, message: str) -> Iterator[str]:
+def _details(result: RunSummary, message: str) -> Iterator[str]:
     """Yield the body of a test case. It repeats the message, because GitLab does not show that."""
     yield message
     for cause in result.causes:
@@ -105,14 +95,11 @@ def _details(result: RunSummary | HistorySummary, message: str) -> Iterator[str]
         yield from (f"  {line}" for line in overview.story(cause))
     yield ""
     yield from (f"{check.checker}: {check.outcome}: {check.reason}" for check in result.checks)
-    if isinstance(result, RunSummary):
-        yield from summary_text.premises(result)
-        yield from (f"warning: {warning}" for warning in result.warnings)
-        yield from (result.error or "").splitlines()
-        if result.folder:
-            yield f"kept in {result.folder}"
-    else:
-        yield from result.notes
+    yield from summary_text.premises(result)
+    yield from (f"warning: {warning}" for warning in result.warnings)
+    yield from (result.error or "").splitlines()
+    if result.folder:
+        yield f"kept in {result.folder}"
 
 
 def _totals(cases: Sequence[ET.Element]) -> dict[str, str]:

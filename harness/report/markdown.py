@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from harness.record.batch_result import BatchResult, Section
-from harness.record.summary import HistorySummary, RunSummary
+from harness.record.summary import RunSummary
 from harness.report import batch_text, certainty, overview, summary_text
 from harness.report.pages import SYMBOLS
 from harness.text import brief, escape_invisible, plural
@@ -80,12 +80,6 @@ def of_run(run: RunSummary) -> bytes:
     return document((*_causes(run, about), remarks, figures, outages, *sure, *_checks(run)))
 
 
-def of_history(checked: HistorySummary) -> bytes:
-    """Return the summary of `acked check` on a history."""
-    about = f"{checked.file} · {plural(checked.operations, 'operation')}"
-    return document((*_causes(checked, about), bullets(checked.notes), *_checks(checked)))
-
-
 def of_batch(result: BatchResult) -> bytes:
     """Return the summary of a batch. Its paths start at the folder of results."""
     folder = Path(Path(result.folder).name)
@@ -112,7 +106,7 @@ def _section(section: Section) -> Iterator[str]:
     yield bullets(section.lines)
 
 
-def _causes(result: RunSummary | HistorySummary, about: str) -> Iterator[str]:
+def _causes(result: RunSummary, about: str) -> Iterator[str]:
     yield title(result.verdict, result.headline)
     yield text(overview.why(result))
     yield text(about)
@@ -124,7 +118,7 @@ def _causes(result: RunSummary | HistorySummary, about: str) -> Iterator[str]:
         yield f"The report has {plural(len(others), 'more cause')}."
 
 
-def _checks(result: RunSummary | HistorySummary) -> Sequence[str]:
+def _checks(result: RunSummary) -> Sequence[str]:
     rows = [
         (check.checker, f"{SYMBOLS[check.verdict] if check.verdict else ''} {check.outcome}", check.reason)
         for check in result.checks

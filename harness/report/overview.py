@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from harness.record.batch_result import BatchResult, CellResult, CellState, Section
 from harness.record.causes import RootCause
-from harness.record.summary import Certainty, HistorySummary, RunSummary
+from harness.record.summary import Certainty, RunSummary
 from harness.text import brief, first_few, plural
 from harness.verdict import Verdict
 
@@ -106,19 +106,19 @@ def shared_weaknesses(by_mode: Mapping[str, Certainty]) -> list[str]:
     return [each for each in lists[0] if all(each in other for other in lists)] if len(lists) > 1 else []
 
 
-def why(result: RunSummary | HistorySummary) -> str:
+def why(result: RunSummary) -> str:
     """Return the cause of a headline in one sentence, or "" if none is known."""
     return next((brief(cause.sentence) for cause in result.causes if cause.verdict is result.verdict), "")
 
 
-def headline(result: RunSummary | HistorySummary) -> str:
+def headline(result: RunSummary) -> str:
     """Return the headline that stands beside the outcome. Long values are shortened, except in an error."""
-    if isinstance(result, RunSummary) and result.skipped:
+    if result.skipped:
         return result.skipped
     return result.headline if result.verdict is Verdict.ERROR else brief(result.headline)
 
 
-def finding(result: RunSummary | HistorySummary) -> str:
+def finding(result: RunSummary) -> str:
     """Return the headline and its cause in one line."""
     return ". ".join(filter(None, (headline(result), why(result))))
 

@@ -1,4 +1,4 @@
-"""What all pages share: the template engine, the symbols of the verdicts, and the checks' pictures.
+"""What all pages share: the template engine and the symbols of the verdicts.
 
 A page makes no request. The template engine escapes all text that comes from a system, a scenario or a history.
 A template lists its script files in `scripts`, and the content security policy admits only those, by their hashes.
@@ -9,16 +9,13 @@ import functools
 import hashlib
 from collections.abc import Mapping, Sequence
 from importlib import resources
-from itertools import islice
 
 import jinja2
 from jinja2.bccache import Bucket
 from markupsafe import Markup
 
-from harness import plugins
 from harness.api import machine, sharing
 from harness.api.checker import CheckResult, Finding
-from harness.api.episode import Episode
 from harness.judge.meanings import meaning
 from harness.record.causes import RootCause
 from harness.report import summary_text
@@ -32,13 +29,6 @@ SYMBOLS: Mapping[Verdict, str] = {
     Verdict.VIOLATED: "✘",
 }
 """Symbols distinguish the verdicts for readers who can't rely on colour."""
-
-
-MOST_PICTURES = 5
-"""A page shows at most this many pictures in one place."""
-
-_MOST_DRAWN = 100
-_PICTURES = "acked.pictures"
 
 _TIMELINE_SCRIPTS = (
     "uplot/uPlot.iife.min.js",
@@ -67,7 +57,7 @@ def _engine() -> jinja2.Environment:
     engine.bytecode_cache = _SharedTemplates()
     engine.globals.update(scripts=(), script=_script, timeline_scripts=_TIMELINE_SCRIPTS)
     engine.globals.update(meaning=meaning, findings_of=_findings_of, without_cause=_without_cause)
-    engine.globals.update(symbols=SYMBOLS, Verdict=Verdict, pictures=pictures)
+    engine.globals.update(symbols=SYMBOLS, Verdict=Verdict)
     engine.filters.update(
         seconds=summary_text.seconds,
         milliseconds=summary_text.milliseconds,
@@ -109,25 +99,3 @@ def _without_cause(number: int, check: CheckResult, causes: Sequence[RootCause])
     """Return the findings of the check with this number that no cause folds."""
     folded = {place for cause in causes for place in cause.findings}
     return [finding for at, finding in enumerate(check.findings) if (number, at) not in folded]
-
-
-def pictures(
-    checks: Sequence[CheckResult], causes: Sequence[RootCause] = (), episodes: Sequence[Episode] = ()
-) -> Mapping[str, list[Markup]]:
-    """Draw the checks' pictures as SVG. Raises PluginError for data that can't be drawn.
-
-    The entry-point group `acked.pictures` maps a kind of picture to a function. The function takes a check's
-    data and the episodes, and yields a clause and an escaped SVG for each picture. The pictures are returned
-    by "checker/clause", by "checker/" if no cause has that clause, and by "checker" if they name no clause. Every
-    page draws its pictures anew from the data, so no recorded file ever enters a page as markup.
-    """
-    drawn, clauses = dict[str, list[Markup]](), {(cause.checker, cause.clause) for cause in causes}
-    for check in checks:
-        for kind in sorted(check.pictures.keys() & plugins.installed(_PICTURES)):
-            draw = plugins.lookup(_PICTURES, kind)
-            with plugins.blame(f"a picture of {check.checker} can't be drawn"):
-                for clause, svg in islice(draw(check.pictures[kind], episodes), _MOST_DRAWN):
-                    own = clause if (check.checker, clause) in clauses else ""
-                    place = f"{check.checker}/{own}" if clause else check.checker
-                    drawn.setdefault(place, []).append(Markup(svg))  # noqa: S704 - escaped by `draw`
-    return {place: svgs[:MOST_PICTURES] for place, svgs in drawn.items()}

@@ -4,7 +4,6 @@ from collections.abc import Iterator, Sequence
 
 from harness.api.checker import CheckResult
 from harness.api.machine import describe_deaths
-from harness.judge.checking import Judgement
 from harness.record.result import Latency, Outage, Rpo, RunResult
 from harness.record.summary import FirstTry, RunSummary, summarise
 from harness.report import certainty
@@ -47,7 +46,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
             yield f"  {saturation(result)}"
         yield from (f"  {line}" for line in outages(result.outages))
         yield from (f"  {line}" for line in premises(result))
-        yield from (_checks_by_outcome if short else check_lines)(result.checks)
+        yield from (_checks_by_outcome if short else _check_lines)(result.checks)
         if result.verdict is not Verdict.VIOLATED:  # a violation needs no statistics
             sure = certainty.of([summarise(result, folder=None)])
             yield " ".join((f"  certainty     {sure.sentence or sure.tally}.", *sure.weaknesses))
@@ -55,7 +54,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     yield from (f"  died: {line}" for line in describe_deaths(result.deaths))
 
 
-def finding(result: RunResult | Judgement) -> Iterator[str]:
+def finding(result: RunResult) -> Iterator[str]:
     """Yield the verdict with its headline, and then each cause once. `>` marks the step that broke the promise."""
     yield f"{result.verdict.upper()}: {result.headline}"
     for number, cause in enumerate(result.causes):
@@ -79,7 +78,7 @@ def finding(result: RunResult | Judgement) -> Iterator[str]:
     yield ""
 
 
-def check_lines(checks: Sequence[CheckResult]) -> Iterator[str]:
+def _check_lines(checks: Sequence[CheckResult]) -> Iterator[str]:
     """Yield a line for each check: its name, its outcome and its summary."""
     width = max((len(check.checker) for check in checks), default=0)
     for check in checks:

@@ -166,7 +166,7 @@ def fault(step: FaultStep, system: System | None = None) -> Fault:
     return made
 
 
-def checker(asked: Asked) -> Checker[Any]:
+def checker(asked: Asked) -> Checker:
     """Build a checker."""
     if ".py" not in asked.name and asked.name not in (names := plugins.installed("acked.checkers")):
         raise UsageError(f"no checker is called '{asked.name}'{hint(asked.name, names)}")

@@ -18,7 +18,7 @@ from harness.api.configuration import Configuration
 from harness.api.contract import Mode, Promise
 from harness.api.system import System
 from harness.api.workload import Workload
-from harness.errors import SettingError, UsageError
+from harness.errors import UsageError
 from harness.scenario import assembly, defaults, fault_plan, fields, overrides, yaml_document
 from harness.scenario.fields import Readers, Validator
 from harness.scenario.overrides import Override
@@ -206,7 +206,7 @@ def _read_workload(node: YamlNode, validator: Validator) -> dict[str, Any]:
 
 
 def _read_checker(validator: Validator, node: YamlNode) -> Asked:
-    """Read `linearizable`, `./mine.py:NoGaps` or `{bank: {total: 100}}`."""
+    """Read `linearizable`, `./mine.py:NoGaps` or `{transactions: {consistency: serializable}}`."""
     if isinstance(node.value, str):
         name = fields.text(node)
     elif len(node.keys) == 1:
@@ -214,15 +214,8 @@ def _read_checker(validator: Validator, node: YamlNode) -> Asked:
     else:
         raise InvalidValue(f"{node} is not a checker; expected its name, or {{name: {{option: value}}}}")
     asked = Asked(name=validator.plugin_name(name, node), options=fields.mapping(node[name]))
-    validator.plugin(partial(_check_checker, asked), node, node[name])
+    validator.plugin(partial(assembly.checker, asked), node, node[name])
     return asked
-
-
-def _check_checker(asked: Asked) -> None:
-    checker = assembly.checker(asked)
-    for option in asked.options:
-        if option in checker.history_options:
-            raise SettingError(option, f"{asked.name} has this option only for a history file")
 
 
 def _check_expectations(scenario: Scenario, node: YamlNode, validator: Validator) -> None:

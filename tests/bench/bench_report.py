@@ -1,6 +1,6 @@
-"""How large and how fast the page of a million operations is, for a violated run and for `acked check`.
+"""How large and how fast the page of a million operations is for a violated run.
 
-    PYTHONPATH=tests/support python tests/bench/bench_report.py [OPERATIONS [FOLDER]]
+    python tests/bench/bench_report.py [OPERATIONS [FOLDER]]
 
 The goals are 5 MB, 20 s to make the page and 3 s to open it. The run is a simulated run with a planted bug, whose
 history, reports and faults are repeated with new times. A FOLDER keeps the inputs and the pages.
@@ -19,7 +19,6 @@ from pathlib import Path
 
 import msgspec
 from playwright.sync_api import sync_playwright
-from synthetic.catalogue import generated
 
 SCENARIO = """
 name: million
@@ -125,13 +124,11 @@ def main() -> None:
     operations = int(sys.argv[1]) if len(sys.argv) > 1 else 1_000_000
     with tempfile.TemporaryDirectory() as scratch:
         folder = Path(sys.argv[2] if len(sys.argv) > 2 else scratch).resolve()
-        run, history, checked = folder / "run", folder / "history.edn", folder / "check"
-        if not history.exists():
+        run = folder / "run"
+        if not run.exists():
             folder.mkdir(exist_ok=True)
             make_run(run, operations)
-            generated(history, "set-full", operations, unknown=0.01, anomaly="lost")
         measure("acked report", acked("report", run), run / "report.html")
-        measure("acked check", acked("check", history, "--out", checked), checked / "report.html")
 
 
 if __name__ == "__main__":

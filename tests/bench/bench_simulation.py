@@ -40,7 +40,7 @@ async def in_workers(seeds: int) -> tuple[list[RunSummary], list[float], float]:
             turns_ns.append(turn_ns())
             return reply
 
-    await asyncio.gather(*map(one, range(20 * JOBS)))  # every worker imports what it needs, scipy included
+    await asyncio.gather(*map(one, range(20 * JOBS)))  # every worker imports what it needs
     before = time.perf_counter()
     replies = await asyncio.gather(*map(one, range(1, seeds + 1)))
     took_s = time.perf_counter() - before

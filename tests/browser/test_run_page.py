@@ -53,7 +53,6 @@ def test_the_keyboard_expands_the_findings_and_the_page_stays_accessible(
     for summary in page.locator(".cause .more > summary").all():
         summary.press("Enter")
     expect(page.locator(".finding").first).to_be_visible()
-    expect(page.locator(".cause figure").first).to_be_visible()
     audit(page)
 
 

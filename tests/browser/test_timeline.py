@@ -9,13 +9,16 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 from playwright.sync_api import expect
+from timelines import timeline_of
 
+from harness.api import Episode, Proof, Verdict
 from harness.history.clock import Origin
 from harness.history.history import History
 from harness.history.operation import Operation, Outcome
-from harness.judge.checking import Judgement
-from harness.report import pages
-from harness.report.timeline import build, operations
+from harness.record.causes import RootCause
+from harness.record.result import RunResult
+from harness.report import html
+from harness.report.timeline import operations
 
 S, MS = 10**9, 10**6
 HOSTILE = "</script><img src=x>\u202e"
@@ -55,6 +58,16 @@ def live(visit):
         return page
 
     return live
+
+
+def write_page(folder, history, causes=(), episodes=()):
+    """Write the page of a run with these operations."""
+    page = html.RunPage(
+        result=RunResult(name="r", verdict=Verdict.HOLDS, mode="async", seed=0),
+        scenario=None, info=None, contract=None, started_ns=None, commands=(),
+        timeline=timeline_of(history, causes, episodes),
+    )  # fmt: skip
+    (folder / "page.html").write_text(html.render_run(page))
 
 
 def period(page):
@@ -182,13 +195,7 @@ def test_tooltips_count_exactly_and_a_pasted_log_line_jumps_to_its_time(tmp_path
         )
         for n in range(8000)
     )  # fmt: skip
-    timeline = build.of_history(
-        replace(history, origin=Origin(utc="2030-01-31T23:59:57.123Z", monotonic_ns=0)), ()
-    )
-    values = {"file": "", "format": "", "notes": (), "commands": ()}
-    (tmp_path / "page.html").write_text(
-        pages.render("check.html", result=Judgement.of([]), timeline=timeline, **values)
-    )
+    write_page(tmp_path, replace(history, origin=Origin(utc="2030-01-31T23:59:57.123Z", monotonic_ns=0)))
     page = live(tmp_path / "page.html", timezone_id="Asia/Kolkata")
     expect(page.locator(".tl-count-ok")).to_have_text("8,000")
     expect(page.locator(".tl-ticks").last).to_contain_text("4 s00:00:01.123")
@@ -204,20 +211,20 @@ def test_tooltips_count_exactly_and_a_pasted_log_line_jumps_to_its_time(tmp_path
     )
 
 
-def test_a_jepsen_history_shows_its_nemesis_and_escapes_hostile_text(tmp_path, live):
-    entries = (
-        ("invoke", 0, "add", HOSTILE), ("ok", 0, "add", HOSTILE),
-        ("info", "nemesis", "kill", {HOSTILE: "killed"}), ("info", "nemesis", "start", None),
-        ("info", "nemesis", "start-partition", ["isolated", {"n2": [HOSTILE], HOSTILE: ["n2"]}]),
-        ("invoke", 1, "read", None), ("ok", 1, "read", []),
-    )  # fmt: skip
-    fields = ("time", "type", "process", "f", "value")
-    maps = [dict(zip(fields, (n * S, *entry), strict=True)) for n, entry in enumerate(entries)]
-    (tmp_path / "history.json").write_text(json.dumps(maps))
-    violated("check", tmp_path / "history.json", "--out", tmp_path)
-    page, shown = live(tmp_path / "report.html"), HOSTILE.replace("\u202e", "\\u202e")
-    expect(page.locator(".tl-node")).to_have_text([f"{shown}down (kill)cut off", "n2cut off"])
-    expect(page.locator(".tl-fault .tl-name")).to_have_text(["kill", "partition"])
+def test_the_timeline_escapes_hostile_text(tmp_path, live):
+    added = Operation(id=0, process=0, f="add", args=(HOSTILE,), call_ns=0, return_ns=S, outcome=Outcome.OK)
+    fault = Episode(
+        id=0,
+        fault=HOSTILE,
+        targets=(HOSTILE,),
+        from_ns=S,
+        until_ns=2 * S,
+        injected=(Proof(what="", shown=True),),
+    )
+    lost = RootCause(verdict=Verdict.VIOLATED, checker="", key="", title="", lost="0")
+    write_page(tmp_path, History.of([added]), [lost], [fault])
+    page, shown = live(tmp_path / "page.html"), HOSTILE.replace("\u202e", "\\u202e")
+    expect(page.locator(".tl-fault .tl-name")).to_have_text([shown])
     page.press(".tl-stage", "n")
     expect(page.locator(".tl-tip")).to_contain_text(f'add "{shown}"')
     expect(page.locator(".tl-count-lost")).to_have_text("1")

@@ -136,12 +136,10 @@ def test_real_outputs_match_the_published_schemas(folder, tmp_path):
     for name, key, *args in (
         ("run", "runs", run.with_suffix(".yaml"), "--repeat=2"),
         ("check", "acknowledged", run),
-        ("check", "operations", run / "history.jsonl", "--out=."),
     ):
         output = acked(name, *args, cwd=tmp_path)
         assert output[key]
         validate(name, output)
-    assert {"junit.xml", "summary.md"} <= {path.name for path in tmp_path.iterdir()}
     with pytest.raises(jsonschema.ValidationError):
         validate("run", printed | {"lost": "many"})
 

@@ -1,14 +1,17 @@
-"""Histories of a few transactions, for the checkers and for those that try everything."""
+"""Histories of list-append transactions for the tests and the benchmark of the checker `transactions`."""
 
 import random
+from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
-from hypothesis import strategies as st
+from msgspec.structs import replace
+from recorded_runs import NODES, Script
 
-from checkers.transactions import Builder, Transactions
-from harness.history.operation import Outcome
+from harness.api import Mode, Operation, Outcome, contract_for
+from harness.workloads.transactions import list_append
 
+OK, FAIL, INFO = Outcome.OK, Outcome.FAIL, Outcome.INFO
 Micro = tuple[str, str, Any]
 
 
@@ -32,21 +35,6 @@ class Txn:
         return self.outcome is Outcome.INFO
 
 
-def columns(txns) -> Transactions:
-    """Return a history as columns."""
-    builder = Builder()
-    for txn in txns:
-        builder.add(
-            txn.micro,
-            id=txn.id,
-            process=txn.process,
-            call_ns=txn.call,
-            return_ns=txn.back,
-            outcome=txn.outcome,
-        )
-    return builder.build()
-
-
 def t(id, *micro, process=None, call=0, back=100, outcome=Outcome.OK):
     """Return a transaction of its own client, concurrent with all others unless it is said when it was."""
     process = id if process is None else process
@@ -59,118 +47,105 @@ def a(key, value):
     return ("append", key, value)
 
 
-def w(key, value):
-    """Write."""
-    return ("w", key, value)
-
-
 def r(key, shown):
     """Read."""
     return ("r", key, shown)
 
 
-@st.composite
-def executions(draw, *, lists, most=5, torn=False):
-    """Return histories that something like a store made: reads of snapshots old or new, torn now and then.
-
-    Half of them read their keys in the end, so that all versions are known. If `torn` transactions touch more,
-    and each read is of a snapshot of its own.
-    """
-    count = draw(st.integers(1, most))
-    keys = "xy"[: 2 if torn else draw(st.integers(1, 2))]
-    plain = not torn and draw(st.booleans())
-    versions: dict[str, list[list[int]]] = {key: [[]] for key in keys}
-    fresh = dict.fromkeys(keys, 0)
-    order = draw(st.permutations(range(count)))
-    moments = sorted(draw(st.lists(st.integers(0, 12), min_size=count, max_size=count)))
-    txns: list[Txn | None] = [None] * count
-    free: dict[int, int] = {}
-    for moment, place in zip(moments, order, strict=True):
-        outcome = draw(st.sampled_from((Outcome.OK,) * 6 + (Outcome.INFO, Outcome.FAIL)))
-        stale = draw(st.sampled_from((0, 0, 0, 1, 2)))
-        micro: list[Micro] = []
-        mine: dict[str, list[int]] = {}
-        for _ in range(draw(st.integers(2, 4) if torn else st.integers(1, 3))):
-            key = draw(st.sampled_from(keys))
-            behind = stale if plain else draw(st.sampled_from((0, 0, 1)))
-            seen = versions[key][max(0, len(versions[key]) - 1 - behind)]
-            state = mine.get(key, list(seen))
-            if draw(st.booleans()):
-                fresh[key] += 1
-                micro.append(("append" if lists else "w", key, fresh[key]))
-                mine[key] = [*state, fresh[key]] if lists else [fresh[key]]
-            else:
-                mine.setdefault(key, list(state))
-                value = list(state) if lists else (state[-1] if state else None)
-                micro.append(("r", key, value if outcome is Outcome.OK else None))
-        written = {key for f, key, _ in micro if f != "r"}
-        applied = outcome is Outcome.OK or (outcome is Outcome.INFO and draw(st.booleans()))
-        applied = applied or (outcome is Outcome.FAIL and draw(st.integers(0, 5)) == 0)
-        if applied:
-            for key in written:
-                own = [value for f, which, value in micro if which == key and f != "r"]
-                versions[key].append([*versions[key][-1], *own] if lists else [own[-1]])
-        process = draw(st.integers(0, 2))
-        call = max(free.get(process, 0), moment - draw(st.integers(0, 3)))
-        back = max(call + 1, moment + draw(st.integers(0, 3)))
-        free[process] = back if outcome is not Outcome.INFO else back + 1
-        txns[place] = Txn(
-            id=place,
-            process=process,
-            call=call,
-            back=None if outcome is Outcome.INFO else back,
-            outcome=outcome,
-            micro=tuple(micro),
+def run_of(txns, level="strict-serializable", **fields):
+    """Return a run without faults whose system guarantees `level`. Every append is in the final state."""
+    contract = replace(contract_for(Mode.QUORUM, NODES), isolation=level)
+    script = Script(contract=contract, workload=list_append({}), reports=False)
+    final = {}
+    for txn in sorted(txns, key=lambda txn: txn.call):
+        steps = [("get" if f == "r" else f, key, value) for f, key, value in txn.micro]
+        asked = tuple((f, key, None if f == "get" else value) for f, key, value in steps)
+        script.operations.append(
+            Operation(
+                id=txn.id,
+                process=txn.process,
+                f="txn",
+                args=(asked,),
+                call_ns=txn.call,
+                return_ns=txn.back,
+                outcome=txn.outcome,
+                value=steps if txn.is_ok else None,
+            )
         )
-    found = [txn for txn in txns if txn is not None]
-    if draw(st.booleans()):
-        shown = tuple(
-            ("r", key, list(versions[key][-1]) if lists else (versions[key][-1] or [None])[-1])
-            for key in keys
-        )
-        last = max(txn.back or txn.call for txn in found) + 1
-        found.append(Txn(id=count, process=9, call=last, back=last + 1, micro=shown))
-    return found
+        for f, key, value in txn.micro:
+            final.setdefault(key, []).extend([value] if f == "append" else [])
+    script.next_id = max(txn.id for txn in txns) + 1
+    script.final("n1", final)
+    return script.run(**fields)
 
 
-def torn(seed, *, lists, count=3):
-    """Return a history whose versions come in one order, while each first read of a key shows any of them.
-
-    In the end somebody reads all keys.
-    """
+def draw_transactions(seed):
+    """Return up to four transactions of two clients. Their reads are arbitrary."""
     draws = random.Random(seed)
-    planned = [
-        [(draws.choice("ra"), draws.choice("xy")) for _ in range(draws.randint(2, 4))] for _ in range(count)
-    ]
-    versions: dict[str, list[list[int]]] = {"x": [[]], "y": [[]]}
-    written: list[dict[tuple[int, str], int]] = []
-    before: list[dict[str, int]] = []
-    for plan in planned:
-        before.append({key: len(versions[key]) - 1 for key in "xy"})
-        mine: dict[tuple[int, str], int] = {}
-        for key in "xy":
-            values = []
-            for place, (f, of) in enumerate(plan):
-                if (f, of) == ("a", key):
-                    mine[place, key] = 10 * len(written) + place + 1
-                    values.append(mine[place, key])
-            if values:
-                versions[key].append([*versions[key][-1], *values])
-        written.append(mine)
-    txns = []
-    for id, plan in enumerate(planned):
-        now: dict[str, list[int]] = {}
-        micro: list[Micro] = []
-        for place, (f, key) in enumerate(plan):
-            if key not in now:
-                at = before[id][key] if f == "a" else draws.randrange(len(versions[key]))
-                now[key] = list(versions[key][at])
-            if f == "a":
-                value = written[id][place, key]
-                now[key] = [*now[key], value]
-                micro.append(("append" if lists else "w", key, value))
+    planned, values, left = [], {"x": [], "y": []}, 8
+    for place in range(count := draws.randint(2, 4)):
+        ops = []
+        for _ in range(min(draws.choice((1, 2, 2, 3)), left - (count - 1 - place))):
+            f, key = draws.choice("rw"), draws.choice("xy")
+            left -= 1
+            if f == "w":
+                values[key].append(len(values[key]) + 1)
+            ops.append((f, key, values[key][-1] if f == "w" else None))
+        planned.append(ops)
+    orders = {key: draws.choice((those, draws.sample(those, len(those)))) for key, those in values.items()}
+    free, now, txns = Counter(), 0, []
+    for id, ops in enumerate(planned):
+        outcome = draws.choice((*[OK] * 8, INFO, FAIL))
+        micro, mine = [], {"x": [], "y": []}
+        for f, key, value in ops:
+            if f == "w":
+                mine[key].append(value)
+                micro.append(("append", key, value))
+                continue
+            own = [written for g, name, written in ops if g == "w" and name == key]
+            shown = orders[key][: draws.randint(0, len(orders[key]))]
+            shown = [each for each in shown if each not in own] + mine[key]
+            micro.append(("r", key, shown if outcome is OK else None))
+        process = draws.randrange(2)
+        call = max(free[process], now - draws.randrange(4))
+        back = call + draws.randint(1, 4)
+        free[process], now = back + (outcome is INFO), back - draws.randrange(3)
+        txns.append(t(id, *micro, process=process, call=call, back=back, outcome=outcome))
+    return txns
+
+
+def simulate_database(level, seed, count, *, clients=10, lists=4, length=16):
+    """Return `count` concurrent transactions of a database that provides `level` and nothing stronger."""
+    draws, state, txns, running, value, now = random.Random(seed), {}, [], {}, 0, 0
+    committed_at = {}
+
+    def visible(key, since):
+        return [each for each in state.get(key, []) if committed_at[each] <= since]
+
+    while len(txns) < count:
+        now, process = now + 1, draws.randrange(clients)
+        if process not in running:
+            running[process] = now
+            continue
+        call, steps = running.pop(process), []
+        for _ in range(draws.randint(1, 4)):
+            key, value = f"list-{value // (2 * length) + draws.randrange(lists)}", value + 1
+            steps.append((draws.choice(("r", "append")), key, value))
+        written = {key for f, key, _ in steps if f == "append"}
+        snapshot = {"snapshot-isolation": call, "serializable": now if written else call - 20}.get(level, now)
+        micro, own = [], {}
+        for f, key, each in steps:
+            if f == "append":
+                own.setdefault(key, []).append(each)
+                micro.append(a(key, each))
             else:
-                micro.append(("r", key, list(now[key]) if lists else (now[key] or [None])[-1]))
-        txns.append(t(id, *micro))
-    shown = [r(key, versions[key][-1] if lists else (versions[key][-1] or [None])[-1]) for key in "xy"]
-    return [*txns, t(count, *shown)]
+                since = draws.randint(call, now) if level == "read-committed" and key not in own else snapshot
+                micro.append(r(key, visible(key, since) + own.get(key, [])))
+        conflict = any(visible(key, snapshot) != state.get(key, []) for key in written)
+        outcome = FAIL if conflict else draws.choice((*[OK] * 18, INFO, FAIL))
+        if outcome is OK or (outcome is INFO and draws.random() < 0.5):
+            for key, values in own.items():
+                state.setdefault(key, []).extend(values)
+                committed_at.update(dict.fromkeys(values, now))
+        txns.append(t(len(txns), *micro, process=process, call=call, back=now, outcome=outcome))
+    return txns

@@ -16,7 +16,6 @@ from harness.cli.commands import doctor
 
 pytestmark = pytest.mark.slow
 
-HISTORY = "{:process 0 :type :invoke :f :write :value 1}\n{:process 0 :type :ok :f :write :value 1}\n"
 SCENARIO = "name: short\nmode: sync\nmachines: sim\ntime_limit_s: 1\n"
 
 
@@ -42,12 +41,11 @@ def test_the_doctor_prints_the_command_that_builds_missing_extensions(warning: s
 
 @pytest.mark.parametrize(
     ("args", "field"),
-    [(("check", "history.edn", "--out"), "notes"), (("run", "short.yaml", "--folder"), "warnings")],
+    [(("run", "short.yaml", "--folder"), "warnings")],
 )
 def test_terminal_page_and_json_warn_of_missing_extensions(
     warning: str, args: tuple[str, ...], field: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    Path("history.edn").write_text(HISTORY)
     Path("short.yaml").write_text(SCENARIO)
     command_line.main([*args, "one"])
     assert capsys.readouterr().out.count(warning) == 1
@@ -62,7 +60,7 @@ def test_terminal_page_and_json_warn_of_missing_extensions(
 def test_a_verification_warns_of_missing_extensions_once(
     warning: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    unbuilt = "import sys; sys.modules['checkers.linearizability._dive'] = None"
+    unbuilt = "import sys; sys.modules['harness.history.reading._scan'] = None"
     main = "import runpy; runpy.run_module('harness', run_name='__main__')"
 
     def worker(scenario: Path, folder: Path) -> tuple[str, ...]:

@@ -217,7 +217,7 @@ def _encoded(value: Any) -> bytes:
         [
             b"name: x\nmode: sync\nsettings: {k: 1}\nworkload: {name: append, rate: 5}\nfaults:\n"
             b"  - {kill: {}, target: $cut, at_s: 2}\n  - {pause: {}, target: n1+n2, at_s: 1, as: cut}\n"
-            b"checkers: [bank]\nexpect: {lost: 0}\n"
+            b"checkers: [transfers]\nexpect: {lost: 0}\n"
         ]
     )
 )

@@ -33,7 +33,7 @@ LINES = {
     "report runs/latest": 0,
     "export runs/latest --to edn --out h.edn": 0,
     "run runs/latest --shrink": 1,
-    "check large.edn --jobs 2 --checker statistics": 0,
+    "check runs/latest": 1,
     "fuzz --seeds 1 --jobs 1 --mode async": 0,
     "verify --machines sim --mode async --fault kill:primary --time-limit 1": 0,
     "nightly plan.yaml --night 1": 1,
@@ -75,9 +75,6 @@ def acked(folder: Path, line: str, **env: str) -> subprocess.CompletedProcess[st
 def test_no_command_runs_a_module_of_the_folder_and_all_results_can_be_pruned(hostile: Path) -> None:
     assert {line.split()[0] for line in (*LINES, *ON_MACHINES)} == set(cli.commands)
     (hostile / "plan.yaml").write_text(PLAN)
-    # A large file is read in parallel, and only Python can parse a tagged value.
-    event = "{:type :%s, :process 0, :f :write, :value #tag 1}" + " " * 2**19 + "\n"
-    (hostile / "large.edn").write_text((event % "invoke" + event % "ok") * 33)
     for line, code in LINES.items():
         done = acked(hostile, line)
         assert done.returncode == code, line + done.stdout + done.stderr

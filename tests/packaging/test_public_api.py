@@ -14,8 +14,6 @@ from harness import api
 
 ROOT = Path(__file__).parents[2]
 
-LIBRARIES = {"check-a-history.md": "checkers.transactions"}
-"""Packages that judge a history without a run. Only the page about them may import them."""
 
 OF_THE_ENGINE = {"Observer", "OptionField", "OptionSurvey", "ProgramClient", "RoutedClient"}
 """The classes in `harness/api` that no plug-in makes or receives by name."""
@@ -44,7 +42,7 @@ def test_docs_and_examples_import_only_public_names_that_exist() -> None:
     assert {path.suffix for path, *_ in found} == {".md", ".py", ".in"}
     for path, source, names, module in found:
         if (source, names) != ("harness", "api"):
-            assert (source or module) in ("harness.api", LIBRARIES.get(path.name)), path
+            assert (source or module) == "harness.api", path
         for name in re.findall(r"\w+", names):
             assert hasattr(importlib.import_module(source), name), f"{path}: {name}"
 

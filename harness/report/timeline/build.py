@@ -16,7 +16,7 @@ from harness.history.history import History
 from harness.record.causes import RootCause, ranges
 from harness.record.recording import Recording
 from harness.record.result import RunResult
-from harness.report.timeline import lag, lanes, nemesis, operations, replay, still, tracks
+from harness.report.timeline import lag, lanes, operations, replay, still, tracks
 from harness.report.timeline.lanes import NodeFacts
 from harness.report.timeline.operations import LAYERS, Plotted
 from harness.report.timeline.still import Panel, TimeAxis
@@ -25,11 +25,10 @@ from harness.scenario import assembly
 from harness.text import brief
 from harness.verdict import Verdict
 
-MOST_LANES = 25
 MOST_PINS = 10
 
-_EXACT_IN_SCRIPTS = 2**52
-_LATEST_NS = 2**62
+_LATEST_NS = 2**52
+"""The numbers of the page's scripts are exact up to this time, which is 52 days."""
 
 
 class Timeline(Struct, frozen=True, kw_only=True):
@@ -90,18 +89,6 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
     return _timeline(history, axis, result.episodes, result.causes, facts)
 
 
-def of_history(history: History, causes: Sequence[RootCause]) -> Timeline | None:
-    """Return the timeline of a bare history. The nodes that its nemesis names get lanes."""
-    # Without a contract, a loss that is no violation is only a suspicion.
-    causes = [cause if cause.verdict is Verdict.VIOLATED else replace(cause, lost="") for cause in causes]
-    episodes = nemesis.episodes(history.nemesis)
-    struck = {node for episode in episodes for node in episode.targets}
-    cut = {node for episode in episodes for link in episode.injected[0].cut for node in link}
-    if (axis := _axis(history, (), causes, None)) is None:
-        return None
-    return _timeline(history, axis, episodes, causes, NodeFacts(names=sorted(struck | cut)[:MOST_LANES]))
-
-
 def _axis(
     history: History, episodes: Sequence[Episode], causes: Sequence[RootCause], started_ns: int | None
 ) -> TimeAxis | None:
@@ -119,13 +106,10 @@ def _axis(
     start_ns, end_ns = min(times_ns), max(times_ns)
     if not 0 <= start_ns <= end_ns < _LATEST_NS:
         return None
-    zero_ns = start_ns if start_ns > _EXACT_IN_SCRIPTS else 0
     return TimeAxis(
         start_ns=start_ns,
         end_ns=end_ns + max(5, (end_ns - start_ns) // 100),
-        zero_ns=zero_ns,
-        timed=history.timed,
-        unix_ms=history.origin.unix_ms if history.origin and history.timed and not zero_ns else None,
+        unix_ms=history.origin.unix_ms if history.origin else None,
     )
 
 
@@ -154,13 +138,10 @@ def _timeline(
             at_ns for each in episodes for at_ns in (each.from_ns, each.until_ns) if at_ns is not None
         ],
     )
-    at_ns = plotted.at_ns - axis.zero_ns
-    first_slice_ns, slice_ns, counts = operations.counted(replace(plotted, at_ns=at_ns), without=singles)
+    first_slice_ns, slice_ns, counts = operations.counted(plotted, without=singles)
     details = {
-        "zero": axis.zero_ns,
-        "start": axis.start_ns - axis.zero_ns,
-        "end": axis.end_ns - axis.zero_ns,
-        "timed": axis.timed,
+        "start": axis.start_ns,
+        "end": axis.end_ns,
         "unixMs": axis.unix_ms,
         "tracks": rows,
         "lag": lags,
@@ -170,7 +151,7 @@ def _timeline(
         "firstSlice": first_slice_ns,
         "slice": slice_ns,
         "levelsADecade": operations.LEVELS_A_DECADE,
-        "gaps": np.diff(at_ns[singles], prepend=0).tolist(),
+        "gaps": np.diff(plotted.at_ns[singles], prepend=0).tolist(),
         "took": plotted.took_ns[singles].tolist(),
         "series": plotted.series[singles].tolist(),
         "texts": texts,

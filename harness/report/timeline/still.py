@@ -21,12 +21,10 @@ LEAST_LAG_NS = 300_000_000
 
 
 class TimeAxis(Struct, frozen=True, kw_only=True):
-    """The period of the timeline. Labels count from `zero_ns`, or count events if the history is not `timed`."""
+    """The period of the timeline."""
 
     start_ns: int
     end_ns: int
-    zero_ns: int
-    timed: bool
     unix_ms: int | None
 
     def x(self, at_ns: float) -> float:
@@ -36,12 +34,12 @@ class TimeAxis(Struct, frozen=True, kw_only=True):
     def ticks(self) -> range:
         """Return a few round times."""
         step = int(_round_step(max(1, (self.end_ns - self.start_ns) / 6)))
-        return range(self.start_ns + (self.zero_ns - self.start_ns) % step, self.end_ns + 1, step)
+        return range(self.start_ns + -self.start_ns % step, self.end_ns + 1, step)
 
     def run_time(self, at_ns: int, step_ns: int = 1_000_000) -> str:
         """Return a time with enough digits to tell times apart that differ by `step_ns`."""
         digits = max(0, 10 - len(str(step_ns)))
-        return f"{(at_ns - self.zero_ns) / 1e9:.{digits}f} s" if self.timed else f"{at_ns:,}"
+        return f"{at_ns / 1e9:.{digits}f} s"
 
     def wall_time(self, at_ns: int) -> list[str]:
         """Return the date and the time of day in UTC."""
@@ -50,8 +48,8 @@ class TimeAxis(Struct, frozen=True, kw_only=True):
 
     def duration(self, ns: float) -> str:
         """Return a length of time as a label."""
-        if not (self.timed and ns):
-            return f"{ns:,.0f}"
+        if not ns:
+            return "0"
         unit = min(3, int(math.log10(ns)) // 3)
         return f"{ns / 1000**unit:g} {('ns', 'µs', 'ms', 's')[unit]}"
 
@@ -76,7 +74,7 @@ def rates(plotted: Plotted, axis: TimeAxis) -> Panel:
     """Return the stacked throughput, as one CSS polygon for each outcome, the tallest first."""
     edges = _edges(axis, len(plotted.at_ns))
     counts = np.array([np.histogram(plotted.at_ns[plotted.layer == n], edges)[0] for n in range(len(LAYERS))])
-    unit = 1e9 / edges.step if axis.timed else 1
+    unit = 1e9 / edges.step
     tops = counts.cumsum(axis=0) * (counts > 0) * float(unit)
     values = _scale(max(unit, 1.03 * tops.max()), 5)
     for number in range(LOST, len(LAYERS)):  # one lost write among a million stays visible

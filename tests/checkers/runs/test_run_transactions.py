@@ -4,11 +4,11 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import NODES, Script, result_text
 
-from checkers.histories.isolation import RunTransactions
-from checkers.histories.linearizable import Linearizable
+from checkers.linearizability import Linearizable
 from checkers.runs.convergence import Convergence
 from checkers.runs.durability import Durability
 from checkers.runs.transfers import Transfers
+from checkers.transactions import RunTransactions
 from harness.api import Mode, Outcome, SettingError, Verdict, contract_for
 from harness.judge.checking import judge_run
 from harness.workloads.transactions import bank, list_append
@@ -115,8 +115,8 @@ def test_the_systems_model_judges_unless_the_scenario_names_another():
     allowed = RunTransactions().check(made.run())
     assert (allowed.verdict, allowed.anomalies) == (Verdict.HOLDS, ("G2-item",))
     assert not Linearizable().check(made.run()).applies
-    assert RunTransactions({"consistency": "PL-3"}).check(made.run()).verdict is Verdict.VIOLATED
-    with pytest.raises(SettingError, match="no model"):
+    assert RunTransactions({"consistency": "serializable"}).check(made.run()).verdict is Verdict.VIOLATED
+    with pytest.raises(SettingError, match="no isolation level"):
         RunTransactions({"consistency": "perfect"})
 
 
@@ -136,6 +136,41 @@ def test_a_list_that_one_transaction_reads_twice_has_no_duplicates():
     txn(made, ("append", "x", 1), ("get", "x", [1]), ("get", "x", [1]), at=1)
     made.final("n1", {"x": [1]})
     assert Durability().check(made.run()).verdict is Verdict.HOLDS
+
+
+def stale_read(mode=Mode.QUORUM) -> Script:
+    made = script(mode=mode, isolation="strict-serializable")
+    txn(made, ("append", "x", 1), at=1)
+    made.op("get", "x", at=5, value=None)
+    made.final("n1", {"x": [1]})
+    return made
+
+
+def test_real_time_counts_only_if_the_run_must_be_linearizable():
+    assert RunTransactions().check(stale_read().run()).anomalies == ("G-single-realtime",)
+    promoted = stale_read()
+    promoted.episode("promote", "n2", at=2, until=4)
+    for made in (stale_read(Mode.ASYNC), promoted):
+        result = RunTransactions().check(made.run())
+        assert (result.outcome, result.figures["consistency"]) == (Verdict.HOLDS, "serializable")
+
+
+def test_a_system_that_is_left_down_or_has_unknown_operations_is_not_checked():
+    assert not RunTransactions().check(stale_read().run(recovered=False, recovery_expected=False)).applies
+    made = stale_read()
+    made.op("truncate", "x", at=3)
+    assert not RunTransactions().check(made.run()).applies
+
+
+def test_keys_that_are_not_lists_are_left_out():
+    made = script(mode=Mode.QUORUM, isolation="strict-serializable")
+    made.op("cas", "cas-0", None, 4, at=1, outcome=Outcome.FAIL, returned=2)
+    made.op("get", "cas-0", at=3, value=4)
+    txn(made, ("append", "x", 1), ("add", "set-0", 3), ("append", "y", 2), at=1, returned=9)
+    made.op("get", "x", at=2, value=[1])
+    made.op("get", "y", at=4, value=None)
+    result = RunTransactions().check(made.run())
+    assert result.summary == "checked for strict-serializable: 3 transactions: G-single-realtime (1)"
 
 
 def banked(*, audit=(-5, 5), final=(-5, 5, [1]), second=Outcome.OK, isolation="serializable") -> Script:
@@ -179,6 +214,13 @@ def test_a_transfer_survives_whole_or_is_lost_whole_at_every_level(final, verdic
 def test_an_audit_with_a_wrong_total_is_a_violation_if_the_model_forbids_read_skew(isolation, verdict):
     result = Transfers().check(banked(audit=(None, 5), isolation=isolation).run())
     assert (result.verdict, result.figures["wrong_totals"]) == (verdict, 1)
+
+
+@pytest.mark.parametrize("audit", [(-5, 4), (-5, 5.0), (-5, "5")])
+def test_a_wrong_audit_is_reported_with_its_balances(audit):
+    (finding,) = Transfers().check(banked(audit=audit).run()).findings
+    assert (finding.verdict, finding.diagnosis.operations) == (Verdict.VIOLATED, [1])
+    assert f"operation 1 read the balances {list(audit)}" in finding.lines[0]
 
 
 def test_an_audit_with_a_wrong_total_is_a_violation_if_reads_see_one_snapshot():

@@ -132,8 +132,7 @@ def test_an_error_of_a_constructor_names_the_plug_in(build: Build) -> None:
     [
         (Fault, "kill", "effect = ()", "effects"),
         (Fault, "kill", "async def evidences(self, world, targets): ...", "evidence"),
-        (Checker, "bank", "def fit(self, evidence): ...", "fits"),
-        (Checker, "bank", "accept = ()", "accepts"),
+        (Checker, "transfers", "def fit(self, run): ...", "fits"),
         (Workload, "append", "needed_checkers = 'bank'", "needed_checker"),
     ],
 )

@@ -62,7 +62,7 @@ def test_faults_of_all_packages_are_listed_with_their_machines_and_defaults(tmp_
 
 def test_each_option_of_a_checker_has_a_meaning_and_a_valid_default() -> None:
     checkers = list_entries("checkers")
-    assert defaults(checkers["bank"]) == {"total": None, "negative": False}
+    assert defaults(checkers["transfers"]) == {"consistency": None}
     for name in plugins.installed("acked.checkers"):
         assert all(field["meaning"] for field in checkers[name]["fields"])
         options = {key: value for key, value in defaults(checkers[name]).items() if value is not None}

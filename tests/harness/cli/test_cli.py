@@ -132,7 +132,7 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
         (["check", "x" * 300], "File name too long"),
         (["list", "faults", "kil"], "no fault is called 'kil'; did you mean 'kill'?"),
         (["list", "modes", "semi-sync"], "did you mean 'semi_sync'?"),
-        (["list", "checkers", "bnak"], "did you mean 'bank'?"),
+        (["list", "checkers", "cpies"], "did you mean 'copies'?"),
         (["verify", "--set", "mode=sync"], "--set mode=sync: the matrix chooses that itself"),
         (["verify", "--set", "faults.0.at_s=1"], "--set faults.0.at_s=1: the matrix chooses that itself"),
         (["verify", "--fault", "kill", "--set", "time_limt_s=1"], "did you mean 'time_limit_s'?"),

@@ -1,7 +1,8 @@
 """Terminals and pages show text from outside escaped."""
 
-import json
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -16,32 +17,30 @@ SHOWN = r"\x1b[2J\x9b1A\n  linearizable  holds\r\u202edetuceni\u2066\u2028"
 OBEYED = re.compile("[\x00-\x09\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 
 
-def history(folder: Path) -> Path:
-    """Write a register's history in which a value comes back that was overwritten."""
-    calls = [("write", HOSTILE), ("write", "b"), ("read", HOSTILE)]
-    lines = (
-        json.dumps(
-            {"type": kind, "process": 0, "f": f, "value": value if f == "write" or kind == "ok" else None}
-        )
-        for f, value in calls
-        for kind in ("invoke", "ok")
+CHECKER = f"""
+from harness.api import Checker, result_of, violation
+
+class Quotes(Checker):
+    name = "quotes"
+
+    def check(self, run):
+        return result_of(self.name, {HOSTILE!r}, [violation({HOSTILE!r}, {HOSTILE!r})])
+"""
+
+
+def test_a_value_can_neither_control_the_terminal_nor_forge_a_line(tmp_path: Path) -> None:
+    (tmp_path / "quotes.py").write_text(CHECKER)
+    (tmp_path / "s.yaml").write_text(
+        "{name: s, mode: async, machines: sim, time_limit_s: 0.3, checkers: ['./quotes.py:Quotes']}"
     )
-    path = folder / "history.json"
-    path.write_text("\n".join(lines) + "\n")
-    return path
-
-
-def test_a_value_can_neither_control_the_terminal_nor_forge_a_line(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    out = tmp_path / "out"
-    assert main(["check", str(history(tmp_path)), "--out", str(out)]) == 1
-    captured = capsys.readouterr()
-    assert SHOWN in captured.out
-    assert not OBEYED.search(captured.out + captured.err)
-    assert not re.search("^ *linearizable +holds", captured.out, re.MULTILINE)
-    (page,) = out.glob("*.html")
-    text = page.read_text()
+    argv = [sys.executable, "-m", "harness", "run", "s.yaml", "--folder", "run"]
+    done = subprocess.run(argv, cwd=tmp_path, capture_output=True, check=False)
+    out = done.stdout.decode()
+    assert done.returncode == 1
+    assert SHOWN in out
+    assert not OBEYED.search(out + done.stderr.decode())
+    assert not re.search("^ *linearizable +holds", out, re.MULTILINE)
+    text = (tmp_path / "run" / "report.html").read_text()
     assert SHOWN in text
     assert not OBEYED.search(text)
     assert text.count("<script>") == text.count("'sha256-"), "only the page's own scripts"

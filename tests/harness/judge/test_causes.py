@@ -5,10 +5,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from synthetic.catalogue import WORKLOADS, HistorySpec, generate
 
 from harness.api import (
-    BareHistory,
     Checker,
     CheckResult,
     Diagnosis,
@@ -27,6 +25,7 @@ from harness.judge import checking, expectations
 from harness.judge.folding import fold
 from harness.record.causes import RootCause, packed, ranges
 from harness.record.result import RunResult
+from harness.scenario import assembly
 from tests.checkers.recorded_runs import NODES, Script, ms
 
 
@@ -224,24 +223,6 @@ def test_every_outcome_has_a_headline(verdict, fields, headline):
     assert replace(result, **fields).headline == headline
 
 
-@pytest.mark.parametrize(
-    ("workload", "anomaly"),
-    [(name, each) for name, workload in WORKLOADS.items() for each in workload.anomalies if each != "stale"],
-)
-def test_an_anomaly_in_a_bare_history_has_a_sentence_and_one_decisive_step(workload, anomaly):
-    history = generate(
-        HistorySpec(
-            workload=workload, anomaly=anomaly, operations=400, unknown=0.1 * (anomaly == "aborted-read")
-        )
-    )
-    judgement = checking.judge_history(BareHistory(history), available=checking.for_histories((), {})[1])
-    (cause,) = judgement.causes
-    assert (cause.verdict, cause.title) == (Verdict.VIOLATED, judgement.headline)
-    assert cause.clause and cause.sentence
-    assert cause.operation in history.id
-    assert sum(step.decisive for step in cause.steps) == 1
-
-
 @given(st.sets(st.integers(0, 40)))
 def test_packed_operation_ids_round_trip(ids):
     assert [each for part in ranges(packed(ids)) for each in part] == sorted(ids)
@@ -258,19 +239,18 @@ def test_packed_operation_ids_round_trip(ids):
         {"follows": ("sound",), "consequence": "2 reads"},
     ],
 )
-def test_a_malformed_diagnosis_of_a_plug_in_costs_no_other_verdict(fields):
+def test_a_malformed_diagnosis_of_a_plug_in_costs_no_other_verdict(fields, monkeypatch):
     class Mine(Checker):
-        accepts = (BareHistory,)
-
         def __init__(self, name, **more):
             self.name, self.diagnosis = name, Diagnosis(clause="rule", title=name, **more)
 
         def check(self, _):
             return result_of(self.name, "broken", [violation("broken", diagnosis=self.diagnosis)])
 
-    evidence = BareHistory(failover().run("n3").history)
-    judged = checking.judge_history(evidence, named=[Mine("sound"), Mine("odd", **fields)])
-    assert [check.verdict for check in judged.checks] == [Verdict.VIOLATED, Verdict.ERROR]
+    mine, run = {"sound": Mine("sound"), "odd": Mine("odd", **fields)}, failover().run("n3")
+    monkeypatch.setattr(assembly, "checker", lambda asked: mine[asked.name])
+    monkeypatch.setattr(run.workload, "checkers", tuple(mine))
+    assert [check.verdict for check in checking.judge_run(run, (), ())] == [Verdict.VIOLATED, Verdict.ERROR]
 
 
 @pytest.mark.parametrize("fields", [{"lost": "9" * 5000}, {"steps": [{"at_ns": 10**400, "text": ""}]}])

@@ -12,7 +12,6 @@ from recorded_runs import Script, mixed_script
 
 from harness import plugins
 from harness.api import Inspection
-from harness.api.checker import RecordedRun
 from harness.cli.command_line import main
 from harness.judge import checking
 from harness.scenario import overrides, scenario_file
@@ -24,13 +23,12 @@ from nodes import reference
 pytestmark = pytest.mark.slow
 
 MINE = """\
-from harness.api.checker import BareHistory, Checker, CheckResult, RecordedRun, not_judged
+from harness.api.checker import Checker, CheckResult, not_judged
 from harness.verdict import Verdict
 
 
 class FewWrites(Checker):
     name = "few-writes"
-    accepts = (RecordedRun,)
 
     def __init__(self, options):
         self._most = options.get("most", 0)
@@ -43,7 +41,6 @@ class FewWrites(Checker):
 
 class Plain(Checker):
     name = "plain"
-    accepts = (RecordedRun,)
 
     def check(self, run):
         return not_judged(self.name, "it is Sunday")
@@ -56,15 +53,14 @@ class Silent(Plain):
 
 class Called(Checker):
     name = "called"
-    accepts = (BareHistory,)
 
     def __init__(self, options):
         self._f = options.get("f", "append")
 
-    def fits(self, evidence):
-        return self._f in evidence.history.names
+    def fits(self, run):
+        return self._f in run.history.names
 
-    def check(self, evidence):
+    def check(self, run):
         return CheckResult(checker=self.name, verdict=Verdict.VIOLATED, summary=self._f)
 """
 
@@ -105,11 +101,14 @@ def checks(result):
 
 
 def test_a_scenario_names_checkers_with_options_and_from_a_file(folder):
-    text = BASE + "checkers:\n  - linearizable\n  - bank: {total: 9}\n  - ./mine.py:FewWrites: {most: 3}\n"
+    text = (
+        BASE + "checkers:\n  - linearizable\n  - transfers: {consistency: serializable}\n"
+        "  - ./mine.py:FewWrites: {most: 3}\n"
+    )
     scenario = scenario_file.parse(text, "s.yaml", base=folder)
     assert scenario.checkers == (
         Asked(name="linearizable"),
-        Asked(name="bank", options={"total": 9}),
+        Asked(name="transfers", options={"consistency": "serializable"}),
         Asked(name=f"{folder}/mine.py:FewWrites", options={"most": 3}),
     )
     assert scenario_file.parse(scenario_file.dump(scenario), "again.yaml", base=Path("/nowhere")) == scenario
@@ -117,17 +116,16 @@ def test_a_scenario_names_checkers_with_options_and_from_a_file(folder):
 
 def test_a_checker_path_in_an_override_is_relative_to_the_working_folder(folder):
     change = overrides.of_set("checkers=./mine.py:Plain")
-    scenario = scenario_file.parse(BASE + "checkers: [bank]\n", "s.yaml", [change], base=Path("/nowhere"))
+    scenario = scenario_file.parse(BASE + "checkers: [copies]\n", "s.yaml", [change], base=Path("/nowhere"))
     assert scenario.checkers == (Asked(name=f"{folder}/mine.py:Plain"),)
 
 
 @pytest.mark.parametrize(
     "entry,complaint",
     [
-        ("bnk", "s.yaml:5:12: checkers.0: no checker is called 'bnk'; did you mean 'bank'? allowed: "),
-        ("bank: {totl: 3}", "s.yaml:5:19: checkers.0.bank.totl: unknown option 'totl'; did you mean 'total'?"),
-        ("bank: 3", "s.yaml:5:12: checkers.0: 3 is not a mapping of names to values"),
-        ("linearizable: {explain_s: 1}", "s.yaml:5:27: checkers.0.linearizable.explain_s: linearizable has this"),
+        ("cpies", "s.yaml:5:12: checkers.0: no checker is called 'cpies'; did you mean 'copies'? allowed: "),
+        ("transfers: {consistncy: 3}", "s.yaml:5:24: checkers.0.transfers.consistncy: unknown option"),
+        ("copies: 3", "s.yaml:5:12: checkers.0: 3 is not a mapping of names to values"),
         ("durability: {x: 1}", "s.yaml:5:25: checkers.0.durability.x: durability has no options"),
         ("7", "s.yaml:5:12: checkers.0: 7 is not a checker; expected its name, or {name: {option: value}}"),
         ("./gone.py:Mine", "s.yaml:5:12: checkers.0: "),
@@ -141,7 +139,7 @@ def test_an_invalid_checker_entry_is_reported_with_line_and_column(folder, entry
 
 
 def test_a_requested_checker_that_does_not_apply_is_inconclusive(folder):
-    (folder / "s.yaml").write_text(f"{BASE}checkers: [linearizable, bank, './mine.py:Plain']\n")
+    (folder / "s.yaml").write_text(f"{BASE}checkers: [linearizable, './mine.py:Plain']\n")
     result = acked("run", "s.yaml", "--folder", "run", cwd=folder)
     assert result["verdict"] == "inconclusive"
     summaries = {check["checker"]: check["summary"] for check in result["checks"]}
@@ -149,7 +147,6 @@ def test_a_requested_checker_that_does_not_apply_is_inconclusive(folder):
         summaries["linearizable"]
         == "asked for, but not judged: the contract does not promise linearizable reads"
     )
-    assert summaries["bank"] == "asked for, but not judged: it is not for these operations: append, get, peek"
     assert summaries["plain"] == "asked for, but not judged: it is Sunday"
 
 
@@ -214,7 +211,7 @@ def test_code_that_a_run_folder_names_runs_only_with_the_trust_option(folder, ca
     assert f"acked check {folder}/run --trust" in (folder / "run" / "report.html").read_text()
 
 
-def test_a_run_is_judged_by_every_installed_checker_that_accepts_and_fits_it():
+def test_a_run_is_judged_by_every_installed_checker_that_fits_it():
     script = mixed_script()
     script.append(1, at=1)
     usual = [each.checker for each in checking.judge_run(script.run(), (), ())]
@@ -223,7 +220,7 @@ def test_a_run_is_judged_by_every_installed_checker_that_accepts_and_fits_it():
     run = script.run(inspections={"n1": Inspection(by="fsck")})
     found = {each.checker for each in checking.judge_run(run, (), ())}
     classes = (plugins.lookup(checking.GROUP, name) for name in plugins.installed(checking.GROUP))
-    assert found == {cls.name for cls in classes if RecordedRun in cls.accepts} - {
+    assert found == {cls.name for cls in classes} - {
         "transfers",  # only for bank
         "waits",  # only for the probe
     }

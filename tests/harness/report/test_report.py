@@ -4,27 +4,22 @@ import re
 from collections.abc import Iterator
 from html.parser import HTMLParser
 from pathlib import Path
-from typing import Any
 from xml.etree import ElementTree as ET
 
 import fake_batch
 import pytest
 from msgspec.structs import replace
+from timelines import timeline_of
 
-from checkers import transactions
-from checkers.linearizability import MODELS, CallsBuilder, check
-from checkers.linearizability.findings import check_result as linearizability_result
-from checkers.transactions import Builder
-from checkers.transactions.findings import check_result as isolation_result
 from harness import files
 from harness.api import StoryStep, sharing
 from harness.api.checker import CheckResult, Finding
 from harness.api.contract import Mode, contract_for
 from harness.api.episode import Episode, Proof
-from harness.errors import DamagedError, PluginError, UsageError
-from harness.history.history import History, NemesisEvent
+from harness.errors import DamagedError, UsageError
+from harness.history.history import History
 from harness.history.operation import Operation, Outcome
-from harness.judge.checking import Judgement
+from harness.judge.folding import fold
 from harness.record import summary
 from harness.record.batch_result import (
     BatchFinding,
@@ -41,9 +36,8 @@ from harness.record.run_folder import RunInfo
 from harness.report import batch_reports, html, junit, overview, summary_text
 from harness.report import pages as templates
 from harness.report.html import RunPage
-from harness.report.pages import MOST_PICTURES, SYMBOLS, pictures, render
+from harness.report.pages import SYMBOLS
 from harness.report.sequence import Chart, Gap, Row
-from harness.report.timeline import build
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
@@ -78,7 +72,7 @@ def page(text: str = "plain", verdict: Verdict = Verdict.VIOLATED) -> RunPage:
         healed=(Proof(what=text, shown=False),),
         error=text,
     )
-    checks = tuple(check_result(text, verdict, drawn) for drawn in (window(text), cycle(text)))
+    checks = tuple(check_result(text, verdict, number) for number in range(2))
     result = RunResult(
         name=text,
         verdict=verdict,
@@ -100,15 +94,14 @@ def page(text: str = "plain", verdict: Verdict = Verdict.VIOLATED) -> RunPage:
         warnings=(text,),
         seconds={text: 1.0},
     )
-    nemesis = (NemesisEvent(0, 3 * S, text, text), NemesisEvent(0, 4 * S, "kill", {text: text}))
-    columns = replace(History.of(operations()), names=(text,), nemesis=nemesis)
+    history = History.of(replace(each, f=text) for each in operations())
     contract = contract_for(Mode.ASYNC, ("n1", "n2"))
     return RunPage(
         result=replace(result, causes=tuple(cause(text, *each) for each in enumerate(result.checks))),
         scenario=Scenario(name="x", mode=Mode.ASYNC, description=text, system=text),
         info=info(text),
         contract=replace(contract, promise=text),
-        timeline=build.of_history(columns, result.causes),
+        timeline=timeline_of(history, episodes=(episode,)),
         started_ns=2 * S,
         commands=((text, text),),
         sequence=Chart(
@@ -131,41 +124,9 @@ def cause(text: str, number: int, check: CheckResult) -> RootCause:
     )  # fmt: skip
 
 
-def check_result(text: str, verdict: Verdict, drawn: dict[str, Any]) -> CheckResult:
+def check_result(text: str, verdict: Verdict, number: int) -> CheckResult:
     finding = Finding(verdict=verdict, title=text, lines=(text, text))
-    name = f"{text} {next(iter(drawn))}"
-    return CheckResult(checker=name, verdict=verdict, summary=text, findings=(finding,), pictures=drawn)
-
-
-def window(text: str) -> dict[str, Any]:
-    """Return the data of a window in which every text is this one."""
-    builder = CallsBuilder()
-    for id, value in enumerate((text, f"{text}!")):
-        builder.add(
-            id=id,
-            f="write",
-            args=(value,),
-            result=None,
-            call_ns=id * 3 * S,
-            return_ns=id * 3 * S + S,
-            key=text,
-        )
-    builder.add(id=2, f="read", result=text, call_ns=5 * S, return_ns=6 * S, key=text)
-    builder.add(id=3, f="write", args=(text,), result=None, call_ns=9 * S, return_ns=9 * S, key=text)
-    return dict(linearizability_result("", "", check(builder.build(), MODELS["register"]), {}).pictures)
-
-
-def cycles(result: transactions.IsolationResult) -> dict[str, Any]:
-    return dict(isolation_result("", result, {}).pictures)
-
-
-def cycle(text: str) -> dict[str, Any]:
-    """Return the data of a cycle of transactions in which every text is this one."""
-    builder = Builder()
-    other = f"{text}!"
-    builder.add([("append", text, text), ("append", other, text)], id=0, call_ns=0, return_ns=9)
-    builder.add([("r", text, [text]), ("r", other, [])], id=1, process=1, call_ns=0, return_ns=9)
-    return cycles(transactions.check(builder.build()))
+    return CheckResult(checker=f"{text} {number}", verdict=verdict, summary=text, findings=(finding,))
 
 
 def info(text: str) -> RunInfo:
@@ -219,28 +180,13 @@ class Tags(HTMLParser):
 
 def pages(text: str) -> dict[str, str]:
     links = {verification(text).cells[0].example.folder}
-    checked_page = render(
-        "check.html",
-        timeline=page(text).timeline,
-        file=text,
-        format=text,
-        notes=(text,),
-        result=Judgement(
-            verdict=Verdict.VIOLATED,
-            operations=3,
-            checks=page(text).result.checks,
-            causes=page(text).result.causes,
-        ),
-        commands=((text, text),),
-    )
     return {
-        "check": checked_page,
         "run": html.render_run(page(text)),
         "verify": batch_reports.render(verification(text), info(text), links),
     }
 
 
-@pytest.mark.parametrize("kind", ["check", "run", "verify"])
+@pytest.mark.parametrize("kind", ["run", "verify"])
 def test_pages_escape_all_text_from_outside(kind: str) -> None:
     plain, hostile = Tags(pages(TAME)[kind]), Tags(pages(HOSTILE)[kind])
     # The same elements, whatever the texts are: nothing that was put in became markup.
@@ -248,11 +194,9 @@ def test_pages_escape_all_text_from_outside(kind: str) -> None:
     assert [name for name, _ in hostile.attributes] == [name for name, _ in plain.attributes]
     assert "<script>alert(1)</script>" in hostile.text
     assert "{{ 7*7 }}" in hostile.text
-    drawn = [value for name, value in plain.attributes if name == "class" and value in ("window", "cycle")]
-    assert drawn == ([] if kind == "verify" else ["window", "cycle"])
 
 
-@pytest.mark.parametrize("kind", ["check", "run", "verify"])
+@pytest.mark.parametrize("kind", ["run", "verify"])
 def test_a_page_loads_nothing_from_the_network(kind: str) -> None:
     text = pages(HOSTILE)[kind]
     tags = Tags(text)
@@ -295,14 +239,15 @@ def test_long_lines_of_errors_are_not_shortened() -> None:
     long = f'  File "/home/{"x" * 60}/ledger.py", line 203, in ^^^^^^^^^^^^'
     result = page("plain").result
     checks = tuple(
-        replace(check, findings=(Finding(verdict=verdict, title=verdict, lines=(long,)),), pictures={})
+        replace(check, findings=(Finding(verdict=verdict, title=verdict, lines=(long,)),))
         for check, verdict in zip(result.checks, (Verdict.ERROR, Verdict.VIOLATED), strict=True)
     )
     text = Tags(html.render_run(replace(
         page("plain"), result=replace(result, checks=checks)
     ))).text  # fmt: skip
     assert text.count(long) == 1
-    terminal_lines = list(summary_text.finding(Judgement.of(checks)))
+    folded, causes = fold(checks)
+    terminal_lines = list(summary_text.finding(replace(result, checks=folded, causes=causes, error=None)))
     assert f"    {long}" in terminal_lines
     assert sum("long)" in line for line in terminal_lines) == 1
 
@@ -437,33 +382,6 @@ def test_junit_of_a_batch_has_a_case_for_each_cell_and_fails_for_each_gap() -> N
         ("acked verify", "5", "3"),
         ("acked verify: gaps", "2", "2"),
     ]
-
-
-def test_a_damaged_picture_raises_an_error_and_an_unknown_kind_is_not_drawn() -> None:
-    damaged = check_result("x", Verdict.VIOLATED, {"window": [{"key": 1}]})
-    with pytest.raises(PluginError, match="a picture of x window can't be drawn: ValidationError"):
-        pictures([damaged])
-    assert pictures([check_result("x", Verdict.VIOLATED, {"other": [1]})]) == {}
-
-
-def test_each_anomaly_has_its_own_picture_under_its_cause() -> None:
-    builder = Builder()
-    skew = ([("r", "a", []), ("append", "b", 1)], [("r", "b", []), ("append", "a", 1)])
-    circle = ([("append", "c", 1), ("r", "d", [1])], [("append", "d", 1), ("r", "c", [1])])
-    for number, steps in enumerate((*skew, *circle, [("r", "a", [1]), ("r", "b", [1])])):
-        builder.add(steps, id=number, process=number, call_ns=0, return_ns=9)
-    checks = [check_result("x", Verdict.VIOLATED, cycles(transactions.check(builder.build())))]
-    name = checks[0].checker
-    cause = RootCause(verdict=Verdict.VIOLATED, checker=name, clause="G2-item", key="", title="")
-    drawn = {place: "".join(svgs) for place, svgs in pictures(checks, [cause]).items()}
-    shown = {place: set(re.findall(r"\bT[0-9]\b", svgs)) for place, svgs in drawn.items()}
-    assert shown == {f"{name}/G2-item": {"T0", "T1", "T4"}, f"{name}/": {"T2", "T3"}}
-
-
-def test_the_number_of_pictures_per_check_is_limited() -> None:
-    one = window("x")["window"]
-    drawn = pictures([check_result("x", Verdict.VIOLATED, {"window": one * 9})])
-    assert len(drawn["x window"]) == MOST_PICTURES
 
 
 def test_only_the_first_run_of_a_command_compiles_the_templates(monkeypatch: pytest.MonkeyPatch) -> None:

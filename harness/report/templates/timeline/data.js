@@ -11,7 +11,7 @@ async function inflate(base64) {
   return new Uint8Array(await new Response(stream).arrayBuffer());
 }
 
-// Returns the data. Times count from `data.zero`, because a double can't hold nanoseconds since 1970.
+// Returns the data. Times are nanoseconds since the origin of the history.
 async function unpack(packed) {
   const [json, bytes] = await Promise.all([inflate(packed.details), inflate(packed.counts)]);
   const data = JSON.parse(new TextDecoder().decode(json)), rows = bytes.length / 16;
@@ -37,7 +37,7 @@ async function unpack(packed) {
   singles.series.set(data.series);
   singles.level.set(data.took.map((took) => level(took < 0 ? high : Math.log10(took))));
   singles.count.fill(1);
-  const stretch = ([from, until, look, label, detail]) => ({ from: from - data.zero, until: until - data.zero, look, label, detail });
+  const stretch = ([from, until, look, label, detail]) => ({ from, until, look, label, detail });
   for (const track of data.tracks) {
     track.periods = track.periods.map(stretch);
     track.moments = track.moments.map(stretch);

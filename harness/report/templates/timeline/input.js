@@ -110,7 +110,7 @@ function listenToControls(view) {
     location.hash = root.id; // the Back button then returns to the story
     root.scrollIntoView();
     stage.focus({ preventScroll: true });
-    view.jump(at - data.zero);
+    view.jump(at);
   });
 }
 

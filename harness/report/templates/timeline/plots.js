@@ -58,7 +58,7 @@ class Plots {
   }
 
   draw(summary) {
-    const { data, view } = this, { middles, counts, step } = summary, unit = data.timed ? 1e9 / step : 1;
+    const { data, view } = this, { middles, counts, step } = summary, unit = 1e9 / step;
     const tallest = Math.max(1, ...middles.map((_, bar) => counts.reduce((sum, layer) => sum + layer[bar], 0)));
     const full = this.scale("rates", 1.03 * tallest * unit, 5, compact), least = full / 50; // one lost write among a million stays visible
     let below = middles.map(() => 0);

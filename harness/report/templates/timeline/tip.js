@@ -4,7 +4,7 @@ const MOST_MOMENTS = 4;
 
 function describe(view) {
   const { clocks, data, cursor: { at, single } } = view;
-  const time = element("b", "", "", data.timed ? clocks.run(at, Math.min(1e6, view.span / 200)) : `event ${clocks.run(at)}`);
+  const time = element("b", "", "", clocks.run(at, Math.min(1e6, view.span / 200)));
   const wall = data.unixMs === null ? "" : ` ${clocks.wall(at).join(" ")} ${clocks.zone}`;
   const groups = [single < 0 ? describeBar(view, at) : describeSingle(view, single), describePeriods(view, at), describeMoments(view, at)];
   return [

@@ -33,8 +33,8 @@ class View {
 
   // Shows a period of length `span`, in which the time `at` lies at the given share of the width.
   show(at, span, share = 0) {
-    const { start, end, timed } = this.data;
-    span = clamp(span, timed ? clamp((end - start) / 1e4, 5, 1e5) : 5, end - start);
+    const { start, end } = this.data;
+    span = clamp(span, clamp((end - start) / 1e4, 5, 1e5), end - start);
     this.from = clamp(at - share * span, start, end - span);
     this.until = this.from + span;
     this.redraw();
@@ -56,8 +56,8 @@ class View {
   }
 
   jump(at) {
-    const { start, end, timed, singles } = this.data, row = bisect(singles.at, at);
-    this.show(at, Math.min((end - start) / 5, timed ? 2e9 : 200), 0.5);
+    const { start, end, singles } = this.data, row = bisect(singles.at, at);
+    this.show(at, Math.min((end - start) / 5, 2e9), 0.5);
     this.point(at, { single: singles.at[row] === at ? row : -1 });
   }
 
@@ -96,7 +96,7 @@ class View {
     this.drawAxes();
     this.part("window").style.cssText = `left:${100 * (from - data.start) / whole}%;width:${100 * this.span / whole}%`;
     const precision = Math.min(1e6, this.span / 10);
-    this.part("period").textContent = `${data.timed ? "" : "events "}${clocks.run(from, precision)} to ${clocks.run(until, precision)}`;
+    this.part("period").textContent = `${clocks.run(from, precision)} to ${clocks.run(until, precision)}`;
     LAYERS.forEach((layer, i) => this.part(`count-${layer}`)?.replaceChildren(number(this.summary.counts[i].reduce((a, b) => a + b))));
     if (this.cursor && (this.cursor.at < from || this.cursor.at > until)) this.cursor = null;
     this.drawCursor();

@@ -12,11 +12,10 @@ class Clocks {
 
   // The run time, with enough digits to tell times apart that differ by `step`.
   run(at, step = 1e6) {
-    return this.data.timed ? `${(at / 1e9).toFixed(decimals(step))} s` : number(Math.round(at));
+    return `${(at / 1e9).toFixed(decimals(step))} s`;
   }
 
   duration(ns) {
-    if (!this.data.timed) return `${number(Math.round(ns))} event${Math.round(ns) === 1 ? "" : "s"}`;
     const unit = clamp(Math.floor(Math.log10(ns) / 3), 0, 3);
     return `${number(+(ns / 1000 ** unit).toPrecision(3))} ${["ns", "µs", "ms", "s"][unit]}`;
   }
@@ -36,9 +35,9 @@ class Clocks {
 
   // Reads seconds of run time, or a line of a log that contains a time of day. Returns NaN for other text.
   parse(text) {
-    const { timed, unixMs, start } = this.data;
+    const { unixMs, start } = this.data;
     const [found, hours, minutes, seconds] = text.replace(/,(?=\d)/, ".").match(/(\d\d?):(\d\d):(\d\d(?:\.\d+)?)/) ?? [];
-    if (!found) return /^\s*[\d.]+\s*s?\s*$/.test(text) ? parseFloat(text) * (timed ? 1e9 : 1) : NaN;
+    if (!found) return /^\s*[\d.]+\s*s?\s*$/.test(text) ? parseFloat(text) * 1e9 : NaN;
     if (unixMs === null) return NaN;
     const ms = Math.round(((hours * 60 + +minutes) * 60 + +seconds) * 1000) - (unixMs + this.offsetMs(start)) % DAY_MS;
     return (ms + DAY_MS) % DAY_MS * 1e6;

@@ -1,14 +1,12 @@
 import json
 from pathlib import Path
 
-import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 from test_history import histories, json_values
 
-from checkers.histories.objects import objects
 from harness.errors import FolderError, UsageError
 from harness.history.columns.values import Keyword, Members, Tagged
 from harness.history.history import History
@@ -191,22 +189,6 @@ def test_the_json_export_has_the_fields_that_elle_cli_reads(tmp_path):
     export(History.of(OURS), tmp_path / "h.json", "json")
     lines = [json.loads(line) for line in (tmp_path / "h.json").read_text().splitlines()]
     assert lines[3] == {"type": "ok", "process": 0, "f": "read", "value": ["k", 1], "time": 3, "index": 3}
-
-
-def test_exported_reads_keep_their_keys_and_results(tmp_path):
-    mine = History.of(OURS[:5])
-    export(mine, tmp_path / "h.edn", "edn")
-    theirs = read(tmp_path / "h.edn").history
-
-    def keys_and_results(table):
-        found = objects(table, np.arange(len(table)))
-        return [
-            (table.values.get(int(found.names[key])), table.values.get(int(result)))
-            for key, result, f in zip(found.key, found.result, table.f, strict=True)
-            if table.names[f] in ("get", "read")
-        ]
-
-    assert keys_and_results(mine) == keys_and_results(theirs) == [("k", 1), ("new", None)]
 
 
 def test_an_export_that_cannot_be_written_raises_an_error(tmp_path, monkeypatch):

@@ -1,0 +1,22 @@
+"""Builds the timeline of a run from operations in memory."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from harness.api import Episode, History, Verdict
+from harness.record.causes import RootCause
+from harness.record.recording import Recording
+from harness.record.result import RunResult
+from harness.report.timeline import build
+
+
+def timeline_of(
+    history: History, causes: Sequence[RootCause] = (), episodes: Sequence[Episode] = ()
+) -> build.Timeline | None:
+    """Return the timeline of a run that recorded no node events and no status samples."""
+    recording = Recording(Path("/nonexistent"))
+    recording.history = history
+    result = RunResult(
+        name="r", verdict=Verdict.HOLDS, mode="async", seed=0, causes=tuple(causes), episodes=tuple(episodes)
+    )
+    return build.of_run(recording, result, None)

@@ -9,18 +9,17 @@ verdict. So the loader refuses every public name that nearly matches a member of
 import abc
 import contextlib
 import difflib
-import dis
 import functools
 import hashlib
 import importlib
 import importlib.util
 import inspect
+import pkgutil
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from importlib import metadata
 from importlib.machinery import PathFinder
 from pathlib import Path
-from types import ModuleType
 from typing import Any, ClassVar, NamedTuple, TypeGuard, TypeVar
 
 from harness.errors import AckedError, PluginError, SettingError, UsageError
@@ -28,33 +27,29 @@ from harness.installation import pip_command
 from harness.text import suggest
 
 GROUPS = {
-    "acked.machines": "kind of machines",
+    "acked.backends": "kind of machines",
     "acked.systems": "system",
     "acked.faults": "fault",
     "acked.workloads": "workload",
     "acked.checkers": "checker",
-    "acked.expectations": "expectation",
-    "acked.cases": "package of cases",
-    "acked.commands": "command",
-    "acked.cluster_commands": "command for clusters",
 }
 """The entry-point groups, and what messages call a member of each."""
 
+BUILTINS = {
+    "cases": "nodes.systems",
+    "client": "nodes.reference.commands:main",
+    "cluster-commands": "nodes.vagrant.commands:COMMANDS",
+    "expectations": "checkers.expectations.table:EXPECTATIONS",
+    "find-servers": "nodes.systems.releases:find_servers",
+    "install": "nodes.systems.installing:install",
+    "simulated-store": "nodes.simulated.store:run",
+}
+"""The dotted names of the parts of Acked that are imported on demand. Other packages cannot add to them."""
+
 _PACKAGES = ("harness", "nodes", "checkers", "faults")
 
-_SYNONYMS = {
-    "timeouts": "timers",
-    "teardown": "disconnect",
-    "cleanup": "disconnect",
-    "failover": "promote",
-    "promotion": "promote",
-    "handover": "switch_over",
-    "logs": "log_files",
-}
-"""Other people's words for our members."""
-
-_SIMILAR = 0.84
-"""By difflib's measure, `verison` is more like `version` than this, and `restart` is less like `start`."""
+_SIMILAR = 0.83
+"""By difflib's measure, a name with one wrong letter in six is slightly more similar than this."""
 
 
 class Plugin(abc.ABC):
@@ -109,7 +104,7 @@ def load(base: type[P], name: str) -> type[P]:
     """Return the subclass of `base` that `lookup` finds. Raises UsageError for a missing or misspelt method."""
     found, kind = lookup(base.entry_point_group, name), f"{GROUPS[base.entry_point_group]} {name}"
     if not (isinstance(found, type) and issubclass(found, base)):
-        raise UsageError(f"{kind} is not a subclass of harness.api.{base.__name__}; see the changelog of 0.3")
+        raise UsageError(f"{kind} is not a subclass of harness.api.{base.__name__}")
     if mistake := _mistake_in_methods(found):
         raise UsageError(f"{kind} {mistake}")
     return found
@@ -153,6 +148,11 @@ def lookup(group: str, name: str) -> Any:
     return _from_entry_point(group, name)
 
 
+def import_builtin(name: str) -> Any:
+    """Import and return an entry of `BUILTINS`."""
+    return pkgutil.resolve_name(BUILTINS[name])
+
+
 def load_installed(base: type[P], name: str) -> type[P]:
     """Return an installed plug-in, or `base` if it does not load. No file is run, so anyone may name it."""
     with contextlib.suppress(AckedError), blame(name):
@@ -182,25 +182,6 @@ def resolve_path(name: str, base: Path) -> str:
     return f"{(base / path).resolve()}:{attribute}" if path.endswith(".py") else name
 
 
-def load_object(what: str, name: str, members: tuple[str, ...]) -> Any:
-    """Load `path/to/file.py:Name` or `package.module:Name`, and instantiate it if it is a class.
-
-    Raises a one-line UsageError if loading fails or the object lacks one of `members`.
-    """
-    kind = f"{what} {name}"
-    path, _, attribute = name.rpartition(":")
-    try:
-        found = _from_file(Path(path), attribute) if path.endswith(".py") else _from_module(path, attribute)
-        with blame(f"{kind} can't be made"):
-            made = found() if isinstance(found, type) else found
-            missing = [member for member in members if not hasattr(made, member)]
-    except PluginError as error:
-        raise UsageError(str(error).splitlines()[0]) from error
-    if missing:
-        raise UsageError(f"{kind} lacks required members: {', '.join(missing)}")
-    return made
-
-
 class _Members(NamedTuple):
     """The members that a plug-in's bases in `harness.api` declare, and the namespaces of its own classes."""
 
@@ -226,10 +207,11 @@ def _members(cls: type) -> _Members:
 def _mistake_in_methods(cls: type) -> str | None:
     methods, _, own = _members(cls)
     for namespace in own:
-        undefined = tuple(name for name in methods if name not in namespace)
-        for name in _public(namespace):
-            if name not in methods and _is_method(getattr(cls, name)) and (meant := _nearly(name, undefined)):
-                return _misspelt(name, meant)
+        helpers = [
+            name for name in _public(namespace) if name not in methods and _is_method(getattr(cls, name))
+        ]
+        if mistake := _find_misspelling(helpers, methods.keys() - namespace.keys()):
+            return mistake
     if missing := sorted(getattr(cls, "__abstractmethods__", ())):
         return f"lacks required members: {', '.join(missing)}"
     return next(filter(None, (_misfit(cls, name, ours) for name, ours in methods.items())), None)
@@ -252,49 +234,43 @@ def _misfit(cls: type, name: str, ours: Callable[..., object]) -> str | None:
 
 def _mistake_in_attributes(made: Plugin) -> str | None:
     methods, attributes, own = _members(type(made))
+    members = {*methods, *attributes}
     given = {name: value for each in (*reversed(own), vars(made)) for name, value in _public(each).items()}
     for name, value in given.items():
         if name in methods:
             if not callable(getattr(made, name)):
                 return f"hides the method `{name}` behind an attribute: call yours `_{name}`"
-        elif name in attributes:
-            if _is_method(value):
-                return f"has `{name}` as a method: make it an attribute or a property"
-        else:
-            meant = _nearly(name, (*attributes, *methods) if _is_method(value) else attributes)
-            if meant and (meant not in given or (meant in attributes and not _is_helper(made, name, meant))):
-                return _misspelt(name, meant)
+        elif name in attributes and _is_method(value):
+            return f"has `{name}` as a method: make it an attribute or a property"
+    defined: set[str] = set()
+    for (
+        namespace
+    ) in own:  # a subclass that only adds `effect` was meant to replace the `effects` of its parent
+        defined |= {*namespace, *(vars(made) if "__init__" in namespace else ())}
+        if mistake := _find_misspelling(_public(namespace).keys() - members, set(attributes) - defined):
+            return mistake
+    for name in _public(vars(made)).keys() - members:
+        similar_kind = members if _is_method(given[name]) else set(attributes)
+        if mistake := _find_misspelling([name], similar_kind - given.keys()):
+            return mistake
     if missing := [name for name in attributes if not hasattr(made, name)]:
         return f"lacks required members: {', '.join(missing)}"
     return None
 
 
-def _is_helper(made: Plugin, name: str, meant: str) -> bool:
-    """Return whether a name stands beside the attribute that it resembles, as `port` does beside `ports`.
-
-    A subclass that only adds `effect` has meant to replace the `effects` of its parent.
-    """
-    own = _members(type(made)).own
-    oldest = max((index for index, each in enumerate(own) if name in each), default=len(own))
-    setters = {meant, "__init__"} if meant in vars(made) else {meant}
-    return name not in _SYNONYMS and any(setters & each.keys() for each in own[: oldest + 1])
-
-
-@functools.cache
-def _nearly(name: str, members: tuple[str, ...]) -> str | None:
-    """Return the member that a name nearly matches."""
-    plain = name.lower().replace("_", "").removeprefix("get").removesuffix("node")
-    for member in members:
-        other = member.replace("_", "")
-        similar = difflib.SequenceMatcher(None, plain, other).ratio() > _SIMILAR
-        one_letter_off = len(plain) == len(other) > 5 and sum(map(str.__ne__, plain, other)) == 1
-        if similar or one_letter_off or sorted(plain) == sorted(other) or _SYNONYMS.get(plain) == member:
-            return member
+def _find_misspelling(names: Iterable[str], members: Collection[str]) -> str | None:
+    """Return a message about the first name that nearly matches one of the members."""
+    for name in sorted(names):
+        # A typing error hardly changes the length, whereas a helper such as `restart` adds to a member's name.
+        candidates = [member for member in members if abs(len(member) - len(name)) <= 1]
+        matches = difflib.get_close_matches(name.lower(), candidates, n=1, cutoff=_SIMILAR)
+        # difflib gives a low score to swapped letters in a short name, such as `stpo`.
+        matches += [member for member in candidates if sorted(member) == sorted(name)]
+        if meant := next(iter(matches), None):
+            return (
+                f"has `{name}`, which Acked would ignore: did you mean `{meant}`? If not, call it `_{name}`"
+            )
     return None
-
-
-def _misspelt(name: str, meant: str) -> str:
-    return f"has `{name}`, which Acked would ignore: did you mean `{meant}`? If not, call it `_{name}`"
 
 
 def _public(namespace: Mapping[str, object]) -> dict[str, object]:
@@ -305,41 +281,19 @@ def _is_method(value: object) -> TypeGuard[Callable[..., object]]:
     return inspect.isfunction(value) or inspect.ismethod(value)
 
 
-def _from_module(module_name: str, attribute: str) -> Any:
-    try:
-        module = importlib.import_module(module_name)
-    except ModuleNotFoundError as error:
-        raise UsageError(
-            f"{module_name} can't be imported: {error}; a file is named like mine.py:Mine"
-        ) from error
-    except Exception as error:
-        raise PluginError(f"{module_name} can't be imported: {type(error).__name__}: {error}") from error
-    return _attribute(module, module_name, attribute)
-
-
 @functools.cache
 def _from_entry_point(group: str, name: str) -> Any:
     for point in points(group).select(name=name):
         try:
             return point.load()
         except (ImportError, AttributeError) as error:
-            if isinstance(error, ModuleNotFoundError) and (command := _installs_imports(point, error.name)):
-                raise UsageError(f"{GROUPS[group]} {name!r} needs {error.name}: run `{command}`") from error
+            missing = (error.name or "").partition(".")[0] if isinstance(error, ModuleNotFoundError) else ""
+            if missing and point.dist and (command := pip_command(missing, package=point.dist.name)):
+                raise UsageError(f"{GROUPS[group]} {name!r} needs {missing}: run `{command}`") from error
             raise UsageError(f"{GROUPS[group]} {name!r} ({point.value}) can't be loaded: {error}") from error
     names = installed(group)
     listing = ", ".join(names) or "none"
     raise UsageError(f"no {GROUPS[group]} is called {name!r} (installed: {listing}){suggest(name, names)}")
-
-
-def _installs_imports(point: metadata.EntryPoint, failed: str | None) -> str:
-    """Return the command that installs the module `failed`, and the plug-in's other imports that are missing."""
-    names = [failed or ""]
-    with contextlib.suppress(ImportError, AttributeError):
-        spec: Any = importlib.util.find_spec(point.module)
-        steps = dis.get_instructions(spec.loader.get_code(point.module))
-        imported = {step.argval.partition(".")[0] for step in steps if step.opname == "IMPORT_NAME"}
-        names += [name for name in imported if name and importlib.util.find_spec(name) is None]
-    return pip_command(*names, package=point.dist.name) if point.dist else ""
 
 
 def _from_file(path: Path, attribute: str) -> Any:
@@ -368,12 +322,8 @@ def _from_file(path: Path, attribute: str) -> Any:
                     f"{path}: Acked's package {package} shadows {theirs.origin or package}: rename yours"
                 ) from error
             raise PluginError(f"{path} can't be imported: {type(error).__name__}: {error}") from error
-    return _attribute(module, str(path), attribute)
-
-
-def _attribute(module: ModuleType, named: str, attribute: str) -> Any:
     try:
         return getattr(module, attribute)
     except AttributeError:
-        names = ", ".join(sorted(name for name in vars(module) if not name.startswith("_"))) or "nothing"
-        raise UsageError(f"{named} has no {attribute!r} (it has: {names})") from None
+        names = ", ".join(sorted(_public(vars(module)))) or "nothing"
+        raise UsageError(f"{path} has no {attribute!r} (it has: {names})") from None

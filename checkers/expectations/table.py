@@ -148,23 +148,25 @@ def _observed(observe: Callable[[RecordedRun], Answer]) -> Expectation:
     return Expectation(read=_SHOWN, answer=lambda _, run, __: observe(run))
 
 
-LOSS = Expectation(read=_one_of("shown", "none", "any"), answer=_loss)
-SUFFIX = _observed(_suffix)
-DEGRADED = Expectation(
-    read=_SHOWN_OR_NONE,
-    answer=partial(_counted, what="degraded acknowledgement", checker="durability", figure="degraded"),
-)
-BLOCKED = Expectation(read=_during, answer=partial(windows.writes_during, flow=False))
-FLOWING = Expectation(read=_during, answer=partial(windows.writes_during, flow=True))
-REFUSED = _observed(observations.refused)
-FAILOVER = Expectation(read=_SHOWN_OR_NONE, answer=_failover)
-TRUNCATED = _observed(observations.truncated)
-UNAPPLIED = _observed(observations.unapplied)
-UNFLUSHED = _observed(observations.unflushed)
-DIRTY_READS = Expectation(
-    read=_SHOWN_OR_NONE,
-    answer=partial(_counted, what="dirty read", checker="dirty-read", figure="dirty_reads"),
-)
-LATENCY = Expectation(read=_ratio, answer=windows.latency)
-FENCED = _observed(_fenced)
-RECOVERED = Expectation(read=_flag, answer=_recovered)
+EXPECTATIONS = {
+    "loss": Expectation(read=_one_of("shown", "none", "any"), answer=_loss),
+    "suffix": _observed(_suffix),
+    "degraded": Expectation(
+        read=_SHOWN_OR_NONE,
+        answer=partial(_counted, what="degraded acknowledgement", checker="durability", figure="degraded"),
+    ),
+    "blocked": Expectation(read=_during, answer=partial(windows.writes_during, flow=False)),
+    "flowing": Expectation(read=_during, answer=partial(windows.writes_during, flow=True)),
+    "refused": _observed(observations.refused),
+    "failover": Expectation(read=_SHOWN_OR_NONE, answer=_failover),
+    "truncated": _observed(observations.truncated),
+    "unapplied": _observed(observations.unapplied),
+    "unflushed": _observed(observations.unflushed),
+    "dirty_reads": Expectation(
+        read=_SHOWN_OR_NONE,
+        answer=partial(_counted, what="dirty read", checker="dirty-read", figure="dirty_reads"),
+    ),
+    "latency": Expectation(read=_ratio, answer=windows.latency),
+    "fenced": _observed(_fenced),
+    "recovered": Expectation(read=_flag, answer=_recovered),
+}

@@ -80,7 +80,7 @@ from harness.api.events import (
     Truncated,
     Waiting,
 )
-from harness.api.expectation import Answer, Expectation, OfEpisode, broken, met, not_shown
+from harness.api.expectation import Answer, Expectation, broken, met, not_shown
 from harness.api.fault import Fault, Pin, World
 from harness.api.generator import Blocked, Context, Generator, Step, Wait, stateful
 from harness.api.hosts import Host, Hosts

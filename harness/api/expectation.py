@@ -1,4 +1,4 @@
-"""Expectations: what a scenario's `expect` requires beyond the usual checks. Group `acked.expectations`."""
+"""Expectations: what a scenario's `expect` requires beyond the usual checks."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol, runtime_checkable

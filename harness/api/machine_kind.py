@@ -15,7 +15,7 @@ from harness.plugins import Plugin
 class MachineKind(Plugin):
     """Makes the cluster of each run. Acked calls the class without arguments."""
 
-    entry_point_group = "acked.machines"
+    entry_point_group = "acked.backends"
 
     no_shell: str = ""
     """On the class, if the nodes are only addresses of the user's servers: why a system can't run a program."""

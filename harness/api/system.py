@@ -379,7 +379,7 @@ class System(Plugin):
     """The settings with which the client waits ten seconds for an answer, if it has a time-out of its own."""
 
     simulated_program: str = ""
-    """The module that `start` runs, if an entry point of that name in the group `acked.programs` simulates it.
+    """The module that `start` runs, if the system can be simulated. The backend `sim` runs only the store.
 
     Acked samples no statuses in a simulation, so such a system needs its own `route` or `routed_client`.
     """

@@ -52,7 +52,7 @@ def _installed() -> tuple[str, ...]:
 
 
 def _servers(system: str) -> tuple[Path, ...]:
-    checks = plugins.lookup("acked.commands", "find-servers")(system)
+    checks = plugins.import_builtin("find-servers")(system)
     return tuple(Path(word) for check in checks for word in check.detail.split(", ") if word.startswith("/"))
 
 

@@ -257,7 +257,7 @@ KINDS: Mapping[str, Callable[[str | None], list[CatalogueEntry]]] = {
     "modes": _list_modes,
     "cases": _list_cases,
     "systems": partial(_list_plugins, "acked.systems", _describe_plugin),
-    "machines": partial(_list_plugins, "acked.machines", _describe_plugin),
+    "machines": partial(_list_plugins, "acked.backends", _describe_plugin),
     "workloads": partial(_list_plugins, "acked.workloads", _describe_workload),
     "bugs": _list_bugs,
     "schemas": _list_schemas,

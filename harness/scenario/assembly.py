@@ -177,8 +177,8 @@ def expectations(expect: Mapping[str, Any]) -> Mapping[str, tuple[Expectation, A
     """Return each expectation by name, together with its parsed value."""
     found = {}
     for name, value in expect.items():
-        if name not in (known := plugins.installed("acked.expectations")):
-            raise SettingError(str(name), f"unknown expectation {name!r}", known)
-        expectation: Expectation = plugins.lookup("acked.expectations", name)
-        found[name] = expectation, expectation.read(name, value)
+        known: Mapping[str, Expectation] = plugins.import_builtin("expectations")
+        if name not in known:
+            raise SettingError(str(name), f"unknown expectation {name!r}", tuple(sorted(known)))
+        found[name] = known[name], known[name].read(name, value)
     return found

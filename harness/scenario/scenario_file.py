@@ -13,9 +13,10 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import ConfigurableSystem, MachineKind, OfEpisode
+from harness.api import ConfigurableSystem, MachineKind
 from harness.api.configuration import Configuration
 from harness.api.contract import Mode, Promise
+from harness.api.expectation import OfEpisode
 from harness.api.system import System
 from harness.api.workload import Workload
 from harness.errors import UsageError

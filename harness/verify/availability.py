@@ -37,7 +37,7 @@ class MachineSupport(Struct, frozen=True):
 
 def by_machines(subjects: Mapping[str, Subject]) -> dict[str, dict[str, MachineSupport]]:
     """Return the availability of each subject on each installed kind of machines, and start no machines."""
-    found = {kind: on_kind(kind, subjects, start=False) for kind in plugins.installed("acked.machines")}
+    found = {kind: on_kind(kind, subjects, start=False) for kind in plugins.installed("acked.backends")}
     return {name: {kind: found[kind][name] for kind in found} for name in subjects}
 
 
@@ -84,7 +84,7 @@ def _find_missing_servers(scenario: Scenario | None) -> str:
     """Say how to install the servers that a scenario needs and this host lacks."""
     if scenario is None:
         return ""
-    checks = plugins.lookup("acked.commands", "find-servers")(scenario.system, scenario.settings)
+    checks = plugins.import_builtin("find-servers")(scenario.system, scenario.settings)
     return "; ".join(check.detail for check in checks if not check.ok)
 
 

@@ -1,7 +1,6 @@
 """The cases of real databases: losses that Acked must find, and safe configurations on which it must be silent.
 
-A case is a scenario file plus an entry in the `cases.yaml` beside it. The entry-point group `acked.cases` names
-the packages that hold such files.
+A case is a scenario file plus an entry in the `cases.yaml` beside it.
 """
 
 import fnmatch
@@ -83,17 +82,16 @@ def cases(
 
 
 def catalogue() -> Iterator[tuple[Path, KnownBehaviour]]:
-    """Yield the scenario file and the entry of each installed case."""
-    for name in plugins.installed("acked.cases"):
-        for file in Path(plugins.lookup("acked.cases", name).__file__).parent.rglob("cases.yaml"):
-            try:
-                entries = msgspec.convert(
-                    yaml_document.read(yaml_document.read_text(file), str(file)).plain(),
-                    dict[str, KnownBehaviour],
-                )
-            except msgspec.ValidationError as error:
-                raise UsageError(f"{file}: {error}") from error
-            yield from ((file.with_name(f"{case}.yaml"), known) for case, known in entries.items())
+    """Yield the scenario file and the entry of each case."""
+    for file in Path(plugins.import_builtin("cases").__file__).parent.rglob("cases.yaml"):
+        try:
+            entries = msgspec.convert(
+                yaml_document.read(yaml_document.read_text(file), str(file)).plain(),
+                dict[str, KnownBehaviour],
+            )
+        except msgspec.ValidationError as error:
+            raise UsageError(f"{file}: {error}") from error
+        yield from ((file.with_name(f"{case}.yaml"), known) for case, known in entries.items())
 
 
 def _matches(path: Path, word: str) -> bool:

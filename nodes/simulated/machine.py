@@ -21,7 +21,7 @@ from nodes.simulated.injector import DiskFaultInjector
 from nodes.simulated.process import CrashTrap, Program, SimulatedKernel, SimulatedProcess
 from nodes.simulated.tape import Tape
 
-PROGRAMS = "acked.programs"
+_STORE = "nodes.reference"
 
 
 class SimulatedMachine:
@@ -89,7 +89,7 @@ class SimulatedMachine:
         env: Mapping[str, str] | None = None,
         on_line: OnLine | None = None,
     ) -> SimulatedProcess:
-        """Start `python -m MODULE …`, where MODULE is an entry point of the group PROGRAMS."""
+        """Start the reference store, which is the only program that can be simulated."""
         if not self._kernel.station.powered:
             raise NodeError(f"{self.name} has no power")
         program, rest = _program(argv)
@@ -218,9 +218,7 @@ class SimulatedMachine:
 
 def _program(argv: Sequence[str]) -> tuple[Program, tuple[str, ...]]:
     argv = [argv[0], *dropwhile(Imports.GIVEN.value.__contains__, argv[1:])]
-    if len(argv) < 3 or argv[1] != "-m":
-        raise NodeError(
-            f"simulated machines can't run {argv[0]}: only `python -m MODULE` of group {PROGRAMS}"
-        )
-    program: Program = plugins.lookup(PROGRAMS, argv[2])
+    if argv[1:3] != ["-m", _STORE]:
+        raise NodeError(f"simulated machines can't run {argv[0]}: only `python -m {_STORE}`")
+    program: Program = plugins.import_builtin("simulated-store")
     return program, tuple(argv[3:])

@@ -1,4 +1,4 @@
-"""The subcommands of `acked cluster` for virtual machines (entry-point group `acked.cluster_commands`)."""
+"""The subcommands of `acked cluster` for virtual machines."""
 
 import asyncio
 import subprocess
@@ -108,3 +108,6 @@ def down() -> int:
     with lifecycle.reserved():
         click.echo("the machines are removed" if lifecycle.remove(click.echo) else "no cluster exists")
     return ExitCode.HOLDS
+
+
+COMMANDS = (up, status, ssh, reset, down)

@@ -14,13 +14,19 @@ def test_installed_plugins_are_listed_and_loaded() -> None:
     assert kill.__name__ == "Kill"
 
 
+def test_there_are_five_entry_point_groups() -> None:
+    groups = {point.group for point in metadata.distribution("acked").entry_points}
+    expected = {f"acked.{name}" for name in ("systems", "faults", "workloads", "checkers", "backends")}
+    assert {group for group in groups if group.startswith("acked.")} == set(plugins.GROUPS) == expected
+
+
 def test_an_unknown_plugin_name_lists_the_installed_ones_and_the_nearest() -> None:
     with pytest.raises(
         UsageError, match=r"no fault is called 'kil' \(installed: .*kill.*\); did you mean 'kill'"
     ):
         plugins.lookup("acked.faults", "kil")
     with pytest.raises(UsageError, match=r"no kind of machines is called 'zzz' \(installed: [^;]*\)$"):
-        plugins.lookup("acked.machines", "zzz")
+        plugins.lookup("acked.backends", "zzz")
 
 
 def test_a_plugin_that_does_not_import_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -96,7 +96,7 @@ def test_the_written_tables_name_everything_that_the_code_has() -> None:
         "checkers.md": plugins.installed("acked.checkers"),
         "faults.md": plugins.installed("acked.faults"),
         "matrix.md": FAILURES,
-        "scenarios.md": (*plugins.installed("acked.expectations"), *ROLES, *Condition),
+        "scenarios.md": (*plugins.import_builtin("expectations"), *ROLES, *Condition),
         "systems.md": plugins.installed("acked.systems"),
     }
     for page, names in expected.items():

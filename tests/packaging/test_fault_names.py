@@ -25,7 +25,6 @@ OTHER_WORDS = {
     "nodes/systems/controls.py": "a failure",
     "nodes/systems/redis/configuration.py": "a failure",
     "nodes/systems/postgresql/patroni.py": "a request to Patroni",
-    "harness/plugins.py": "a method of an adapter",
     "harness/verify/conformance.py": "a step of the check of an adapter",
     "harness/verdict.py": "a cell that held at its second try",
     "harness/record/batch_result.py": "a cell that held at its second try",

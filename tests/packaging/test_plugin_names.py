@@ -8,7 +8,7 @@ from harness import plugins
 from harness.scenario import defaults
 
 ROOT = Path(__file__).parents[2]
-NAMES = {*plugins.installed("acked.systems"), *plugins.installed("acked.machines")}
+NAMES = {*plugins.installed("acked.systems"), *plugins.installed("acked.backends")}
 NODES = [
     (str(path.relative_to(ROOT)), node)
     for path in sorted((ROOT / "harness").rglob("*.py"))

@@ -15,7 +15,7 @@ from harness import api
 ROOT = Path(__file__).parents[2]
 
 
-OF_THE_ENGINE = {"Observer", "OptionField", "OptionSurvey", "ProgramClient", "RoutedClient"}
+OF_THE_ENGINE = {"OfEpisode", "Observer", "OptionField", "OptionSurvey", "ProgramClient", "RoutedClient"}
 """The classes in `harness/api` that no plug-in makes or receives by name."""
 
 INSTALLERS = {"installing.py", "releases.py", "sources.py", "own_code.py"}

@@ -99,5 +99,6 @@ def test_every_plug_in_can_be_loaded(python: Path, tmp_path: Path) -> None:
         "    names = plugins.installed(group)\n"
         "    assert names, group\n"
         "    for name in names: plugins.lookup(group, name)\n"
+        "for name in plugins.BUILTINS: plugins.import_builtin(name)\n"
     )
     run([str(python), "-c", code], cwd=tmp_path)

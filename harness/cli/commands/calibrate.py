@@ -55,7 +55,7 @@ def command(
             (each.system, version) for each in suite.scenarios if (version := each.settings.get("version"))
         }
         for system, version in sorted(pins):
-            installed = plugins.lookup("acked.commands", "install")(system, version, third_party=third_party)
+            installed = plugins.import_builtin("install")(system, version, third_party=third_party)
             say(installed, err=batch.as_json)
     result = batches.run_and_report(suite, batch, SuiteDefaults("calibrate", 0, cases))
     if options.bisecting():

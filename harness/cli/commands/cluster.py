@@ -12,9 +12,7 @@ from harness.errors import UsageError
 from harness.scenario import defaults
 from harness.verdict import ExitCode
 
-command = click.Group(help=__doc__)
-for _point in plugins.points("acked.cluster_commands"):
-    command.add_command(_point.load(), _point.name)
+command = click.Group(help=__doc__, commands=plugins.import_builtin("cluster-commands"))
 
 
 @command.command()

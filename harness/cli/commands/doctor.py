@@ -83,7 +83,7 @@ def examine(results: Path) -> Iterator[Check]:
 def _systems() -> Iterator[Check]:
     """Yield for each installed system where its servers are, or the commands that install what it lacks."""
     for name in plugins.installed("acked.systems"):
-        parts: list[Check] = list(plugins.lookup("acked.commands", "find-servers")(name))
+        parts: list[Check] = list(plugins.import_builtin("find-servers")(name))
         try:
             with plugins.blame("it can't be loaded"):
                 plugins.load(System, name)

@@ -66,14 +66,14 @@ def install(*, system: str, version: str, third_party: bool, sha256: str | None)
 
     Example: acked system install valkey 9.1.0
     """
-    say(plugins.lookup("acked.commands", "install")(system, version, third_party=third_party, sha256=sha256))
+    say(plugins.import_builtin("install")(system, version, third_party=third_party, sha256=sha256))
 
 
 @command.command(context_settings={"ignore_unknown_options": True}, add_help_option=False)
 @click.argument("args", nargs=-1, type=click.UNPROCESSED)
 def client(*, args: tuple[str, ...]) -> int:
     """Talk to a node of the reference store: put, get, status."""
-    return int(plugins.lookup("acked.commands", "client")(args))
+    return int(plugins.import_builtin("client")(args))
 
 
 @command.command()

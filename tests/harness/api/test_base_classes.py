@@ -47,25 +47,25 @@ def test_a_member_on_which_verdicts_rest_has_no_default(build: Build, member: st
 
 def test_the_store_is_refused_if_its_timers_are_called_timeouts(build: Build) -> None:
     text = Path(reference.__file__).read_text().replace("timers", "timeouts")
-    with pytest.raises(UsageError, match=r"has `timeouts`.*did you mean `timers`"):
+    with pytest.raises(UsageError, match="lacks required members: timers"):
         build(text.replace("ReferenceSystem", "Mine"))
 
 
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("timeouts = ()", "mean `timers`"),
+        ("pined = True", "mean `pinned`"),
         ("disk_gb = 1", "mean `disk_mb`"),
         ("async def promtoe(self, node): ...", "mean `promote`"),
-        ("async def promote_node(self, node): ...", "mean `promote`"),
-        ("async def get_version(self, node): ...", "mean `version`"),
+        ("async def raport(self, node): ...", "mean `report`"),
+        ("async def verison(self, node): ...", "mean `version`"),
         ("async def set_up(self, cluster): ...", "mean `setup`"),
         ("async def fomr(self): ...", "mean `form`"),
-        ("async def teardown(self): ...", "mean `disconnect`"),
+        ("async def disconect(self): ...", "mean `disconnect`"),
         ("def logFiles(self, machine): ...", "mean `log_files`"),
         (INIT + "self.operation = {}", "mean `operations`"),
         (INIT + "self.compares = self.status", "mean `compare`"),
-        (INIT + "self.timers = ()\nclass Mine(Mine): timer = ()", "mean `timers`"),
+        ("pass\nclass Mine(Mine): timer = ()", "mean `timers`"),
         (INIT + "self.settings = config.settings", "hides the method `settings`"),
         ("def client(self, *, process, node=None): ...", "as `def client(self, node)`"),
         ("async def promote(self, node): ...", "as `async def promote(self, node, *, force=False)`"),
@@ -100,10 +100,21 @@ def test_ordinary_names_and_the_advised_underscore_are_accepted(build: Build) ->
         "failover",
         "_timeouts",
     ]
-    methods = ["restart", "connect", "reconnect", "kill", "admin", "format", "_promtoe"]
+    methods = [
+        "restart",
+        "connect",
+        "reconnect",
+        "kill",
+        "admin",
+        "format",
+        "step",
+        "state",
+        "remote",
+        "_promtoe",
+    ]
     lines = [INIT + "; ".join(f"self.{name} = 1" for name in values)]
     lines += (f"async def {name}(self): ..." for name in methods)
-    system = build(SOUND + "".join(f"    {line}\n" for line in lines))
+    system = build(SOUND + "class Mine(Mine):\n" + "".join(f"    {line}\n" for line in lines))
     assert system.name == "Mine"
     assert plugins.implements(system, System.start) and not plugins.implements(system, System.promote)
 

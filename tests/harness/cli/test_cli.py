@@ -60,11 +60,11 @@ def install(monkeypatch: pytest.MonkeyPatch) -> None:
     real = plugins.lookup
 
     def load(group: str, name: str) -> Any:
-        if group in ("acked.faults", "acked.commands", "acked.workloads", "acked.checkers"):
+        if group in ("acked.faults", "acked.workloads", "acked.checkers"):
             return real(group, name)
-        if (group, name) in (("acked.machines", "sim"), ("acked.systems", "mysql")):
+        if (group, name) in (("acked.backends", "sim"), ("acked.systems", "mysql")):
             raise UsageError(f"no {plugins.GROUPS[group]} is called '{name}' (installed: local)")
-        return {"acked.machines": Kind, "acked.systems": StubSystem}[group]
+        return {"acked.backends": Kind, "acked.systems": StubSystem}[group]
 
     monkeypatch.setattr(plugins, "lookup", load)
     monkeypatch.setattr(matrix, "textbook_texts", lambda system: iter([("t.yaml", TEXTBOOK)]))

@@ -60,8 +60,8 @@ def test_doctor_lists_all_that_each_system_lacks(tmp_path: Path, monkeypatch: py
     }
     assert tuple(systems) == plugins.installed("acked.systems")
     assert systems["reference"]["ok"]
-    assert requirements(systems["nats"]["detail"]) == ["aiohttp", "nats-py"]
-    assert requirements(systems["managed"]["detail"]) == ["aiomysql", "psycopg[binary]"]
+    assert requirements(systems["nats"]["detail"]) == ["aiohttp"]
+    assert requirements(systems["managed"]["detail"]) == ["aiomysql"]
     assert requirements(systems["zookeeper"]["detail"]) == ["kazoo"]
     assert "acked system install litestream " in systems["litestream"]["detail"]
 

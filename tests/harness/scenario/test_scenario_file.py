@@ -10,6 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec import Struct
 
+from checkers.expectations import table
 from harness import plugins
 from harness.api.contract import Mode
 from harness.api.expectation import Expectation, met
@@ -75,14 +76,14 @@ def one_word(name: str, value: Any) -> Any:
 
 
 INSTALLED = {
-    "acked.machines": {"local": LocalMachines},
+    "acked.backends": {"local": LocalMachines},
     "acked.systems": {"reference": FakeSystem},
     "acked.workloads": {"append": FakeWorkload, "mixed": FakeWorkload},
     "acked.faults": {"kill": FakeFault, "partition": FakeFault, "pause": FakeFault, "promote": FakeFault},
-    "acked.expectations": {
-        "loss": Expectation(read=one_word, answer=lambda *_: met("")),
-        "calm": Expectation(read=lambda _, value: During(value), answer=lambda *_: met("")),
-    },
+}
+EXPECTATIONS = {
+    "loss": Expectation(read=one_word, answer=lambda *_: met("")),
+    "calm": Expectation(read=lambda _, value: During(value), answer=lambda *_: met("")),
 }
 
 
@@ -98,6 +99,7 @@ def installed(monkeypatch: pytest.MonkeyPatch) -> None:
         return INSTALLED[group][name]
 
     monkeypatch.setattr(plugins, "lookup", load)
+    monkeypatch.setattr(table, "EXPECTATIONS", EXPECTATIONS)
     monkeypatch.setattr(plugins, "installed", lambda group: tuple(sorted(INSTALLED[group])))
 
 

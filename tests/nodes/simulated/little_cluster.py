@@ -31,7 +31,7 @@ class Little:
         self.cluster = SimulatedCluster(ClusterConfig(names=names, folder=folder, seed=seed))
         self.loop = asyncio.get_running_loop()
         self._programs: dict[str, Program] = {}
-        monkeypatch.setattr(plugins, "lookup", lambda group, name: self._run)
+        monkeypatch.setattr(plugins, "import_builtin", lambda name: self._run)
 
     def __getitem__(self, name: str) -> Any:
         return self.cluster.machines[name]
@@ -40,7 +40,7 @@ class Little:
         """Run a program on a machine."""
         key = f"program {len(self._programs)}"
         self._programs[key] = program
-        return await self[name].start("p", ["python", "-m", "test", key])
+        return await self[name].start("p", ["python", "-m", "nodes.reference", key])
 
     async def listen(self, name: str, factory: Callable[[], asyncio.BaseProtocol]) -> SimulatedProcess:
         """Let a process take connections until it is ended."""

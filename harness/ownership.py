@@ -22,13 +22,10 @@ _recording: dict[Path, Path] = {}
 """The folders in which this process records what it creates, each with its manifest."""
 
 
-def begin(folder: Path, writer: str = "") -> None:
-    """Record from now on what this process creates in a folder that Acked made. Raises OSError.
-
-    Hosts that fill copies of one folder each name a `writer`, so that their manifests survive a merge.
-    """
+def begin(folder: Path) -> None:
+    """Record from now on what this process creates in a folder that Acked made. Raises OSError."""
     folder = folder.resolve()
-    manifest = _recording[folder] = folder / (writer + FILE)
+    manifest = _recording[folder] = folder / FILE
     if not manifest.exists() or not manifest.stat().st_size:
         try:
             _append(manifest, f"{_line(folder.name)}\n{_line(manifest.name)}")
@@ -110,6 +107,7 @@ class Manifest:
 
 
 def _manifests(folder: Path) -> list[Path]:
+    """Return the manifests of a directory. In the nightly runs of release 0.3, their names have a prefix."""
     try:
         return sorted(path for path in folder.glob(f"*{FILE}") if path.is_file() and not path.is_symlink())
     except OSError:

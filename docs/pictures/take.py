@@ -4,7 +4,7 @@
 | violated | acked run docs/examples/lagging-replica.yaml --set settings.bug=promote-the-shortest-log  |
 | clean    | acked run docs/examples/many-failovers.yaml                                               |
 | vm       | make vm                                                                                   |
-| site     | acked site, after a night of the first scenario without that bug, and a night with it     |
+| history  | acked nightly, run several times, with that bug in the newest runs of one test case       |
 """
 
 import shutil
@@ -23,14 +23,14 @@ PICTURES = {  # each picture's first and last element
     },
     "clean": {"clean-run": (".kicker", "#timeline")},
     "vm": {"vm-report": (".kicker", "#matrix")},
-    "site": {"site": ("nav", "main")},
+    "history": {"history": (".kicker", "main > :last-child")},
 }
 kind, folder = sys.argv[1:]
 
 with sync_playwright() as playwright:
     browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
     page = browser.new_page(viewport={"width": WIDTH, "height": 900})
-    page.goto(Path(folder, "index.html" if kind == "site" else "report.html").resolve().as_uri())
+    page.goto(Path(folder, "index.html" if kind == "history" else "report.html").resolve().as_uri())
     if page.locator("#timeline").count():
         page.wait_for_selector(".tl-live")
     for name, ends in PICTURES[kind].items():

@@ -66,14 +66,14 @@ jobs:
             nights/vms/${{ env.NIGHT }}/batch.json
 
   night:
-    needs: vms # the cache brings its results here, for the site
+    needs: vms # the cache brings its results here, to be published
     if: ${{ !cancelled() }}
     runs-on: ubuntu-24.04
     timeout-minutes: 360 # keep the plan's budget well below this
     env:
       NIGHT: ${{ github.run_number }}.${{ github.run_attempt }}
     outputs:
-      site: ${{ steps.site.outcome == 'success' && format('site-{0}', env.NIGHT) || '' }}
+      pages: ${{ steps.upload.outcome == 'success' && format('pages-{0}', env.NIGHT) || '' }}
     steps:
       - uses: actions/checkout@v7
         with:
@@ -104,7 +104,7 @@ jobs:
         with:
           path: nights
           key: nights-${{ env.NIGHT }}
-      - name: Upload JUnit and JSON # the runs are uploaded once, as part of the site
+      - name: Upload JUnit and JSON
         if: ${{ !cancelled() }}
         uses: actions/upload-artifact@v7
         with:
@@ -112,24 +112,27 @@ jobs:
           path: |
             nights/${{ env.NIGHT }}/junit.xml
             nights/${{ env.NIGHT }}/batch.json
-      - name: Build the site
-        id: build
+      - name: Collect the history pages and the reports # the other files can contain secrets
+        id: collect
         if: ${{ !cancelled() }}
         run: |
-          mkdir -p nights/vms
-          .venv/bin/acked site nights nights/vms --out public --trust
-      - name: Upload the site
-        id: site
-        if: ${{ !cancelled() && steps.build.outcome == 'success' }} # half a site must not replace a whole one
+          mkdir -p public
+          cd nights
+          test -f index.html
+          find . -maxdepth 5 -type f \( -path ./index.html -o -path ./vms/index.html -o -name report.html \) \
+            -exec cp --parents -t ../public {} +
+      - name: Upload the pages
+        id: upload
+        if: ${{ !cancelled() && steps.collect.outcome == 'success' }} # do not publish an incomplete copy
         uses: actions/upload-pages-artifact@v5
         with:
-          name: site-${{ env.NIGHT }}
+          name: pages-${{ env.NIGHT }}
           path: public
           retention-days: 7
 
   pages:
     needs: night
-    if: ${{ !cancelled() && needs.night.outputs.site }} # a red night is published too
+    if: ${{ !cancelled() && needs.night.outputs.pages }} # a red night is published too
     runs-on: ubuntu-24.04
     permissions:
       pages: write
@@ -141,4 +144,4 @@ jobs:
       - id: deploy
         uses: actions/deploy-pages@v5
         with:
-          artifact_name: ${{ needs.night.outputs.site }}
+          artifact_name: ${{ needs.night.outputs.pages }}

@@ -25,7 +25,11 @@ acked-night:
     - code=0
     - .venv/bin/acked nightly acked/nightly.yaml --night "$CI_PIPELINE_IID" || code=$?
     - echo "ACKED_EXIT_CODE=$code" > acked.env
-    - .venv/bin/acked site nights --out public --trust || exit "$((code?code:$?))"
+    # Publish only the history page and the reports. The other files can contain secrets.
+    - mkdir -p public
+    - (cd nights && test -f index.html &&
+      find . -maxdepth 4 -type f \( -path ./index.html -o -name report.html \) -exec cp --parents -t ../public {} +)
+      || exit "$((code?code:$?))"
   pages: true
   artifacts:
     when: always

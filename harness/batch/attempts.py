@@ -161,7 +161,6 @@ def entry_of(planned: PlannedRun, summary: RunSummary, folder: Path, seconds: fl
     """Return the journal's entry of a run that has just ended."""
     entry = JournalEntry(
         cell=planned.cell,
-        fixed=planned.fixed,
         started=datetime.now(UTC) - timedelta(seconds=seconds),
         seconds=round(seconds, 3),
         commit=planned.commit,

@@ -1,14 +1,12 @@
 """Reads and writes the folder of a batch.
 
-shard-1-of-2.json               a Shard
-shard-1-of-2.jsonl              its journal: a JournalEntry on each line
-shard-1-of-2.acked-files.txt    the files that the shard made
+shard-1-of-1.json               a Shard: what the batch tests, and its progress
+shard-1-of-1.jsonl              the journal: a JournalEntry on each line
+acked-files.txt                 the files that the batch made
 cells/RUN/, cells/RUN.yaml      the folder and the scenario of a run, until they are pruned
 shortest/*.json, *.yaml, *-run/ a Shortest, its scenario as a file, and a run of that
 failed/*.yaml                   the scenarios that failed
 batch.json, report.html, junit.xml, summary.md      the reports, which are made from the files above
-
-Shards never write the same record, so copying their folders over each other merges them.
 """
 
 import contextlib
@@ -32,27 +30,27 @@ from harness.batch.records import Batch, JournalEntry, Shard, Shortest
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
 from harness.record import commits
-from harness.record.run_folder import SHARDS
+from harness.record.run_folder import SHARD_FILE
 from harness.scenario.scenario import Scenario
 from harness.text import escape_invisible, plural
 
 T = TypeVar("T", bound=Struct)
 
-JOURNALS = "shard-*-of-*.jsonl"
+JOURNAL = "shard-1-of-1.jsonl"
 SHORTEST = "shortest"
 FAILED = "failed"
 
 
 @contextlib.contextmanager
-def lock(root: Path, name: str, *, wait: bool = False) -> Iterator[bool]:
-    """Yield whether this process got the lock `name`. The kernel releases the lock if the process is killed."""
+def lock(root: Path) -> Iterator[bool]:
+    """Yield whether this process got the lock of a results directory. The kernel releases it after a kill."""
     with files.explain_write_errors(root, "; name another place with --results"):
         root.mkdir(parents=True, exist_ok=True)
         flags = os.O_CREAT | os.O_RDWR | os.O_NOFOLLOW
-        descriptor = os.open(ownership.claim(root / f".{name}.lock"), flags, 0o644)
+        descriptor = os.open(ownership.claim(root / ".nightly.lock"), flags, 0o644)
     try:
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             yield False
         else:
@@ -64,7 +62,7 @@ def lock(root: Path, name: str, *, wait: bool = False) -> Iterator[bool]:
 def new_shard(
     command: str, scenarios: Sequence[Scenario], identity: object, *, budget_s: float | None, now: datetime
 ) -> Shard:
-    """Return the record of a shard that begins. To resume it, the `identity` of its suite must be the same."""
+    """Return the record of a batch that begins. To resume it, the `identity` of its suite must be the same."""
     harness = metadata.version("acked") + (f" at {commit}" if (commit := commits.of_acked()) else "")
     return Shard(
         command=command,
@@ -78,12 +76,12 @@ def new_shard(
 
 
 def resume_shard(folder: Path, old: Shard, new: Shard, advice: str) -> Shard:
-    """Return the `old` shard with the limits of the `new` one. Raises UsageError if they test something else."""
+    """Return the `old` record with the limits of the `new` one. Raises UsageError if they test something else."""
     if (old.tested, old.digest) != (new.tested, new.digest):
         raise UsageError(
             f"{folder}: the scenarios, a build, an adapter or Acked have changed since these runs began; {advice}"
         )
-    lost = max(0, old.runs - _count(_runs(_journal(folder, old), []), old))
+    lost = max(0, old.runs - _count(_runs(folder, []), old))
     return replace(
         old,
         known=new.known,
@@ -95,48 +93,44 @@ def resume_shard(folder: Path, old: Shard, new: Shard, advice: str) -> Shard:
     )
 
 
-def shards_in(folder: Path) -> tuple[Shard, ...]:
-    """Return the readable shards of a batch."""
-    return tuple(_records(folder, SHARDS, Shard, []))
+def shard_in(folder: Path) -> Shard | None:
+    """Return the record of a batch, or None if the directory has no readable one."""
+    return next(_records(folder, SHARD_FILE, Shard, []), None)
 
 
 def read(folder: Path) -> Batch:
-    """Read a batch, which may still be running. Raises DamagedError only if no shard is readable."""
+    """Read a batch, which may still be running. Raises DamagedError only if its record is not readable."""
     damaged: list[str] = []
-    shards = tuple(_records(folder, SHARDS, Shard, damaged))
-    if not shards:
+    if (shard := next(_records(folder, SHARD_FILE, Shard, damaged), None)) is None:
         raise DamagedError(damaged[0] if damaged else f"{folder}: not the folder of a batch")
-    journals = {path: list(_runs(path, damaged)) for path in _regular(folder, JOURNALS)}
-    for shard in shards:
-        path = _journal(folder, shard)
-        if (found := _count(journals.get(path, ()), shard)) < shard.runs:
-            damaged.append(f"{path}: holds only {found} of {plural(shard.runs, 'run')}")
-        elif shard.missing:
-            damaged.append(f"{path}: had lost {plural(shard.missing, 'run')} when it resumed")
-        elif shard.finished and path in journals and json_lines.is_torn(path):
-            damaged.append(f"{path}: its last line is incomplete")
-    runs = (run for journal in journals.values() for run in journal)
+    path, runs = folder / JOURNAL, list(_runs(folder, damaged))
+    if (found := _count(runs, shard)) < shard.runs:
+        damaged.append(f"{path}: holds only {found} of {plural(shard.runs, 'run')}")
+    elif shard.missing:
+        damaged.append(f"{path}: had lost {plural(shard.missing, 'run')} when it resumed")
+    elif shard.finished and _regular(folder, JOURNAL) and json_lines.is_torn(path):
+        damaged.append(f"{path}: its last line is incomplete")
     batch = Batch(
         name=escape_invisible(folder.name),
         folder=folder,
-        shards=shards,
+        shard=shard,
         runs=tuple(sorted(runs, key=lambda run: run.started)),
         shortest=tuple(_records(folder, f"{SHORTEST}/*.json", Shortest, damaged)),
         damaged=tuple(damaged),
     )
     return guards.heed(
-        batch, {cell.name: (cell.scenario, cell.system, cell.machines) for cell in batch.cells}
+        batch, {cell.name: (cell.scenario, cell.system, cell.machines) for cell in shard.cells}
     )
 
 
 def save_shard(folder: Path, shard: Shard) -> None:
-    """Replace the record of a shard."""
-    files.write_json(_shard_file(folder, shard), shard)
+    """Replace the record of a batch."""
+    files.write_json(folder / SHARD_FILE, shard)
 
 
-def add_run(folder: Path, shard: Shard, run: JournalEntry) -> None:
-    """Append a run to the shard's journal. An incomplete last line, which a crash can leave, is dropped."""
-    path = _journal(folder, shard)
+def add_run(folder: Path, run: JournalEntry) -> None:
+    """Append a run to the journal. An incomplete last line, which a crash can leave, is dropped."""
+    path = folder / JOURNAL
     flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
     with (
         files.explain_write_errors(path),
@@ -173,14 +167,6 @@ def save_shortest(folder: Path, shortest: Shortest, scenario: str) -> None:
     files.write_json(path.with_suffix(".json"), shortest)
 
 
-def _shard_file(folder: Path, shard: Shard) -> Path:
-    return folder / f"shard-{shard.number}-of-{shard.of}.json"
-
-
-def _journal(folder: Path, shard: Shard) -> Path:
-    return _shard_file(folder, shard).with_suffix(".jsonl")
-
-
 def _count(runs: Iterable[JournalEntry], shard: Shard) -> int:
     """Count the different runs of planned cells. A damaged line can still be well-formed."""
     planned = {cell.name for cell in shard.cells}
@@ -200,8 +186,9 @@ def _records(folder: Path, pattern: str, kind: type[T], damaged: list[str]) -> I
             damaged.append(str(error))
 
 
-def _runs(path: Path, damaged: list[str]) -> Iterator[JournalEntry]:
+def _runs(folder: Path, damaged: list[str]) -> Iterator[JournalEntry]:
     try:
-        yield from (run for _, run in json_lines.read(path, JournalEntry, on_damage=damaged.append))
+        for path in _regular(folder, JOURNAL):
+            yield from (run for _, run in json_lines.read(path, JournalEntry, on_damage=damaged.append))
     except DamagedError as error:
         damaged.append(str(error))

@@ -9,7 +9,7 @@ from harness.batch.records import Shard
 
 
 class Budget:
-    """The time of a shard over all its starts. Shrinking may take the share `shrink` of it."""
+    """The time of a batch over all its starts. Shrinking may take the share `shrink` of it."""
 
     def __init__(self, shard: Shard, shrink: float, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock, self._origin_s = clock, clock() - shard.spent_s
@@ -19,7 +19,7 @@ class Budget:
 
     @property
     def spent_s(self) -> float:
-        """The time that the shard has used."""
+        """The time that the batch has used."""
         return self._clock() - self._origin_s
 
     @property

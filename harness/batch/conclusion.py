@@ -23,27 +23,23 @@ MOST_SEEDS = 10
 """A finding lists at most this many seeds."""
 
 
-def conclude_batch(
-    batch: Batch, cells: Sequence[CellResult], *, gaps: Sequence[str] = (), shard: int | None = None
-) -> BatchResult:
-    """Return the result of a batch, or of only one `shard`. The verdict is that of the cells and the gaps."""
-    gaps = (*_gaps(batch, shard), *gaps)
-    allow_skipped = any(each.allow_skipped for each in batch.shards)
-    left_out = CellState.SKIPPED if allow_skipped else None
+def conclude_batch(batch: Batch, cells: Sequence[CellResult], *, gaps: Sequence[str] = ()) -> BatchResult:
+    """Return the result of a batch. The verdict is that of the cells and the gaps."""
+    shard, gaps = batch.shard, (*_gaps(batch), *gaps)
+    left_out = CellState.SKIPPED if shard.allow_skipped else None
     verdicts = [cell.state.verdict for cell in cells if cell.state.counts and cell.state is not left_out]
     verdicts += [Verdict.INCONCLUSIVE] * bool(gaps) + [Verdict.ERROR] * bool(batch.failure)
-    seconds, budget_s = max(each.spent_s for each in batch.shards), batch.shards[0].budget_s
-    resumed = sum(each.starts - 1 for each in batch.shards)
+    seconds, budget_s, resumed = shard.spent_s, shard.budget_s, shard.starts - 1
     about = f"{plural(len(batch.runs), 'run')} in {clock(seconds)}"
     about += f" of {clock(budget_s)}" if budget_s else ""
     about += f", resumed {plural(resumed, 'time')}" if resumed else ""
     return BatchResult(
-        command=batch.shards[0].command,
+        command=shard.command,
         verdict=merge(verdicts),
         headline="; ".join((overview.kept(cells), *overview.troubles(cells), *gaps[:1])),
-        about=f"{about}, Acked {batch.harness}",
+        about=f"{about}, Acked {shard.harness}",
         interrupted=batch.interrupted,
-        allow_skipped=allow_skipped,
+        allow_skipped=shard.allow_skipped,
         runs=len(batch.runs),
         seconds=round(seconds, 1),
         cells=tuple(cells),
@@ -142,32 +138,24 @@ def _findings(batch: Batch) -> Iterator[BatchFinding]:
         yield describe_finding(system, found, describe_shortest(shortest, batch.folder) if shortest else None)
 
 
-def _gaps(batch: Batch, only: int | None) -> Iterator[str]:
+def _gaps(batch: Batch) -> Iterator[str]:
     if batch.failure:
         yield f"no further runs: {batch.failure}"
-    shards, of = {shard.number: shard for shard in batch.shards}, batch.shards[0].of
-    whole = "the night" if batch.shards[0].command == NIGHTLY else "the batch"
-    for number in [only] if only else range(1, of + 1):
-        part = whole if of == 1 else f"shard {number} of {of}"
-        if number not in shards:
-            yield f"{part} is missing"
-        elif not shards[number].finished:
-            yield f"{part} has not finished"
+    if not batch.shard.finished:
+        yield f"the {'night' if batch.shard.command == NIGHTLY else 'batch'} has not finished"
     yield from batch.damaged
     yield from _mixed_builds(batch)
 
 
 def _mixed_builds(batch: Batch) -> Iterator[str]:
-    """Name the changes that no start could see beforehand: between shards, and on other hosts."""
-    if len({shard.harness for shard in batch.shards}) > 1:
-        yield f"the shards ran different versions of Acked: {batch.harness}"
+    """Name the changes on other hosts, which a resumed batch could not see beforehand."""
     builds = defaultdict(set)
     for run in batch.runs:
         if server := run.summary.server:
             builds[f"{server.program} on {run.summary.machines} machines"].add(server.sha256)
         if run.summary.version:
             builds[f"the server of {run.cell}"].add(run.summary.version)
-    if any(shard.starts > 1 for shard in batch.shards):
+    if batch.shard.starts > 1:
         yield from (f"{name} changed between the starts" for name, seen in builds.items() if len(seen) > 1)
 
 

@@ -16,7 +16,6 @@ from harness.batch.attempts import Attempts
 from harness.batch.records import Batch, JournalEntry, Shortest
 from harness.batch.states import violated_causes
 from harness.batch.suite import PlannedRun
-from harness.masking import Mask
 from harness.ownership import Manifest
 from harness.scenario import assembly, defaults, scenario_file
 from harness.scenario.scenario import Scenario
@@ -42,7 +41,7 @@ class ShrinkOrder(Struct, frozen=True, kw_only=True):
 
     def save(self, scenario: Scenario, **more: int | bool) -> None:
         """Save a scenario as the shortest so far, with `more` fields of its record."""
-        shortest = replace(measure(scenario, self.key, system=self.subject, cell=self.cell), **more)
+        shortest = replace(_measure(scenario, self.key, system=self.subject, cell=self.cell), **more)
         batch_folder.save_shortest(self.batch, shortest, scenario_file.dump(scenario))
 
     async def shrink(self, maker: Attempts, limit_s: float) -> None:
@@ -79,19 +78,17 @@ class ShrinkQueue:
             self.orders.append(order)
 
 
-def measure(scenario: Scenario, key: str, *, system: str, cell: str) -> Shortest:
+def _measure(scenario: Scenario, key: str, *, system: str, cell: str) -> Shortest:
     """Return the record of a scenario that shows the finding `key`."""
     calls = scenario.workload_options["calls"] if scenario.workload == shrinker.SCRIPT else None
     return Shortest(
         key=key,
         system=system,
         cell=cell,
-        machines=scenario.machines,
         faults=len(scenario.faults) + scenario.final_power_cut,
         operations=None if calls is None else len(calls),
         time_limit_s=scenario.time_limit_s,
         complete=False,
-        scenario=scenario_file.dump(Mask(scenario).record(scenario)),
     )
 
 

@@ -1,4 +1,4 @@
-"""What a shard writes down while it runs, so that a later start can resume it."""
+"""What a batch writes down while it runs, so that a later start can resume it."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -18,7 +18,7 @@ from harness.verdict import Verdict
 
 
 class Journal:
-    """The runs of a shard. `before` has the records of its earlier starts."""
+    """The runs of a batch. `before` has the records of its earlier starts."""
 
     def __init__(self, before: Batch, shard: Shard, budget: Budget) -> None:
         self._folder, self._shard, self._budget = before.folder, shard, budget
@@ -40,14 +40,14 @@ class Journal:
     def add(self, entry: JournalEntry) -> None:
         """Write a run down. If that raises AckedError, the run stays among the `unsaved` ones."""
         self.unsaved.append(entry)
-        batch_folder.add_run(self._folder, self._shard, entry)
+        batch_folder.add_run(self._folder, entry)
         self.unsaved.pop()
         self._runs += 1
         if entry.summary.folder:
             self.save()
 
     def save(self, *, finished: bool = False) -> None:
-        """Save how far the shard has come."""
+        """Save how far the batch has come."""
         runs, self.saved_s = max(self._shard.runs, self._runs), self._budget.spent_s
         shard = replace(self._shard, runs=runs, spent_s=self.saved_s, shrinking_s=self._budget.shrinking_s)
         try:
@@ -58,7 +58,7 @@ class Journal:
             self.failure = self.failure or str(error)
 
     def close(self, *, interrupted: bool) -> Batch:
-        """Save the shard a last time, and return all records of the batch."""
+        """Save the progress a last time, and return all records of the batch."""
         self.save(finished=not (interrupted or self.failure))
         batch = batch_folder.read(self._folder)
         return replace(

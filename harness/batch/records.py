@@ -37,14 +37,13 @@ class NightCell(Struct, frozen=True, kw_only=True):
 class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A finished run. The folders in `summary` are relative to the batch's folder, and may have been pruned.
 
-    `fixed` says that every batch of the suite uses this seed, and `drawn` that a search tried it. `commit` is
-    that of the system's source, if the suite names the source. `seconds` is real time, including a second try. A
-    run that `hung` was stopped at its time limit. A `provoked` run was meant to be violated. `features` is the
-    coverage that guides a search, and `digest` is the hash of a simulation's recording.
+    `drawn` says that a search tried this seed. `commit` is that of the system's source, if the suite names the
+    source. `seconds` is real time, including a second try. A run that `hung` was stopped at its time limit. A
+    `provoked` run was meant to be violated. `features` is the coverage that guides a search, and `digest` is the
+    hash of a simulation's recording.
     """
 
     cell: FileName
-    fixed: bool
     started: Moment
     seconds: float
     commit: str = ""
@@ -59,16 +58,14 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Shard(Struct, frozen=True, kw_only=True):
-    """The part of a batch that one process runs. A batch that is not split has the single shard 1 of 1.
+    """What a batch tests, and its progress.
 
-    In a night, `cells` lists the cells of all shards, so that a missing shard shows. `harness` is the version of
-    Acked, with the commit if Acked runs from a checkout. `digest` covers everything that the suite must keep for
-    the shard to resume, and `tested` is the fingerprint of the code. `starts` is above 1 after a resume. The
-    journal must hold at least `runs` runs. `missing` counts the runs that it had lost when the shard resumed.
+    In a nightly run, `cells` lists the planned test cases. `harness` is the version of Acked, with the commit if
+    Acked runs from a checkout. `digest` covers everything that the suite must keep for the batch to resume, and
+    `tested` is the fingerprint of the code. `starts` is above 1 after a resume. The journal must hold at least
+    `runs` runs. `missing` counts the runs that it had lost when the batch resumed.
     """
 
-    number: int = 1
-    of: Annotated[int, Meta(ge=1, le=9999)] = 1
     command: str = NIGHTLY
     plan: str = ""
     digest: str = ""
@@ -92,7 +89,6 @@ class Shard(Struct, frozen=True, kw_only=True):
 class Shortest(Struct, frozen=True, kw_only=True):
     """The shortest scenario that showed the finding `key` on one system.
 
-    `scenario` is the text of its file, with secrets masked.
     `operations` is None unless the scenario lists its operations. `complete` is false if shrinking stopped early.
     On real machines, `repeated` of `repeats` further runs showed the finding.
     """
@@ -100,14 +96,12 @@ class Shortest(Struct, frozen=True, kw_only=True):
     key: str
     system: str
     cell: FileName
-    machines: str
     faults: int
     operations: int | None
     time_limit_s: float
     complete: bool
     repeated: int = 0
     repeats: int = 0
-    scenario: str
 
     @property
     def size(self) -> tuple[float, ...]:
@@ -123,34 +117,9 @@ class Batch(Struct, frozen=True, kw_only=True):
 
     name: str
     folder: Path = Path()
-    shards: tuple[Shard, ...]
+    shard: Shard
     runs: tuple[JournalEntry, ...] = ()
     shortest: tuple[Shortest, ...] = ()
     damaged: tuple[str, ...] = ()
     interrupted: bool = False
     failure: str | None = None
-
-    @property
-    def started(self) -> datetime:
-        """When the first shard started."""
-        return min(shard.started for shard in self.shards)
-
-    @property
-    def finished(self) -> bool:
-        """Whether all shards are present and ran to their end."""
-        return all(shard.finished and shard.of == len(self.shards) for shard in self.shards)
-
-    @property
-    def cells(self) -> tuple[NightCell, ...]:
-        """The planned cells, including those that the night did not reach."""
-        return tuple({cell.name: cell for shard in self.shards for cell in shard.cells}.values())
-
-    @property
-    def harness(self) -> str:
-        """The version of Acked, or several if the shards differ."""
-        return ", ".join(dict.fromkeys(shard.harness for shard in self.shards))
-
-    @property
-    def known(self) -> tuple[KnownFinding, ...]:
-        """The findings that were known during the batch."""
-        return max(self.shards, key=lambda shard: shard.updated).known

@@ -10,7 +10,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files
-from harness.batch import batch_folder
 from harness.batch.known import KnownFinding
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.states import state_of, violations
@@ -35,8 +34,7 @@ class KeepPolicy(Struct, frozen=True, kw_only=True):
 class Pruner:
     """Knows the folders of the runs below `root`, and removes those that the policy does not keep.
 
-    A copy of a batch is the user's, and is left out. Shards may prune the same folders, so the caller of
-    `add_batch` and `prune` holds the lock "shared".
+    A copy of a batch is the user's, and is left out.
     """
 
     def __init__(
@@ -61,14 +59,13 @@ class Pruner:
                 run_folder.remove_leftovers(folder / CELLS)
                 for path in (folder / CELLS).iterdir():
                     if self._name(path) not in self.kept and path in manifest and path.is_dir():
-                        self._add(path, batch.started)
+                        self._add(path, batch.shard.started)
 
     def add_and_prune(self, folder: Path, run: JournalEntry, now: datetime) -> None:
         """Take in a run that has just ended, and make room for it."""
         if run.summary.folder and folder in self._batches:
-            with batch_folder.lock(self._root, "shared", wait=True):
-                self._add_run(folder, run)
-                self.prune(now)
+            self._add_run(folder, run)
+            self.prune(now)
 
     def prune(self, now: datetime) -> None:
         """Remove the runs that are too old, and then as many more as the size limit demands."""

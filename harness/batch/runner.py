@@ -58,7 +58,7 @@ class RunnerSettings(Struct, frozen=True, kw_only=True):
 
 
 class Runner:
-    """Runs one shard of a batch in `folder`, and goes on where the journal ends."""
+    """Runs a batch in `folder`, and goes on where the journal ends."""
 
     def __init__(
         self,

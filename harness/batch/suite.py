@@ -37,7 +37,6 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     """The failure that gets no tick on these machines unless this run loses writes."""
     due: bool = True
     """Whether the run goes before shrinking when time is short."""
-    fixed: bool = True
     drawn: bool = False
     """Whether the run is one seed of a search."""
     commit: str = ""

@@ -163,7 +163,7 @@ def work(
     chosen: BatchOptions,
     remote: DaskWorkers | None,
 ) -> Batch:
-    """Run the shard that `progress` shows."""
+    """Run the batch that `progress` shows."""
     maker = Attempts(
         steps.catch_signals(), hosts=chosen.hosts.arguments if chosen.hosts else (), remote=remote
     )
@@ -238,7 +238,7 @@ def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
 
 def _resume(path: Path, shard: Shard) -> tuple[Path, Shard] | None:
     """Take over the batch in the folder of `--resume`, if it holds one. Raises UsageError."""
-    if not any(path.glob(run_folder.SHARDS)):
+    if not any(path.glob(run_folder.SHARD_FILE)):
         return None
     folder = run_folder.find(path)
     if run_folder.in_progress(folder):
@@ -246,7 +246,7 @@ def _resume(path: Path, shard: Shard) -> tuple[Path, Shard] | None:
     hold(folder)
     info = run_folder.info_of(folder)
     advice = f"that was `{shlex.join(info.command)}`" if info else "name another folder"
-    shard = batch_folder.resume_shard(folder, batch_folder.read(folder).shards[0], shard, advice)
+    shard = batch_folder.resume_shard(folder, batch_folder.read(folder).shard, shard, advice)
     ownership.resume(folder)
     with files.explain_write_errors(folder):  # if this start is killed, the old reports would hide its runs
         for name in (BATCH_FILE, REPORT_FILE, junit.FILE, markdown.FILE):

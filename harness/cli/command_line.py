@@ -22,7 +22,7 @@ from harness.verdict import ExitCode, Verdict
 
 _GROUPS = {
     "Test a system": ("verify", "run", "fuzz", "nightly"),
-    "Work with results": ("check", "report", "site", "export", "prune"),
+    "Work with results": ("check", "report", "export"),
     "Prepare": ("list", "system", "cluster", "doctor"),
     "Test Acked itself": ("selftest", "calibrate"),
 }

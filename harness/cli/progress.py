@@ -22,7 +22,7 @@ from harness.verdict import Verdict
 
 
 class BatchProgress:
-    """Shows the progress of a shard in `folder`, which makes `total` runs if that is known."""
+    """Shows the progress of a batch in `folder`, which makes `total` runs if that is known."""
 
     def __init__(self, display: Display, folder: Path, shard: Shard, *, total: int | None, jobs: int) -> None:
         self.folder, self.shard = folder, shard

@@ -1,9 +1,8 @@
 """The history of nights: which findings are open, and how each cell last did.
 
-The schedule, the verdict of a night and the site all ask this history, so they can't disagree about a finding.
+The schedule, the verdict and the history page all use this history, so they cannot disagree about a finding.
 """
 
-import enum
 import itertools
 from collections.abc import Iterator
 
@@ -15,16 +14,6 @@ from harness.batch.records import Batch, JournalEntry, Shortest
 from harness.batch.states import by_cell, judged, loses, state_of, violations
 from harness.record.batch_result import CellState
 from harness.verify.matrix import seed_of
-
-
-class FindingState(enum.StrEnum):
-    """Where a finding stands, from the gravest to the mildest."""
-
-    OPEN = "open"
-    OUTSIDE = "violated in a manual run"
-    KNOWN = "known"
-    UNPLANNED = "no longer tested"
-    GONE = "no longer occurs"
 
 
 class OpenFinding(Struct, frozen=True, kw_only=True):
@@ -89,18 +78,13 @@ class NightHistory(Struct, frozen=True, kw_only=True):
             shortest=tuple(shortest.values()),
         )
 
-    def state(self, cell: str, key: str) -> FindingState:
-        """Return where a finding stands that a night has shown in a cell."""
-        if cell not in self.planned:
-            return FindingState.UNPLANNED
-        if (cell, key) not in self.open:
-            return FindingState.GONE
-        return FindingState.KNOWN if self.excuse(cell, key) else FindingState.OPEN
-
-    def excuse(self, cell: str, key: str) -> KnownFinding | None:
-        """Return the entry that excuses a finding as it stands now, if there is one."""
-        found = self.open.get((cell, key))
-        return entry_for(self.known, key, cell, loses=bool(found and found.loses))
+    def unresolved(self) -> dict[tuple[str, str], OpenFinding]:
+        """Return the open findings of the planned test cases, except those that are known."""
+        return {
+            (cell, key): each
+            for (cell, key), each in self.open.items()
+            if cell in self.planned and not entry_for(self.known, key, cell, loses=each.loses)
+        }
 
     def may_wait(self, cell: str) -> bool:
         """Return whether a cell may sit out a night: it has no open finding, and its last run did not go wrong."""
@@ -116,15 +100,15 @@ def history_of(night: Batch) -> NightHistory:
     """Return the history of one night alone."""
     facts = NightHistory(
         nights=(night.name,),
-        harness=night.harness,
-        planned={cell.name: cell.system for cell in night.cells},
-        known=night.known,
+        harness=night.shard.harness,
+        planned={cell.name: cell.system for cell in night.shard.cells},
+        known=night.shard.known,
         damaged=night.damaged,
         shortest=tuple((night.name, each) for each in night.shortest),
     )
     for cell, runs in by_cell(night.runs).items():
         facts.tested_at[cell] = runs[0].started.timestamp()
-        facts.states[cell] = state_of(runs, night.known)
+        facts.states[cell] = state_of(runs, night.shard.known)
         facts.builds.update((cell, build_of(run)) for run in runs if judged(run) or violations(run))
         if losing := [run.summary for run in runs if lost_in(run)]:
             facts.lost[cell] = all((each.lost or 0) == (each.permitted or 0) for each in losing)

@@ -1,4 +1,4 @@
-"""The suite of one shard of a night: the cells of its plan, in the order of the schedule."""
+"""The suite of a night: the cells of its plan, in the order of the schedule."""
 
 from collections.abc import Collection, Iterator
 
@@ -16,11 +16,11 @@ from harness.record.summary import AGAIN
 
 
 class NightSuite:
-    """The runs of the shard `part`, such as (2, 3) for the second of three. `night` has the records so far."""
+    """The runs of a plan. `night` has the records so far."""
 
-    def __init__(self, plan: NightPlan, part: tuple[int, int], night: Batch, earlier: NightHistory) -> None:
-        self._plan, self._part, self._earlier = plan, part, earlier
-        self._cells = {cell.name: cell for cell in plan.cells_of(*part)}
+    def __init__(self, plan: NightPlan, night: Batch, earlier: NightHistory) -> None:
+        self._plan, self._earlier = plan, earlier
+        self._cells = {cell.name: cell for cell in plan.cells}
         self.scenarios = [cell.scenario for cell in self._cells.values()]
         self._schedule = NightSchedule(self._cells.values(), night.folder.name, earlier)
         self._begun = list(dict.fromkeys(self._begun_in(night)))
@@ -51,9 +51,8 @@ class NightSuite:
         return entry
 
     def conclude(self, batch: Batch) -> NightResult:
-        """Return the result of this shard."""
-        shard = (self._part[0], list(self._cells)) if self._part[1] > 1 else None
-        return outcome.conclude(batch, self._earlier, shard=shard)
+        """Return the result of the nightly run."""
+        return outcome.conclude(batch, self._earlier)
 
     def _planned(self, turn: NextRun) -> PlannedRun:
         cell, fixed = turn.cell, turn.seed in turn.cell.fixed_seeds
@@ -65,7 +64,6 @@ class NightSuite:
             provoked=cell.provoked,
             guards=cell.guards,
             due=turn.due,
-            fixed=fixed,
             drawn=cell.aim is not None,
             commit=cell.commit,
             limit_s=self._plan.limit_s(cell),

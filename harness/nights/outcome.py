@@ -12,7 +12,7 @@ from harness.batch import conclusion
 from harness.batch.known import KnownFinding, entry_for
 from harness.batch.records import Batch, JournalEntry, NightCell
 from harness.batch.states import by_cell, excuse, judged, violations
-from harness.nights.history import FindingState, NightHistory, history_of, lost_in
+from harness.nights.history import NightHistory, history_of, lost_in
 from harness.record.batch_result import BatchFinding, BatchResult, CellResult, CellState, Section
 from harness.report import certainty
 from harness.text import plural
@@ -92,19 +92,15 @@ class NightResult(BatchResult, frozen=True, kw_only=True):
         return f"{self.lost:,} of {self.writes:,} writes lost over {plural(self.failovers, 'failover')}"
 
 
-def conclude(
-    night: Batch, before: NightHistory, *, shard: tuple[int, Sequence[str]] | None = None
-) -> NightResult:
-    """Conclude a whole night, or only one `shard` of it, given as its number and its cells."""
-    names = set(shard[1] if shard else (cell.name for cell in night.cells))
-    night = replace(night, runs=tuple(run for run in night.runs if run.cell in names))
+def conclude(night: Batch, before: NightHistory) -> NightResult:
+    """Return the result of a nightly run, compared with the history `before` it."""
     after = before.then(history_of(night))
     runs = by_cell(night.runs)
-    cells = [_cell(cell, runs[cell.name], night, after) for cell in night.cells if cell.name in names]
+    cells = [_cell(cell, runs[cell.name], night, after) for cell in night.shard.cells]
     cells = list(_with_waiting(cells, before))
     gaps = (
         *_not_repeated(cells, after),
-        *(() if shard else _nothing_asked(night, cells)),
+        *_nothing_asked(night, cells),
         *(f"the last night may have had a failing seed: {each}" for each in before.damaged),
     )
     findings = sorted(_findings(night, after), key=lambda each: (each.known is not None, -each.runs))
@@ -113,23 +109,21 @@ def conclude(
         for name, each in runs.items()
         if each and not each[0].provoked
     }
-    common = conclusion.conclude_batch(
-        night, sorted(cells, key=lambda cell: cell.state.rank()), gaps=gaps, shard=shard[0] if shard else None
-    )
+    common = conclusion.conclude_batch(night, sorted(cells, key=lambda cell: cell.state.rank()), gaps=gaps)
     changes = (*_first_losses(night, before, after), *_changes(cells, findings, before, after))
     damaged = common.damaged or bool(before.damaged)
     result = NightResult(
         **asdict(replace(common, findings=tuple(findings), certainty=sure, damaged=damaged)),
         night=night.name,
-        plan=night.shards[0].plan,
-        harness=night.harness,
-        started=night.started,
+        plan=night.shard.plan,
+        harness=night.shard.harness,
+        started=night.shard.started,
         writes=sum(each.writes for each in sure.values()),
         lost=sum(each.lost for each in sure.values()),
         failovers=sum(each.failovers for each in sure.values()),
         previous=before.nights[-1] if before.nights else None,
         changes=changes if before.nights else (),
-        known=tuple(_known(entry, night, after) for entry in night.known),
+        known=tuple(_known(entry, night, after) for entry in night.shard.known),
     )
     about = f"Night {night.name}: {result.about}; {result.tally}"
     return replace(result, about=about, sections=tuple(_sections(result)))
@@ -137,9 +131,9 @@ def conclude(
 
 def _cell(cell: NightCell, runs: Sequence[JournalEntry], night: Batch, after: NightHistory) -> CellOutcome:
     seeds = {run.summary.seed for run in runs}
-    fixed = () if any(run.provoked for run in runs) else night.shards[0].fixed_seeds.get(cell.name, ())
+    fixed = () if any(run.provoked for run in runs) else night.shard.fixed_seeds.get(cell.name, ())
     return CellOutcome(
-        **asdict(conclusion.conclude_cell(cell.name, runs, night.known, group=cell.system)),
+        **asdict(conclusion.conclude_cell(cell.name, runs, night.shard.known, group=cell.system)),
         rotation=cell.rotation,
         last_run=datetime.fromtimestamp(at, UTC) if (at := after.tested_at.get(cell.name)) else None,
         missed_seeds=tuple(seed for seed in fixed if seed not in seeds),
@@ -159,14 +153,14 @@ def _with_waiting(cells: Sequence[CellOutcome], before: NightHistory) -> Iterato
 def _not_repeated(cells: Sequence[CellOutcome], after: NightHistory) -> Iterator[str]:
     """Name the earlier failures of the cells that pass only because the failing seed had no run."""
     passing = {cell.name for cell in cells if cell.state.verdict is Verdict.HOLDS}
-    for (cell, key), each in after.open.items():
-        if cell in passing and after.state(cell, key) is FindingState.OPEN:
+    for (cell, key), each in after.unresolved().items():
+        if cell in passing:
             yield f"seed {each.seed} of {cell} had shown {key}, and did not run again"
 
 
 def _nothing_asked(night: Batch, cells: Sequence[CellOutcome]) -> Iterator[str]:
     """Name the systems that would pass without a question."""
-    scenarios = {cell.name: cell.scenario for cell in night.cells}
+    scenarios = {cell.name: cell.scenario for cell in night.shard.cells}
     for system in dict.fromkeys(cell.group for cell in cells):
         for gap in answer.nothing_asked(scenarios, [cell for cell in cells if cell.group == system]):
             yield f"{system}: {gap}"
@@ -177,7 +171,7 @@ def _findings(night: Batch, after: NightHistory) -> Iterator[NightFinding]:
     groups = defaultdict(list)
     for run in night.runs:
         for cause in violations(run):
-            entry = excuse(run, cause.key, night.known)
+            entry = excuse(run, cause.key, night.shard.known)
             groups[after.planned[run.cell], cause.key, entry].append((run, cause))
     for (system, key, entry), found in groups.items():
         home, saved = scenarios.get((system, key), ("", None))

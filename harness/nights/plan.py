@@ -1,7 +1,5 @@
 """The plan of a night. `plan_file` reads it from YAML, and `docs/how-to/run-every-night.md` explains it."""
 
-from collections.abc import Sequence
-
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -77,24 +75,19 @@ class NightPlan(Struct, frozen=True, kw_only=True):
     known: tuple[KnownFinding, ...] = ()
     cells: tuple[PlannedCell, ...]
 
-    def made(self, shards: Sequence[Shard]) -> bool:
+    def made(self, shard: Shard) -> bool:
         """Return whether a plan of this name ran the night. Only then may this plan's policy prune it."""
-        return {shard.plan for shard in shards} == {self.name}
+        return shard.plan == self.name
 
-    def cells_of(self, number: int, of: int) -> tuple[PlannedCell, ...]:
-        """Return the cells of a shard. Similar cells are dealt out in turn, so that the shards get equal work."""
-        dealt = sorted(self.cells, key=lambda each: (each.cell.machines, each.cell.system, each.name))
-        names = {each.name for each in dealt[number - 1 :: of]}
-        return tuple(each for each in self.cells if each.name in names)
-
-    def fit_to_host(self, number: int, of: int) -> "NightPlan":
-        """Return the plan in which a shard draws only what its machines can do here. Raises UsageError."""
-        cells = {each.name: each for each in self.cells}
-        for each in self.cells_of(number, of):
-            if each.aim:
-                named = () if each.provoked else each.aim.faults
-                cells[each.name] = replace(each, aim=machines.fit(each.aim, named))
-        return replace(self, cells=tuple(cells.values()))
+    def fit_to_host(self) -> "NightPlan":
+        """Return the plan that generates only the faults that this host can inject. Raises UsageError."""
+        cells = (
+            replace(each, aim=machines.fit(each.aim, () if each.provoked else each.aim.faults))
+            if each.aim
+            else each
+            for each in self.cells
+        )
+        return replace(self, cells=tuple(cells))
 
     def limit_s(self, cell: PlannedCell) -> float:
         """Return the time after which a run counts as hung."""

@@ -100,7 +100,7 @@ class _MatrixCell(NamedTuple):
         if why := matrix.lacks(cluster, self.column):
             raise UsageError(f"{self.column.title} can't run: {why}")
         plan = usual = matrix.Plan(system=cluster.system, machines=(cluster.machines,))
-        with contextlib.suppress(MissingError):  # another shard's host may run this cell
+        with contextlib.suppress(MissingError):  # `--list` also works on a host that cannot run the plan
             plan, _ = matrix.fit_to_machines(usual, configured=False)
         if plan != usual:
             cluster = self._cluster(plan, changes)

@@ -212,7 +212,7 @@ class ConfigAnswer(Struct, frozen=True, kw_only=True):
 class BatchResult(Struct, frozen=True, kw_only=True):
     """The content of `batch.json`. All other paths in it start at `folder`.
 
-    Each of the `gaps`, such as a missing shard, rules out a pass. `damaged` says that a record could not be read
+    Each of the `gaps`, such as an interruption, rules out a pass. `damaged` says that a record could not be read
     or written, which may hide a violation. `failed` is a folder with the scenarios that failed, as files for
     `acked run`.
     """

@@ -43,8 +43,8 @@ RESULTS_FILE = "results.json"
 LOGS = "logs"
 """The subfolder that holds one folder of logs for each machine."""
 
-SHARDS = "shard-*-of-*.json"
-"""The files that make a folder that of a batch."""
+SHARD_FILE = "shard-1-of-1.json"
+"""The file that records what a batch tests and its progress. Only the directory of a batch has it."""
 
 CELLS = "cells"
 """The subfolder of a batch that holds the folders of its runs."""

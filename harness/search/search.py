@@ -90,7 +90,6 @@ class Search:
             cell=ANY_MODE,
             scenario=scenario,
             drawn=True,
-            fixed=False,
             due=False,
             keep=False,
             twice=twice,

@@ -59,12 +59,12 @@ def planned(name: str, machines: str = "local", **fields: Any) -> PlannedRun:
 def entry(name: str, verdict: Verdict = Verdict.HOLDS, **fields: Any) -> JournalEntry:
     """Return the entry of a run that never took place. `fields` are those of its result."""
     summary = summarise(RunResult(name=name, verdict=verdict, mode="async", seed=1, **fields), folder=None)
-    return JournalEntry(cell=name, fixed=True, started=NOW, seconds=6.12, summary=summary)
+    return JournalEntry(cell=name, started=NOW, seconds=6.12, summary=summary)
 
 
 def batch(*runs: JournalEntry, **fields: Any) -> Batch:
     """Return a finished batch. `fields` are those of its shard."""
-    return Batch(name="x", shards=(shard(**{"finished": True, **fields}),), runs=runs)
+    return Batch(name="x", shard=shard(**{"finished": True, **fields}), runs=runs)
 
 
 EMPTY = ListedRuns(()).conclude(batch())

@@ -71,7 +71,6 @@ def test_only_the_raw_record_keeps_the_secrets(tmp_path: Path) -> None:
             "run s.yaml --set settings.parameters.masterauth.requirepass=typed-w0rd",
             "check runs/latest --trust --log-pattern refused",
             "nightly plan.yaml",
-            "site --trust",
         )
     }
     result, mistake, checked, *_ = shown.values()
@@ -82,7 +81,8 @@ def test_only_the_raw_record_keeps_the_secrets(tmp_path: Path) -> None:
     for path in tmp_path.glob("*/**/*"):
         if path.is_file() and not raw.fullmatch(name := str(path.relative_to(tmp_path))):
             shown[name] = path.read_text(errors="replace")
-    assert any("innocent" in text for name, text in shown.items() if name.startswith("site/"))
+    assert any("innocent" in text for name, text in shown.items() if re.fullmatch(r"nights/.*\.html", name))
+    assert "nights/index.html" in shown
     assert [name for name, text in shown.items() if any(secret in text for secret in SECRETS)] == []
     assert all(secret in (tmp_path / "runs/latest/scenario.yaml").read_text() for secret in SECRETS)
     assert all(SECRETS[0] in path.read_text() for path in tmp_path.glob("nights/latest/shortest/*.yaml"))

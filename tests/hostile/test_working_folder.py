@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli.command_line import cli
+from harness.ownership import Manifest
 
 pytestmark = pytest.mark.slow
 
@@ -40,10 +41,9 @@ LINES = {
     "nightly plan.yaml --night 2": 1,
     "system new mine": 0,
     "list schemas run": 0,
-    **dict.fromkeys(("site", "list checkers", "list faults", "list modes"), 0),
+    **dict.fromkeys(("list checkers", "list faults", "list modes"), 0),
     **dict.fromkeys(("calibrate none", "system client", "cluster ssh", "system install none 1"), 64),
     **dict.fromkeys(("list cases none", "selftest --bug none"), 64),
-    "prune --older-than 0d --yes": 0,
 }
 """Commands with their exit codes. They start fork servers, resource trackers, workers, cells and a shrinker.
 
@@ -72,13 +72,19 @@ def acked(folder: Path, line: str, **env: str) -> subprocess.CompletedProcess[st
     return done
 
 
+def assert_no_foreign_files(folder: Path) -> None:
+    """Assert that each run's manifest lists all its files. Otherwise pruning would keep such a run."""
+    runs = list(folder.glob("runs/2*"))
+    assert runs and [path for run in runs for path in Manifest(run).foreign(run)] == []
+
+
 def test_no_command_runs_a_module_of_the_folder_and_all_results_can_be_pruned(hostile: Path) -> None:
     assert {line.split()[0] for line in (*LINES, *ON_MACHINES)} == set(cli.commands)
     (hostile / "plan.yaml").write_text(PLAN)
     for line, code in LINES.items():
         done = acked(hostile, line)
         assert done.returncode == code, line + done.stdout + done.stderr
-    assert [path.name for path in hostile.glob("runs/2*")] == []
+    assert_no_foreign_files(hostile)
     assert [path.name for path in hostile.glob("nights/[12]")] == ["2"]
     assert list(hostile.glob("nights/2/cells/*")) == []
 
@@ -90,7 +96,7 @@ def test_local_machines_run_no_module_of_the_folder(hostile: Path) -> None:
     )
     *_, run = [acked(hostile, line) for line in ON_MACHINES]
     assert run.returncode in (0, 2), run.stderr  # a starved run is inconclusive
-    assert "removed: 1 run" in acked(hostile, "prune --older-than 0d --yes").stdout
+    assert_no_foreign_files(hostile)
 
 
 @pytest.mark.parametrize("name", OURS[1:])

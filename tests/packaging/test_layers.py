@@ -14,7 +14,6 @@ PACKAGES = ("harness", "nodes", "checkers", "faults")
 
 LAYERS = (
     {"cli", "testing"},
-    {"site"},
     {"nights"},
     {"search"},
     {"verify"},

@@ -141,7 +141,8 @@ def test_a_real_run_is_logged_until_it_is_killed(tmp_path: Path) -> None:
     )
     last = {sample.node: sample.role for sample in Recording(tmp_path / "runs/latest").statuses}
     assert (last["n2"], len(last)) == (None, 3)
-    assert [run.spared for run in pruning.kept_in(tmp_path / "runs")] == [None]
+    pruning.remove(folder := (tmp_path / "runs/latest").resolve())
+    assert not folder.exists()
 
 
 @pytest.mark.parametrize("options", [(), ("--json",)])

@@ -3,7 +3,11 @@
 import functools
 from datetime import UTC, datetime, timedelta
 
+import msgspec
+from msgspec.structs import replace
+
 from harness import files
+from harness.batch import batch_folder
 from harness.batch.records import Batch, JournalEntry, NightCell, Shard
 from harness.nights.history import NightHistory, history_of
 from harness.record.batch_result import BATCH_FILE
@@ -38,9 +42,7 @@ def run(name, *keys, seed=1, on=0, seconds=1.0, hung=False, doubt=False, losing=
     summary = summarise(
         RunResult(name=name, mode="sync", system="db", seed=seed, causes=causes, **more), folder=folder
     )
-    return JournalEntry(
-        cell=name, fixed=seed == 1, started=day(on), seconds=seconds, hung=hung, summary=summary
-    )
+    return JournalEntry(cell=name, started=day(on), seconds=seconds, hung=hung, summary=summary)
 
 
 def night(name, *runs, cells="", rotation=None, **more):
@@ -48,7 +50,17 @@ def night(name, *runs, cells="", rotation=None, **more):
         cell(each, rotation=rotation) for each in cells or dict.fromkeys(each.cell for each in runs)
     )
     usual = {"plan": "plan", "harness": "1.0", "started": day(0), "updated": day(0), "finished": True}
-    return Batch(name=name, shards=(Shard(cells=planned, budget_s=60, **usual | more),), runs=runs)
+    return Batch(name=name, shard=Shard(cells=planned, budget_s=60, **usual | more), runs=runs)
+
+
+def save(root, number, *runs, commit="", **more):
+    """Save the records of the nightly run `nNUMBER`, without the directories of its runs."""
+    folder = root / f"n{number}"
+    folder.mkdir(parents=True, exist_ok=True)
+    batch_folder.save_shard(folder, night(folder.name, *runs, started=day(number), **more).shard)
+    lines = msgspec.json.Encoder().encode_lines(replace(run, commit=commit) for run in runs)
+    (folder / batch_folder.JOURNAL).write_bytes(lines)
+    return folder
 
 
 def write_reports(folder, result):

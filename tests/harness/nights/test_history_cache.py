@@ -5,8 +5,7 @@ import subprocess
 
 import pytest
 from msgspec.structs import replace
-from night_records import day, past, run
-from site_results import save
+from night_records import day, past, run, save
 
 from harness.batch import batch_folder
 from harness.nights import history_cache, night_folders

@@ -1,7 +1,5 @@
-import errno
 import os
 import shutil
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from msgspec.structs import replace
@@ -10,7 +8,7 @@ from night_records import cell, day, night, run
 from harness import files, ownership
 from harness.batch import batch_folder
 from harness.batch.known import KnownFinding
-from harness.errors import FolderError, UsageError
+from harness.errors import UsageError
 from harness.nights import history_cache, night_folders
 from harness.nights.plan import NightPlan, NightsPolicy, PlannedCell
 from harness.scenario.scenario import Scenario
@@ -27,7 +25,7 @@ RUNS = (
 @pytest.fixture
 def folder(tmp_path):
     """A night with four runs of a little over 100 kB."""
-    (shard,), folder = night("1", *RUNS).shards, tmp_path / "1"
+    shard, folder = night("1", *RUNS).shard, tmp_path / "1"
     folder.mkdir()
     ownership.begin(folder)
     for each in RUNS:
@@ -37,14 +35,13 @@ def folder(tmp_path):
         files.write(home.with_suffix(".stdout"), b"")
         files.write_json(home / "results.json", each.summary)
         files.write(home / "history.jsonl", os.urandom(100_000))
-        batch_folder.add_run(folder, shard, each)
+        batch_folder.add_run(folder, each)
     batch_folder.save_shard(folder, shard)
     return folder
 
 
 def prune(root, plan, now):
-    with batch_folder.lock(root, "shared", wait=True):
-        history_cache.recall_and_prune(night_folders.nights_in(root), plan, now)
+    history_cache.recall_and_prune(night_folders.nights_in(root), plan, now)
 
 
 @pytest.mark.parametrize(
@@ -82,7 +79,7 @@ def test_foreign_files_and_linked_folders_stay(folder, tmp_path):
 
 
 def test_pruning_keeps_user_files_and_copies_that_are_named_like_ours(folder, tmp_path):
-    mine = [folder / name for name in ("summary.md", "shard-9-of-9.jsonl", "cells/a-s9.yaml")]
+    mine = [folder / name for name in ("summary.md", "batch.json", "cells/a-s9.yaml")]
     for path in mine:
         path.touch()
     copies = [shutil.copytree(folder / "cells/a-s1", folder / "cells/a-s7")]
@@ -96,22 +93,23 @@ def test_pruning_keeps_user_files_and_copies_that_are_named_like_ours(folder, tm
     assert night_folders.nights_in(tmp_path) == [tmp_path / "1.saved"]
 
 
-def test_a_merged_night_is_removed_entirely(folder, tmp_path):
-    night_folders.merge(folder, merged := tmp_path / "all/1")
-    night_folders.remove_if_old(merged, PLAN, day(999))
-    assert not merged.exists()
+def test_a_nightly_run_with_the_manifest_of_an_earlier_release_is_removed(folder):
+    manifest = (folder / ownership.FILE).rename(folder / f"shard-1-of-1.{ownership.FILE}")
+    manifest.write_text(manifest.read_text().replace(ownership.FILE, manifest.name))
+    night_folders.remove_if_old(folder, PLAN, day(999))
+    assert not folder.exists()
 
 
 def test_a_copy_of_an_unfinished_night_is_not_resumed(tmp_path):
-    first, _ = night_folders.open_shard(tmp_path, PLAN, None, (1, 1), day(0))
+    first, _ = night_folders.open_shard(tmp_path, PLAN, None, day(0))
     shutil.copytree(first, f"{first}.saved")
-    assert night_folders.open_shard(tmp_path, PLAN, None, (1, 1), day(0))[0] == first
+    assert night_folders.open_shard(tmp_path, PLAN, None, day(0))[0] == first
 
 
 def test_a_damaged_journal_line_is_skipped_and_reported_and_a_torn_end_is_ignored(folder):
     journal = folder / "shard-1-of-1.jsonl"
     journal.write_bytes(journal.read_bytes().replace(b'"cell":"a"', b'"cell":"../a"', 1) + b'{"cell":')
-    batch_folder.add_run(folder, batch_folder.shards_in(folder)[0], added := run("a", seed=5, on=2))
+    batch_folder.add_run(folder, added := run("a", seed=5, on=2))
     read = batch_folder.read(folder)
     assert read.runs == (*RUNS[1:], added)
     assert ["jsonl:1: damaged line" in each for each in read.damaged] == [True]
@@ -122,53 +120,22 @@ def test_a_damaged_journal_line_is_skipped_and_reported_and_a_torn_end_is_ignore
     [({}, 0.1, True), ({}, 1, False), ({"finished": True}, 0, False), ({"digest": "other"}, 0.1, False)],
 )
 def test_only_a_recent_unfinished_night_of_the_same_plan_resumes(tmp_path, change, today, resumes):
-    first, shard = night_folders.open_shard(tmp_path, PLAN, None, (1, 1), day(0))
+    first, shard = night_folders.open_shard(tmp_path, PLAN, None, day(0))
     batch_folder.save_shard(first, replace(shard, spent_s=40, **change))
-    second, shard = night_folders.open_shard(tmp_path, PLAN, None, (1, 1), day(today))
+    second, shard = night_folders.open_shard(tmp_path, PLAN, None, day(today))
     assert (second == first, shard.spent_s) == (resumes, 40 * resumes)
     assert (tmp_path / "latest").resolve() == second
 
 
-@pytest.mark.parametrize(
-    ("name", "part", "message"),
-    [
-        ("1", (1, 1), "have changed"),
-        ("1", (2, 2), "is 1, not 2"),
-        ("mine", (1, 1), "not the folder of a night"),
-    ],
-)
-def test_a_shard_joins_only_a_night_that_it_fits(folder, tmp_path, name, part, message):
+@pytest.mark.parametrize(("name", "message"), [("1", "have changed"), ("mine", "not the folder of a night")])
+def test_a_named_directory_must_hold_a_nightly_run_of_the_same_plan(folder, tmp_path, name, message):
     (tmp_path / "mine/photos").mkdir(parents=True)
     with pytest.raises(UsageError, match=message):
-        night_folders.open_shard(tmp_path, PLAN, name, part, day(0))
-
-
-def test_merging_never_replaces_a_shard_with_its_earlier_state(folder, tmp_path):
-    night_folders.merge(folder, merged := tmp_path / "all/1")
-    later = replace(batch_folder.shards_in(merged)[0], updated=day(1))
-    batch_folder.save_shard(merged, later)
-    night_folders.merge(folder, merged)
-    assert batch_folder.read(merged) == replace(batch_folder.read(folder), folder=merged, shards=(later,))
-
-
-def test_a_merge_that_was_cut_short_is_completed_by_the_next(folder, tmp_path, monkeypatch):
-    def full(source, target, **_):
-        raise OSError(errno.ENOSPC, "No space left on device")
-
-    with (
-        monkeypatch.context() as patched,
-        pytest.raises(FolderError, match=r"written: No space left on device$"),
-    ):
-        patched.setattr(shutil, "copyfile", full)
-        night_folders.merge(folder, merged := tmp_path / "all/1")
-    assert not batch_folder.shards_in(merged)[0].finished
-    for source in (folder, merged):
-        night_folders.merge(source, merged)
-        assert batch_folder.read(merged) == replace(batch_folder.read(folder), folder=merged)
+        night_folders.open_shard(tmp_path, PLAN, name, day(0))
 
 
 def test_a_journal_that_lost_its_end_is_damaged(folder):
-    batch_folder.save_shard(folder, replace(batch_folder.shards_in(folder)[0], runs=4))
+    batch_folder.save_shard(folder, replace(batch_folder.read(folder).shard, runs=4))
     assert not batch_folder.read(folder).damaged
     journal = folder / "shard-1-of-1.jsonl"
     journal.write_bytes(journal.read_bytes()[:-9])
@@ -185,7 +152,7 @@ def test_a_journal_that_lost_its_end_is_damaged(folder):
     ids=["another-cell", "overwritten", "torn-after-the-end"],
 )
 def test_damage_shows_even_if_all_whole_lines_are_well_formed(folder, damage):
-    batch_folder.save_shard(folder, replace(batch_folder.shards_in(folder)[0], runs=4))
+    batch_folder.save_shard(folder, replace(batch_folder.read(folder).shard, runs=4))
     journal = folder / "shard-1-of-1.jsonl"
     journal.write_bytes(b"".join(damage(journal.read_bytes().splitlines(keepends=True))))
     assert batch_folder.read(folder).damaged
@@ -197,23 +164,22 @@ def plan_of(**fields):
 
 
 def test_running_a_lost_seed_again_does_not_mend_the_journal(tmp_path):
-    folder, shard = night_folders.open_shard(tmp_path, plan_of(), None, (1, 1), day(0))
+    folder, shard = night_folders.open_shard(tmp_path, plan_of(), None, day(0))
     batch_folder.save_shard(folder, replace(shard, runs=1))
-    _, shard = night_folders.open_shard(tmp_path, plan_of(), None, (1, 1), day(0))
-    batch_folder.add_run(folder, shard, run("a"))
+    night_folders.open_shard(tmp_path, plan_of(), None, day(0))
+    batch_folder.add_run(folder, run("a"))
     assert "had lost 1 run" in batch_folder.read(folder).damaged[0]
 
 
 def test_a_night_does_not_go_on_after_its_adapter_was_edited(tmp_path):
     plan, root = plan_of(system=f"{tmp_path}/mine.py:Mine"), tmp_path / "nights"
-    first, _ = night_folders.open_shard(root, plan, None, (1, 1), day(0))
-    night_folders.open_shard(root, plan, "split", (1, 2), day(-1))
-    assert night_folders.open_shard(root, plan, None, (1, 1), day(0))[0] == first
+    root.mkdir()
+    first, _ = night_folders.open_shard(root, plan, None, day(0))
+    assert night_folders.open_shard(root, plan, None, day(0))[0] == first
     (tmp_path / "mine.py").write_text("BROKEN = True")
-    assert night_folders.open_shard(root, plan, None, (1, 1), day(0))[0] != first
-    for name, part in ((first.name, (1, 1)), ("split", (2, 2))):
-        with pytest.raises(UsageError, match="have changed"):
-            night_folders.open_shard(root, plan, name, part, day(0))
+    assert night_folders.open_shard(root, plan, None, day(0))[0] != first
+    with pytest.raises(UsageError, match="have changed"):
+        night_folders.open_shard(root, plan, first.name, day(0))
 
 
 def test_a_linked_journal_is_not_written_through(folder, tmp_path):
@@ -221,7 +187,7 @@ def test_a_linked_journal_is_not_written_through(folder, tmp_path):
     (folder / "shard-1-of-1.jsonl").unlink()
     (folder / "shard-1-of-1.jsonl").symlink_to(theirs)
     with pytest.raises(UsageError, match="can't be written"):
-        batch_folder.add_run(folder, batch_folder.shards_in(folder)[0], RUNS[0])
+        batch_folder.add_run(folder, RUNS[0])
     assert theirs.read_text() == "precious"
 
 
@@ -231,22 +197,13 @@ def test_a_known_finding_does_not_push_out_another_failure(folder):
     assert {path.stem for path in folder.glob("cells/*")} == {"a-s1"}
 
 
-def test_shards_can_prune_at_the_same_time(folder, tmp_path):
-    for number in range(2, 12):
-        manifest = shutil.copytree(folder, tmp_path / str(number)) / ownership.FILE
-        manifest.write_text(manifest.read_text().replace("1", str(number), 1))
-    with ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda _: prune(tmp_path, PLAN, day(99)), range(4)))
-    assert not any(tmp_path.glob("*/cells/*"))
-
-
 def test_pruning_for_one_plan_keeps_the_runs_of_another(folder):
     prune(folder.parent, replace(PLAN, name="other"), day(99))
     assert len(list(folder.rglob("history.jsonl"))) == len(RUNS)
 
 
 def test_a_later_night_prunes_a_run_that_was_spared_before(folder, tmp_path):
-    night_folders.open_shard(tmp_path, PLAN, "2", (1, 1), day(40))
+    night_folders.open_shard(tmp_path, PLAN, "2", day(40))
     (theirs := folder / "cells/a-s1/KEEP").touch()
     prune(tmp_path, PLAN, day(40))
     assert [path.name for path in folder.glob("cells/*/")] == ["a-s1"]
@@ -256,7 +213,7 @@ def test_a_later_night_prunes_a_run_that_was_spared_before(folder, tmp_path):
 
 
 def test_the_runs_of_earlier_nights_are_pruned_by_the_plan_as_it_is_now(folder, tmp_path):
-    night_folders.open_shard(tmp_path, PLAN, "2", (1, 1), day(2))
+    night_folders.open_shard(tmp_path, PLAN, "2", day(2))
     prune(tmp_path, PLAN, day(2))
     prune(tmp_path, replace(PLAN, name="other", keep=NightsPolicy(size_bytes=0)), day(2))
     prune(tmp_path, PLAN, day(2))

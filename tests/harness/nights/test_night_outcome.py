@@ -55,7 +55,6 @@ def test_a_finding_is_gone_only_after_its_seed_was_judged(runs, state):
     [
         (night("1", run("a"), cells="ab", allow_skipped=True), "b: not reached"),
         (night("1", run("a"), finished=False), "the night has not finished"),
-        (night("1", run("a"), of=2), "shard 2 of 2 is missing"),
         (replace(night("1", run("a")), damaged=("line 3 is damaged",)), "line 3 is damaged"),
     ],
 )
@@ -182,8 +181,6 @@ def test_a_night_of_mixed_builds_does_not_pass():
 
     assert conclude(night("1", on("a", "1"), on("b", "1"), starts=2), past()).verdict == "holds"
     assert conclude(night("1", on("a", "1"), on("b", "2"), starts=2), past()).verdict == "inconclusive"
-    first, second = (night("1", run("a"), number=number, of=2, harness=str(number)) for number in (1, 2))
-    assert conclude(replace(first, shards=first.shards + second.shards), past()).verdict == "inconclusive"
 
 
 def test_the_night_after_a_damaged_night_is_inconclusive():

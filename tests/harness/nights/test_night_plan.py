@@ -106,7 +106,7 @@ def test_a_fault_that_the_machines_lack_is_refused_and_not_replaced_by_others(lo
 
     monkeypatch.setattr(availability, "on_kind", lack_all)
     with pytest.raises(UsageError, match="power-cut: local machines can't do that here"):
-        load("}\n- {drawn: power-cut").fit_to_host(1, 1)
+        load("}\n- {drawn: power-cut").fit_to_host()
 
 
 def test_a_pattern_gives_a_cell_for_each_planted_bug(load):

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from night_records import cell, night, past, run
 
 from harness.api.contract import Mode
-from harness.nights.plan import NightPlan, PlannedCell
+from harness.nights.plan import PlannedCell
 from harness.nights.schedule import NightSchedule
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
@@ -77,11 +77,6 @@ def test_a_run_needs_enough_time_and_free_machines():
     schedule = NightSchedule([planned("long", 60), planned("short")], "1", past())
     assert schedule.next(30).cell.name == "short"
     assert schedule.next(99, busy={"local"}) is None
-
-
-def test_shards_divide_the_cells_evenly():
-    plan = NightPlan(name="p", budget_s=1, cells=tuple(map(planned, "abcdefg")))
-    assert ["".join(each.name for each in plan.cells_of(n, 3)) for n in (1, 2, 3)] == ["adg", "be", "cf"]
 
 
 def test_a_system_that_hangs_lets_the_other_systems_go_first():

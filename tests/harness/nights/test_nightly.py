@@ -2,7 +2,9 @@
 
 import json
 import os
+import re
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -63,6 +65,10 @@ def states(result):
     return [cell["state"] for cell in result["cells"]]
 
 
+def links():
+    return set(re.findall(r'href="([^#"][^"]*)"', Path("nights/index.html").read_text()))
+
+
 def shortest_of(result):
     (finding,) = result["findings"]
     return scenario_file.load(Path(result["folder"], finding["shortest"]["file"]))
@@ -79,6 +85,7 @@ def test_a_killed_night_resumes_and_the_next_night_finds_a_planted_bug():
         finally:
             first.kill()
     (finished,) = batch_folder.read(Path("nights/latest")).runs
+    assert "INCONCLUSIVE" in Path("nights/index.html").read_text()
     Path("hang").unlink()
     good = nightly(code=0)
     assert (good["runs"], states(good)) == (2, ["passing", "passing"])
@@ -107,15 +114,11 @@ def test_a_killed_night_resumes_and_the_next_night_finds_a_planted_bug():
     assert not Path("nights/latest/failed").exists()
 
 
-def test_shards_merge_and_a_hanging_run_is_an_error_of_its_cell():
-    plan(["hanging.py:Hanging", "reference"])
-    assert nightly("--night", "7", "--shard", "2/2", "--results", "b", code=0)["runs"] == 1
-    assert json.loads(Path("b/7/batch.json").read_text())["gaps"] == ["shard 1 of 2 is missing"]
-    plan(["hanging.py:Hanging", "reference"], run_limit="3s", seeds={})
-    assert nightly("--night", "7", "--shard", "1/2", "--results", "a", code=3)["runs"] == 1
-    merged = nightly("--night", "7", "--merge", "a", "--merge", "b", code=3)
-    assert states(merged) == ["error", "passing"]
-    assert "had not ended after 3 s" in merged["cells"][0]["example"]["error"]
+def test_a_hanging_run_is_an_error_of_its_test_case():
+    plan(["hanging.py:Hanging", "reference"], run_limit="5s")
+    result = nightly(code=3)
+    assert states(result) == ["error", "passing"]
+    assert "had not ended after 5 s" in result["cells"][0]["example"]["error"]
 
 
 def test_the_budget_ends_the_night_without_a_pass():
@@ -128,7 +131,7 @@ def test_a_cell_that_can_never_fit_is_named_and_strange_nights_do_no_harm():
     for name, on in (("\udcff", -9_000), ("future", 90_000)):
         (home := Path("nights", name, "cells/a-s1")).mkdir(parents=True)
         os.mkfifo(home / "run.json")
-        batch_folder.save_shard(home.parents[1], night(name, started=day(on)).shards[0])
+        batch_folder.save_shard(home.parents[1], night(name, started=day(on)).shard)
     plan("reference", budget="1s")
     done = subprocess.run(NIGHTLY, capture_output=True, text=True, timeout=600, check=False)
     assert done.returncode == 2 and "s.reference.semi_sync.sim can't run" in done.stderr
@@ -138,7 +141,7 @@ def test_a_cell_that_can_never_fit_is_named_and_strange_nights_do_no_harm():
 def test_a_violation_outlives_a_crash_and_a_full_disk_is_pruned(monkeypatch):
     plan({"settings": {"bug": "ack-before-replica-flush"}}, shrink=0)
     folder = Path("nights", nightly(code=1)["night"])
-    (history,), (shard,) = folder.glob("cells/*/history.jsonl"), batch_folder.shards_in(folder)
+    (history,), shard = folder.glob("cells/*/history.jsonl"), batch_folder.read(folder).shard
     written = history.stat().st_mtime_ns
     (folder / "shard-1-of-1.jsonl").unlink()  # the night died before it could note the run
     batch_folder.save_shard(folder, replace(shard, finished=False, runs=0))
@@ -152,7 +155,8 @@ def test_a_violation_outlives_a_crash_and_a_full_disk_is_pruned(monkeypatch):
     plan("reference", keep={"size": "0M"})
     assert main(["nightly", "plan.yaml"]) == 3
     assert not history.exists()
-    assert {path.resolve() for path in Path("nights").glob("[!.]*")} == {folder.resolve()}
+    assert {path.resolve() for path in Path("nights").glob("[!.]*/")} == {folder.resolve()}
+    assert links() == {f"{folder.name}/report.html"}
 
 
 @pytest.mark.needs("machines", "redis-server")
@@ -266,5 +270,41 @@ def test_a_night_of_an_earlier_version_is_compared_and_shown():
     result = nightly("--night", "new", code=0)
     assert [each.summary.seed for each in batch_folder.read(Path("nights/new")).runs] == [2, 1]
     assert {"finding gone", "better"} <= {each["kind"] for each in result["changes"]}
-    assert main(["site"]) == 0
-    assert "VIOLATED" in Path("site/batches/old.html").read_text()
+    assert 'title="failed: ' in Path("nights/index.html").read_text()
+
+
+def test_the_history_page_has_no_link_to_a_deleted_run():
+    plan("reference")
+    (cell,) = nightly("--night", "1", code=0)["cells"]
+    run = f"{cell['example']['folder']}/report.html"
+    assert links() == {"1/report.html", f"1/{run}"}
+    plan("reference", keep={"passed": "0s"})
+    nightly("--night", "2", code=0)
+    assert links() == {"1/report.html", "2/report.html"}
+    plan("reference", keep={"nights": "0s"})
+    nightly("--night", "3", code=0)
+    assert links() == {"3/report.html", f"3/{run}"}
+
+
+def test_the_history_page_is_written_after_an_interrupt():
+    plan(["reference", "hanging.py:Hanging"])
+    with subprocess.Popen([*NIGHTLY, "--night", "1"]) as process:
+        try:
+            while not Path("hangs").exists():
+                assert process.poll() is None
+                time.sleep(0.05)
+            process.send_signal(signal.SIGINT)
+            Path("hang").unlink()
+            assert process.wait(600) == 130
+        finally:
+            process.kill()
+    assert "1/cells/s.reference.semi_sync.sim-s1/report.html" in links()
+
+
+def test_a_foreign_index_page_stops_the_command_before_it_runs_anything(capsys):
+    plan("reference")
+    Path("nights").mkdir()
+    Path("nights/index.html").write_text("mine")
+    assert main(["nightly", "plan.yaml"]) == 64
+    assert "Acked did not write this file" in capsys.readouterr().err
+    assert {path.name: path.read_text() for path in Path("nights").glob("[!.]*")} == {"index.html": "mine"}

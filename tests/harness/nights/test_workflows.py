@@ -8,6 +8,7 @@ import shlex
 import subprocess
 import sys
 from pathlib import Path
+from urllib.parse import unquote
 
 import pytest
 import yaml
@@ -24,6 +25,7 @@ ROOT = Path(__file__).parents[3]
 READY = ROOT / "docs/workflows"
 OURS = ROOT / ".github/workflows/nightly.yml"
 
+PRIVATE = "a private text"
 PLAN = "{budget: 1h, shrink: 0, seeds: {new: 0}, matrix: [{scenarios: s.yaml}]}"
 VMS = """
 {budget: 1h, seeds: {new: 0},
@@ -42,6 +44,22 @@ def _checkout(tmp_path, monkeypatch):
     Path("acked").mkdir()
     Path("acked/nightly.yaml").write_text(PLAN)
     Path("acked/s.yaml").write_text(SCENARIO)
+    # None of these may be published: a log with the name of a report, a private file, and links to that file.
+    for name in ("nights/0/cells/s/logs/n1/report.html", "nights/0/index.html", "private/report.html"):
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text(PRIVATE)
+    Path("nights/0/report.html").symlink_to(tmp_path / "private/report.html")
+    Path("nights/linked").symlink_to(tmp_path / "private")
+
+
+def assert_only_pages_are_published():
+    published = [path for path in Path("public").rglob("*") if path.is_symlink() or path.is_file()]
+    assert {path.name for path in published} == {"index.html", "report.html"}
+    assert not [path for path in published if path.is_symlink() or PRIVATE in path.read_text()]
+    for page in Path("public").rglob("index.html"):
+        links = re.findall(r'href="([^#"][^"]*)"', page.read_text())
+        assert any("/cells/" in link for link in links)
+        assert all((page.parent / unquote(link)).is_file() for link in links)
 
 
 def shell(script, **variables):
@@ -74,7 +92,7 @@ def test_our_plan_for_vms_has_every_mode_and_every_cell_of_the_matrix():
     assert {each.scenario.name for each in cells if not each.cell.rotation} == set(usual(FAILURES))
 
 
-def test_github_shows_both_plans_in_one_site_and_compares_each_only_with_itself():
+def test_github_publishes_a_page_for_each_plan_and_compares_each_only_with_itself():
     Path("acked/nightly-vms.yaml").write_text(VMS)
     jobs = yaml.safe_load((READY / "github.yml").read_text())["jobs"]
     assert jobs["night"]["needs"] == "vms"
@@ -88,9 +106,9 @@ def test_github_shows_both_plans_in_one_site_and_compares_each_only_with_itself(
     for folder, previous in (("nights/2", "1"), ("nights/vms/2-vms", "1-vms")):
         result = json.loads(Path(folder, "batch.json").read_text())
         assert (result["previous"], result["changes"]) == (previous, [])
-    home = Path("public/index.html").read_text()
-    assert "VIOLATED: 0 of 1 kept their promise; 1 broke its promise" in home
-    assert "HOLDS: 1 of 1 kept its promise" in home
+    assert "VIOLATED: 0 of 1 kept their promise; 1 broke its promise" in Path("public/index.html").read_text()
+    assert "HOLDS: 1 of 1 kept its promise" in Path("public/vms/index.html").read_text()
+    assert_only_pages_are_published()
 
 
 def test_github_publishes_a_red_night_and_keeps_its_exit_code():
@@ -98,8 +116,8 @@ def test_github_publishes_a_red_night_and_keeps_its_exit_code():
     restore, night, *later = yaml.safe_load(text)["jobs"]["night"]["steps"][2:]
     assert shell(night["run"], NIGHT="7.1") == 1
     assert Path(restore["with"]["path"], "7.1").is_dir()
-    assert later[-1]["if"] == "${{ !cancelled() && steps.build.outcome == 'success' }}"
-    assert later[-2]["id"] == "build"
+    assert later[-1]["if"] == "${{ !cancelled() && steps.collect.outcome == 'success' }}"
+    assert later[-2]["id"] == "collect"
     assert {step["if"] for step in later[:-1]} == {"always()", "${{ !cancelled() }}"}
     for step in later:
         if "run" in step:
@@ -107,7 +125,7 @@ def test_github_publishes_a_red_night_and_keeps_its_exit_code():
         else:
             assert all(Path(path).exists() for path in step["with"]["path"].split())
     assert "VIOLATED: 0 of 1 kept their promise; 1 broke its promise" in Path("summary").read_text()
-    assert Path("public/index.html").exists()
+    assert_only_pages_are_published()
 
 
 def test_our_own_night_differs_only_in_its_installation():
@@ -129,6 +147,7 @@ def test_gitlab_publishes_a_red_night_and_keeps_its_exit_code():
         "public/index.html",
     ):
         assert Path(path).exists()
+    assert_only_pages_are_published()
     assert shell("\n".join((f". ./{reports['dotenv']}", *jobs["acked-verdict"]["script"]))) == 1
 
 
@@ -143,7 +162,7 @@ def test_systemd_accepts_the_units_and_their_commands_work():
     (service := configparser.ConfigParser()).read("acked-nightly.service")
     commands = [shlex.split(service["Service"][key]) for key in ("ExecStart", "ExecStopPost")]
     assert [subprocess.call(argv, timeout=600) for argv in commands] == [1, 0]
-    assert Path("public/index.html").exists()
+    assert_only_pages_are_published()
 
 
 def packages(name):

@@ -92,7 +92,7 @@ def run_suite(suite: Suite, folder: Path, maker: Attempts, *, jobs: int = 1, shr
     folder.mkdir(exist_ok=True)
     now = datetime.now(UTC)
     shard = Shard(command="fuzz", harness="test", started=now, updated=now, budget_s=None)
-    for earlier in batch_folder.shards_in(folder):
+    if earlier := batch_folder.shard_in(folder):
         shard = batch_folder.resume_shard(folder, earlier, shard, "")
     batch_folder.save_shard(folder, shard)
     settings = RunnerSettings(jobs=jobs, shrink=shrink)

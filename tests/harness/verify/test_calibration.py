@@ -44,7 +44,7 @@ def answer_requests(suite: Calibration, results: Results, **fields: Any) -> Batc
         summary = replace(summary, verdict=verdict, lost=lost, checks=checks, version="1|<b>", **fields)
         runs.append(suite.take(planned, attempts.entry_of(planned, summary, Path("absent"), 10)))
     shard = Shard(harness="test", started=now, updated=now, budget_s=None, finished=True)
-    return Batch(name="batch", shards=(shard,), runs=tuple(runs))
+    return Batch(name="batch", shard=shard, runs=tuple(runs))
 
 
 def calibrate(results: Results, repeat: int = 1, **known: Any) -> TrackRecord:

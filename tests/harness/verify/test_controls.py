@@ -151,9 +151,9 @@ def test_a_night_tries_a_missed_control_again_and_heeds_it(
     cells = "{failures: primary-lost, modes: [async, sync], machines: local, seeds: {fixed: [0, 1], new: 0}}"
     (tmp_path / "plan.yaml").write_text(f"budget: 1m\nmatrix: [{cells}]")
     plan = plan_file.load(tmp_path / "plan.yaml")
-    shard = replace(batch().shards[0], cells=tuple(each.cell for each in plan.cells))
+    shard = replace(batch().shard, cells=tuple(each.cell for each in plan.cells))
     batch_folder.save_shard(tmp_path, shard)
-    suite = NightSuite(plan, (1, 1), batch_folder.read(tmp_path), NightHistory())
+    suite = NightSuite(plan, batch_folder.read(tmp_path), NightHistory())
     while run := suite.next(1000, ()):
         assert (run.limit_s or 0) > sum(step.longest_wait_s for step in run.scenario.faults)
         weak = run.scenario.mode is Mode.ASYNC
@@ -161,7 +161,7 @@ def test_a_night_tries_a_missed_control_again_and_heeds_it(
         summary = replace(entry(run.cell, lost=lost).summary, seed=run.scenario.seed)
         made = attempts.entry_of(run, summary, tmp_path, 1)
         assert bool(second_try.first_try(made, tmp_path)) is (weak and not lost)
-        batch_folder.add_run(tmp_path, shard, suite.take(run, made))
+        batch_folder.add_run(tmp_path, suite.take(run, made))
     states = {cell.name: cell.state for cell in suite.conclude(batch_folder.read(tmp_path)).cells}
     assert states["primary-lost.reference.sync.local"] == state
 

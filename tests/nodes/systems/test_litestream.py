@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.cli import command_line
+from harness.record import pruning
 
 STAND_IN = f"""#!{sys.executable} -IS
 import json, pathlib, sys, time
@@ -41,5 +41,5 @@ def test_a_killed_run_leaves_nothing_that_pruning_would_miss(tmp_path: Path) -> 
     assert list(tmp_path.glob("tmp/*")) == []
     while any(tmp_path.glob("runs/2*")):  # the run's lock ends with its last process
         assert time.monotonic() < deadline, "the run was not pruned"
-        command_line.main(["prune", "--results", f"{tmp_path}/runs", "--older-than", "0d", "--yes"])
+        pruning.remove(next(tmp_path.glob("runs/2*")))
         time.sleep(0.1)

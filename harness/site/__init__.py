@@ -1,1 +1,0 @@
-"""`acked site`: an index of all runs, and the pages that show them over time."""

@@ -27,7 +27,7 @@ PYTEST := pytest --numprocesses $(WORKERS)
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: install verify test test-system test-long test-newest test-sanitized test-vm docs databases grouping blind measured \
-	planted-bugs controls track-record reference schemas constraints vm clean
+	test-planted-bugs test-controls planted-bugs controls track-record reference schemas constraints vm clean
 
 install:
 	@.ci/host run
@@ -75,6 +75,14 @@ test-vm: install-test
 	@.ci/host run
 	@ACKED_VM=1 .ci/vm $(RUN) pytest --verbose --durations=10 tests/vm $(PYTEST_ARGS)
 
+# Searches for each planted bug, and checks that the correct store passes: ARGS="--bug NAME".
+test-planted-bugs: install
+	$(RUN) tests.detection.planted_bugs $(ARGS)
+
+# Checks that each fault scenario fails with its known-bad configurations: ARGS="--system redis --repeat 3".
+test-controls: install-databases
+	$(RUN) tests.detection.controls $(ARGS)
+
 docs: install-docs
 	$(RUN) sphinx --quiet --fail-on-warning docs build/docs
 	@echo "The documentation: build/docs/index.html"
@@ -82,25 +90,25 @@ docs: install-docs
 # Installs the real databases and runs each case of the track record once (as root). A second call resumes.
 databases: install-databases
 	@.ci/host databases
-	$(RUN) harness calibrate --install --third-party --resume runs/databases $(ARGS)
+	$(RUN) tests.databases.track_record --install --third-party --resume runs/databases $(ARGS)
 
 # Writes the table of docs/explanation/track-record.md from the last `make databases`.
 track-record: install
-	$(VENV)/bin/python tests/support/track_record_page.py docs/explanation/track-record.md < runs/databases/batch.json
+	$(RUN) tests.support.track_record_page docs/explanation/track-record.md < runs/databases/batch.json
 
 # How well the findings of each planted bug fall into one group: ARGS="BUG BUG".
 grouping: install-test
 	@$(RUN) tests.detection.grouping runs/grouping $(ARGS)
 
-# Runs the self-test, and writes its table into docs/explanation/planted-bugs.md: ARGS="--machines local".
+# Searches for the planted bugs, and writes their table into docs/explanation/planted-bugs.md: ARGS="--machines local".
 planted-bugs: install
-	set -o pipefail; $(RUN) harness selftest --json $(ARGS) | $(VENV)/bin/python tests/support/planted_bugs_page.py docs/explanation/planted-bugs.md
+	set -o pipefail; $(RUN) tests.detection.planted_bugs --json $(ARGS) | $(RUN) tests.support.planted_bugs_page docs/explanation/planted-bugs.md
 
 # Measures the controls of the failures, and writes their table into docs/explanation/planted-bugs.md (as root).
 # A second call resumes. ARGS="quiet reference" measures only that host and that system.
 controls: install-databases
 	@.ci/host test-system
-	$(VENV)/bin/python tests/support/controls_page.py docs/explanation/planted-bugs.md runs/controls $(ARGS)
+	$(RUN) tests.support.controls_page docs/explanation/planted-bugs.md runs/controls $(ARGS)
 
 # Judges simulated runs with and without the nodes' reports, and prints the tables of docs/explanation/verdicts.md: ARGS="RUNS FIRST".
 blind: install-test

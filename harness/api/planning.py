@@ -135,23 +135,13 @@ class OwnFailure(Struct, frozen=True, kw_only=True):
 
 
 class Control(Struct, frozen=True):
-    """A mode and settings with which a system must fail a `failure`.
+    """A mode that must lose acknowledged writes in the fault scenario `failure`, whatever its settings.
 
-    A control that `loses` must lose an acknowledged write, permitted or not. Any other must be violated.
+    If it loses none, the fault had too little effect, and no other mode passes that scenario.
     """
 
     failure: str
     mode: Mode
-    settings: Mapping[str, Any] = {}
-    loses: bool = True
-    guards: bool = False
-    """The mode loses writes whatever its settings. A matrix in which it does not gives the failure no tick."""
-
-    def __str__(self) -> str:
-        groups = (each if isinstance(each, Mapping) else {name: each} for name, each in self.settings.items())
-        return ", ".join(
-            (self.mode, *(f"{name} = {value}" for each in groups for name, value in each.items()))
-        )
 
 
 class DefaultMatrix(Struct, frozen=True, kw_only=True):

@@ -364,7 +364,7 @@ class System(Plugin):
     """More failures for the matrix, by name. A built-in failure keeps its name."""
 
     controls: Sequence[Control] = ()
-    """The weak modes and settings that `acked selftest --controls` must catch."""
+    """The modes that must lose writes in a fault scenario of the matrix before any other mode can pass it."""
 
     cases: Path | None = None
     """A folder of scenario files, which `acked verify --full` runs."""
@@ -373,7 +373,7 @@ class System(Plugin):
     """The bugs that the system plants when the setting `bug` names one."""
 
     crash_settings: Mapping[str, Any] = {}
-    """The settings with which a short run takes every kind of step, for `--every-crash` and a full disk."""
+    """The settings with which a short run soon needs more disk space, for the scenario with a full disk."""
 
     probe_settings: Mapping[str, Any] = {}
     """The settings with which the client waits ten seconds for an answer, if it has a time-out of its own."""

@@ -1,4 +1,4 @@
-"""Fingerprints of the code that a scenario tests. A night or a calibration keeps only the runs of the same code.
+"""Fingerprints of the code that a scenario tests. A resumed batch keeps only the runs of the same code.
 
 A version or a commit is not enough, because people rebuild a server and edit an adapter without changing either.
 Only the contents of files count, so a fresh checkout in another place has the same fingerprint.

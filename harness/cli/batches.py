@@ -3,7 +3,6 @@
 import asyncio
 import math
 import shlex
-import sys
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 from functools import partial
@@ -63,12 +62,7 @@ class SuiteDefaults(NamedTuple):
 
 
 def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
-    """Run a suite, print and save its result, and return the exit code."""
-    return exit_code_of(run_and_report(suite, chosen, defaults), chosen)
-
-
-def run_and_report(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> BatchResult:
-    """Run a suite in a new folder or in that of `--resume`. Print and save the result."""
+    """Run a suite in a new folder or in that of `--resume`. Print and save the result; return the exit code."""
     exactly = chosen.resume or defaults.folder
     remote = check(suite.scenarios, chosen, exactly or chosen.results)
     usual = remote.count if remote else defaults.jobs or options.cpus()
@@ -98,7 +92,7 @@ def run_and_report(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) 
     progress = BatchProgress(display, folder, shard, total=defaults.runs, jobs=jobs)
     result = save(suite.conclude(work(suite, progress, settings, chosen, remote)))
     show(result, display, chosen)
-    return result
+    return exit_code_of(result, chosen)
 
 
 def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) -> DaskWorkers | None:
@@ -217,7 +211,7 @@ def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
         display.say(f"  what failed, again: {batch_text.again(folder / result.failed)}")
     if result.interrupted:
         same = result.command == NIGHTLY or chosen.resume
-        resume = ["acked", *sys.argv[1:], *(() if same else ("--resume", result.folder))]
+        resume = [*steps.command_words(), *(() if same else ("--resume", result.folder))]
         display.say(f"  interrupted; to go on: {shlex.join(Mask().record(resume))}")
     display.say(steps.last_line(folder, "report"))
     if chosen.as_json:

@@ -24,7 +24,6 @@ _GROUPS = {
     "Test a system": ("verify", "run", "fuzz", "nightly"),
     "Work with results": ("check", "report", "export"),
     "Prepare": ("list", "system", "cluster", "doctor"),
-    "Test Acked itself": ("selftest", "calibrate"),
 }
 """The commands, as `acked --help` shows them. Each is a module of `harness.cli.commands`."""
 
@@ -59,6 +58,7 @@ def _read_summary(command: str) -> str:
 
 
 @click.group(
+    "acked",
     cls=_LazyGroup,
     commands=[click.Command(name) for names in _GROUPS.values() for name in names],  # for hints after a typo
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100, "show_default": True},
@@ -71,23 +71,23 @@ def cli() -> None:
     """
 
 
-def main(args: Sequence[str]) -> int:
-    """Run a command line and return the exit code."""
+def main(args: Sequence[str], command: click.Command = cli) -> int:
+    """Run a command with these arguments and return the exit code."""
     # By default numpy starts a thread for each core. A process with threads can't unshare or fork safely.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     host.adapt()
     try:
         if clash := host.find_clash():
             raise UsageError(clash)
-        return int(cli.main(list(args), prog_name="acked", standalone_mode=False) or 0)
+        return int(command.main(list(args), prog_name=command.name, standalone_mode=False) or 0)
     except click.exceptions.NoArgsIsHelpError as error:
         click.echo(error.ctx.get_help() if error.ctx else "", err=True)
         return _fail(args, ExitCode.USAGE, "no command given")
     except click.ClickException as error:
         context = error.ctx if isinstance(error, click.UsageError) else None
-        command = context.command_path if context else "acked"
+        path = context.command_path if context else "acked"
         message = _masked(args, error.format_message())
-        click.echo(escape_invisible(f"{command}: {' '.join(message.split())}"), err=True)
+        click.echo(escape_invisible(f"{path}: {' '.join(message.split())}"), err=True)
         return _fail(args, ExitCode.USAGE, message)
     except (click.Abort, KeyboardInterrupt):
         return interrupted(args)

@@ -45,9 +45,6 @@ assignments = click.option(
 config = click.option(
     "--config", "config_files", multiple=True, metavar="FILE", help="Use your server's own file (repeatable)."
 )
-third_party = click.option(
-    "--third-party", is_flag=True, help="Accept third parties' wheels for releases that conda-forge lacks."
-)
 repeat = click.option("--repeat", type=COUNT, default=1, help="Run this often, each time with a new seed.")
 fail_on = click.option(
     "--fail-on",
@@ -61,14 +58,8 @@ exit_codes = click.option(
     type=click.Choice(("acked", "bisect")),
     default="acked",
     expose_value=False,  # `command_line.exit_status` reads it, because usage errors are translated, too
-    callback=lambda context, _, value: context.meta.update(exit_codes=value),
     help="bisect: 0 holds, 1 violated, 125 inconclusive, 128 error, as `git bisect run` expects.",
 )
-
-
-def bisecting() -> bool:
-    """Return whether the current command was called with `--exit-codes bisect`."""
-    return click.get_current_context().meta.get("exit_codes") == "bisect"
 
 
 def cpus() -> int:

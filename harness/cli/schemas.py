@@ -10,9 +10,6 @@ from harness.nights.plan import CellList
 from harness.record.batch_result import BatchResult
 from harness.record.summary import CommandFailure, RunSummary
 from harness.search.fuzzing import FuzzResult
-from harness.search.selftest import SelfTest
-from harness.verify.controls import ControlsResult
-from harness.verify.track_record import TrackRecord
 from harness.verify.verification import VerifyResult
 
 RECORDS: Mapping[str, tuple[str, tuple[type, ...]]] = {
@@ -21,8 +18,6 @@ RECORDS: Mapping[str, tuple[str, tuple[type, ...]]] = {
     "check": ("The output of acked check --json", (RunSummary,)),
     "nightly": ("The output of acked nightly --json", (NightResult, CellList)),
     "fuzz": ("The output of acked fuzz --json", (FuzzResult,)),
-    "selftest": ("The output of acked selftest --json", (SelfTest, ControlsResult)),
-    "calibrate": ("The output of acked calibrate --json", (TrackRecord,)),
 }
 """The title of each schema, and the records that its command may print."""
 

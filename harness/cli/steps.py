@@ -26,8 +26,13 @@ def new_folder(results: Path, name: str, seed: int, *, exactly: Path | None = No
     """Create the command's folder, below `results` or at `exactly`, and record the command line in `run.json`."""
     now = datetime.now(UTC)
     folder = run_folder.create_exactly(exactly) if exactly else run_folder.create(results, name, seed, now)
-    files.write_json(folder / "run.json", run_folder.describe(seed, ["acked", *sys.argv[1:]], now))
+    files.write_json(folder / "run.json", run_folder.describe(seed, command_words(), now))
     return folder.resolve()
+
+
+def command_words() -> list[str]:
+    """Return the command line that repeats the current command."""
+    return [*click.get_current_context().find_root().command_path.split(), *sys.argv[1:]]
 
 
 def record_end(folder: Path) -> None:

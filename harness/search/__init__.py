@@ -1,1 +1,1 @@
-"""Searches over many simulated runs: fuzzing, shrinking, and the self-test with planted bugs."""
+"""Fuzzing: generates scenarios and searches their runs for violations."""

@@ -18,7 +18,6 @@ from harness.scenario.planned_faults import in_search
 from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import Scenario
 from harness.scenario.scenario_file import LEAST_NODES
-from harness.search import crashes
 from harness.search.drawn_scenarios import NODES, Aim
 from harness.text import suggest
 
@@ -41,19 +40,19 @@ def aim(
     faults: Sequence[str] = (),
     nodes: int | None = None,
     bug: str | None = None,
-    every_crash: bool = False,
-    patient: bool = True,
+    no_hints: bool = False,
 ) -> Aim:
     """Return the aim for the user's options; raises UsageError for an unknown name.
 
-    A planted bug supplies the defaults. With `every_crash`, only faults that crash a node are allowed. The
-    `changes` are those of `--set`. Unless the user names modes, the aim has those that the system accepts.
-    A `patient` search gives real servers `REAL_PATIENCE`.
+    The hints of a planted bug supply the defaults, unless `no_hints` is set. The `changes` are those of `--set`.
+    Unless the user names modes, the aim has those that the system accepts.
     """
-    kinds = crashes.faults() if every_crash else tuple(in_search())
-    option = "--every-crash: --fault" if every_crash else "--fault"
-    named = tuple(one_of(name, kinds, option) for name in faults)
+    if no_hints and bug is None:
+        raise UsageError("--no-hints needs --bug. Run `acked list bugs` to see all planted bugs.")
+    named = tuple(one_of(name, in_search(), "--fault") for name in faults)
     base = Aim() if bug is None else planted(of(bug, system))
+    if no_hints:
+        base = Aim(settings={BUG: bug})
     wanted = tuple(Mode(one_of(name, tuple(Mode), "--mode")) for name in modes) or base.modes
     for mode in wanted or tuple(Mode):
         least, why = LEAST_NODES.get(mode, (1, ""))
@@ -70,10 +69,9 @@ def aim(
         machines=machines,
         modes=wanted if len(accepted) == len(Mode) else tuple(each.mode for each in accepted),
         settings={**base.settings, **kept.get("settings", {})},
-        kept={**REAL_PATIENCE, **kept} if patient and not assembly.is_simulator(machines) else kept,
-        faults=named or (() if every_crash else base.faults),
+        kept=kept if assembly.is_simulator(machines) else {**REAL_PATIENCE, **kept},
+        faults=named or base.faults,
         nodes=base.nodes if nodes is None else nodes,
-        every_crash=every_crash,
     )
 
 
@@ -114,15 +112,13 @@ def _assigned(changes: Sequence[Override], scenario: Scenario) -> dict[str, Any]
     return {name: value for name, value in msgspec.to_builtins(scenario).items() if name in names}
 
 
-def planted(bug: Bug, base: Aim | None = None) -> Aim:
-    """Return `base` with the modes, settings and faults that expose a planted bug. Its own settings stay."""
-    base = base or Aim()
-    return replace(
-        base,
+def planted(bug: Bug) -> Aim:
+    """Return the aim with the modes, settings and faults that expose a planted bug."""
+    return Aim(
         modes=bug.where.modes,
         faults=tuple(name for name in bug.needs if name in in_search()),
         nodes=bug.where.nodes,
-        settings={**bug.where.settings, BUG: bug.name, **base.settings},
+        settings={**bug.where.settings, BUG: bug.name},
         workload=bug.where.workload,
     )
 

@@ -57,7 +57,6 @@ class Aim(Struct, frozen=True, kw_only=True):
     The search draws from `modes` and `faults`; () means all. `settings`, `nodes` and `workload` are fixed if
     given. The clients work for `span_s` at `rate`, and no fault begins in the last `last_s`. `lacking` names the
     abilities that the machines lack. `kept` has the fields of a scenario that the user set.
-    With `every_crash` the scenarios come from `harness.search.crashes` instead.
     """
 
     system: str = defaults.SYSTEM
@@ -72,7 +71,6 @@ class Aim(Struct, frozen=True, kw_only=True):
     machines: str = defaults.SIMULATOR
     lacking: tuple[str, ...] = ()
     kept: Mapping[str, Any] = {}
-    every_crash: bool = False
 
     def applied_to(self, scenario: Scenario) -> Scenario:
         """Return the scenario with the `kept` fields. Kept settings are added to the scenario's own."""

@@ -1,27 +1,16 @@
 """Adapts a search to its machines, which are simulated or run real processes."""
 
 from collections.abc import Collection
-from typing import Final
 
 from msgspec.structs import replace
 
-from harness.api.planted_bug import BUG, Bug
 from harness.errors import UsageError
 from harness.run import abilities
 from harness.scenario import assembly
 from harness.scenario.planned_faults import in_search
 from harness.search import drawn_scenarios, fault_steps
 from harness.search.drawn_scenarios import Aim
-from harness.search.rehearsal import Rehearsal
-from harness.search.search import Search
 from harness.verify import availability
-
-SPAN_S: Final = 4.0
-LAST_S: Final = 1.2
-"""In a real run of a self-test the clients work for `SPAN_S`, and no fault begins in the last `LAST_S`."""
-
-RATE: Final = 300.0
-"""Operations per second in a real run. At a high rate, more operations meet a fault."""
 
 
 def fit(aim: Aim, named: Collection[str] = ()) -> Aim:
@@ -43,26 +32,6 @@ def fit(aim: Aim, named: Collection[str] = ()) -> Aim:
     aim = replace(aim, lacking=tuple(sorted(name for name in subjects if answers[name].works is False)))
     if impossible := [name for name in named if name not in fault_steps.possible(aim.lacking)]:
         raise UsageError(f"--fault {impossible[0]}: {kind} machines can't do that here")
-    return with_possible_faults(aim)
-
-
-def with_possible_faults(aim: Aim) -> Aim:
-    """Return the aim without the faults that its machines lack."""
     return replace(
         aim, faults=tuple(name for name in aim.faults if name in fault_steps.possible(aim.lacking))
     )
-
-
-def missing_fault(bug: Bug, aim: Aim) -> str | None:
-    """Return the fault that the bug needs and the aim's machines lack, if there is one."""
-    possible = assembly.is_simulator(aim.machines) or bug.real in fault_steps.possible(aim.lacking)
-    return None if possible or bug.real is True else bug.real
-
-
-def search(aim: Aim, *, first: int, limit: int | None) -> Search | Rehearsal:
-    """Return the search of a self-test. Real machines get short runs, and rehearsals of the bugs."""
-    if assembly.is_simulator(aim.machines):
-        return Search(aim, first=first, limit=limit)
-    aim = replace(with_possible_faults(aim), span_s=SPAN_S, last_s=LAST_S, rate=RATE)
-    rehearsed = BUG in aim.settings and assembly.can_simulate(aim.system)
-    return (Rehearsal if rehearsed else Search)(aim, first=first, limit=limit)

@@ -13,7 +13,7 @@ from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
 from harness.draws import Draws, derive
 from harness.scenario.scenario import Scenario
-from harness.search import crashes, drawn_scenarios
+from harness.search import drawn_scenarios
 from harness.search.drawn_scenarios import Aim
 
 ANY_MODE: Final = "any-mode"
@@ -77,9 +77,7 @@ class Search:
         parents = [each for each in self._parents if each.seed < known_below]
         draws = Draws(derive(seed, "search"))
         twice = not draws.below(TWICE)
-        if self._aim.every_crash:
-            scenario = self._aim.applied_to(crashes.crash(seed, self._aim))
-        elif parents and draws.chance(MUTATED):
+        if parents and draws.chance(MUTATED):
             scenario = drawn_scenarios.mutated(draws.choice(parents), seed, self._aim)
         else:
             scenario = drawn_scenarios.scenario(

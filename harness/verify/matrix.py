@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.contract import Failover, Mode
 from harness.api.machine_kind import MachineKind
-from harness.api.planning import Variant
+from harness.api.planning import Control, Variant
 from harness.api.replica_group import ReplicaGroup
 from harness.api.system import System, shortest_timer_s
 from harness.errors import UsageError
@@ -186,10 +186,8 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
 
 def guarded(cluster: Scenario, column: MatrixColumn) -> str:
     """Return the column's name if this cluster must lose writes there for any mode to pass, and otherwise ""."""
-    guards = {
-        (each.failure, each.mode) for each in plugins.load(System, cluster.system).controls if each.guards
-    }
-    return column.name if (column.name, cluster.mode) in guards else ""
+    controls = plugins.load(System, cluster.system).controls
+    return column.name if Control(column.name, cluster.mode) in controls else ""
 
 
 def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:

@@ -10,7 +10,6 @@ _ALONE = Where(modes=(Mode.SYNC,), settings={"alone_after_ms": 200})
 _BUGS = (
     Bug(
         name="flush-returns-before-the-other-disk",
-        way=2,
         summary="The secondary confirms a flush before it flushes, also in sync.",
         edits=(
             Edit(
@@ -24,7 +23,6 @@ _BUGS = (
     ),
     Bug(
         name="flush-of-a-folder-not-mirrored",
-        way=1,
         summary="The flush of a folder reaches only the primary's own disk.",
         edits=(Edit("mount.py", "self.fsync(path, False, file)", "os.fsync(file)"),),
         where=Where(modes=(Mode.SYNC,), settings={"journal": "delete"}),
@@ -32,7 +30,6 @@ _BUGS = (
     ),
     Bug(
         name="stale-side-is-the-source",
-        way=7,
         summary="A side takes over although its peer went on alone, and then overwrites that peer.",
         edits=(Edit("side.py", "if record.primary != self.name and not record.in_sync:", "if False:"),),
         where=_ALONE,
@@ -40,7 +37,6 @@ _BUGS = (
     ),
     Bug(
         name="inconsistent-side-promoted",
-        way=4,
         summary="A side takes over during its repairs, or after a failed flush.",
         edits=(
             Edit(
@@ -54,7 +50,6 @@ _BUGS = (
     ),
     Bug(
         name="alone-without-the-witness",
-        way=3,
         summary="The primary goes on alone without recording that at the witness.",
         edits=(
             Edit(

@@ -13,6 +13,7 @@ from harness.api import (
     Applied,
     Cluster,
     Contract,
+    Control,
     Damaged,
     Degraded,
     Elected,
@@ -46,7 +47,7 @@ from nodes.planted import variant
 from nodes.reference.client import Address, RefusedError, StoreClient, UnknownError
 from nodes.reference.options import NUMBERS, default_of, settings_from
 from nodes.reference.settings import Member
-from nodes.systems import controls, own_code, reference_search
+from nodes.systems import own_code, reference_search
 from nodes.systems.kept_connections import KeptConnections
 
 FORM_S = 120.0
@@ -116,7 +117,7 @@ class ReferenceSystem(System):
     simulated_program = "nodes.reference"
     cases = Path(__file__).with_name("textbook")
     planted_bugs = planted.BUGS
-    controls = controls.STORE
+    controls = (Control("primary-lost", Mode.ASYNC), Control("primary-cut-off", Mode.ASYNC))
     unsafe_settings = ("code",)
     crash_settings: Mapping[str, Any] = {"segment_kb": 16}
     probe_settings: Mapping[str, Any] = {"timeout_ms": 10_000}

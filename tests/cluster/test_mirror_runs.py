@@ -86,9 +86,9 @@ def test_the_matrix_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("bug", [bug for bug in BUGS if bug not in BY_THE_MATRIX])
 def test_the_search_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
-    result = acked(
-        tmp_path, "selftest", "--system=mirror", f"--bug={bug}", "--no-shrink", "--seeds=3", "--time=1800"
-    )
+    options = ("--system=mirror", f"--bug={bug}", "--no-shrink", "--seeds=3", "--time=1800", "--json")
+    argv = [sys.executable, "-m", "tests.detection.planted_bugs", *options, f"--results={tmp_path}/runs"]
+    result = json.loads(subprocess.check_output(argv, cwd=Path(__file__).parents[2]))
     assert (result["found"], result["accused"]) == (1, 0)
 
 

@@ -40,7 +40,7 @@ def test_bisection_finds_the_commit_that_loses_writes(tmp_path: Path) -> None:
         (["run", "idle.yaml"], 125),
         (["run", "absent.yaml"], 128),
         (["check", "--no-such-option"], 128),
-        (["calibrate", "no-such-case"], 128),
+        (["run", "no-such-case"], 128),
     ],
 )
 def test_an_inconclusive_run_skips_the_commit_and_a_usage_error_ends_the_bisection(

@@ -12,24 +12,16 @@ from effort import size
 
 pytestmark = pytest.mark.needs("power cuts", "PostgreSQL", "mariadbd", "redis-server", "nats-server", "etcd")
 
+ROOT = Path(__file__).parents[2]
+TRACK_RECORD = (sys.executable, "-m", "tests.databases.track_record")
 SAMPLE = ("02a-*", "07a-*", "10a-*", "20a-*")
 
 
 def test_the_short_calibration_gives_the_documented_results_and_a_resume_repeats_nothing(
     tmp_path: Path,
 ) -> None:
-    command = [
-        sys.executable,
-        "-m",
-        "harness",
-        "calibrate",
-        *size(SAMPLE, ["--short"]),
-        "--jobs",
-        "1",
-        "--json",
-    ]
-    command += ["--resume", "batch"]
-    printed = [subprocess.check_output(command, cwd=tmp_path) for _ in range(2)]
+    command = [*TRACK_RECORD, *size(SAMPLE, ["--short"]), "--jobs=1", "--json", f"--resume={tmp_path}/batch"]
+    printed = [subprocess.check_output(command, cwd=ROOT) for _ in range(2)]
     first, resumed = ({cell["name"]: cell for cell in json.loads(each)["cells"]} for each in printed)
     assert {int(name[:2]) for name in first} >= size({2, 7, 10, 20}, {1, 2, 7, 10, 13, 14, 20})
     assert resumed == first
@@ -44,10 +36,10 @@ def test_mysql_from_conda_forge_loses_writes_after_its_time_out_and_refuses_a_mi
     with tempfile.TemporaryDirectory(dir="/opt") as releases:  # a server that gives up root must reach it
         Path(releases).chmod(0o755)
         monkeypatch.setenv("ACKED_RELEASES", releases)
-        case = [sys.executable, "-m", "harness", "calibrate", "--install", "10c-*", "--json"]
-        (cell,) = json.loads(subprocess.check_output(case, cwd=tmp_path))["cells"]
+        case = [*TRACK_RECORD, "--install", "10c-*", "--json", f"--results={tmp_path}/runs"]
+        (cell,) = json.loads(subprocess.check_output(case, cwd=ROOT))["cells"]
         (tmp_path / "my.cnf").write_text("[mysqld]\nloose-of_a_plug_in = a\ndatdir = /made-up")
-        verify = [*case[:3], "verify", "--system", "mysql", "--config", "my.cnf"]
+        verify = [sys.executable, "-m", "harness", "verify", "--system", "mysql", "--config", "my.cnf"]
         refused = subprocess.run(verify, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert (cell["example"]["verdict"], cell["row"]["version"]) == ("violated", "8.4.2")
     assert refused.stderr.startswith(

@@ -10,8 +10,8 @@ import pytest
 from effort import size
 
 from harness.record.batch_result import CellState
-from harness.search.selftest import SelfTest
-from harness.verdict import Verdict
+from harness.verdict import Verdict, exit_code
+from tests.detection.planted_bugs import SelfTest
 
 pytestmark = pytest.mark.slow
 
@@ -27,13 +27,16 @@ QUICK = (
 
 
 def selftest(folder: Path, *options: str, canary: int) -> SelfTest:
-    """Run `acked selftest` with fewer seeds for the canary."""
+    """Run the search for planted bugs with fewer seeds for the canary."""
     code = (
-        "from harness.cli import command_line; from harness.cli.commands import selftest; import sys;"
-        f"selftest.CANARY_SEEDS = selftest.REAL_CANARY_SEEDS = {canary}; command_line.main(sys.argv[1:])"
+        "from tests.detection import planted_bugs as suite; from tests.support import suite_command;"
+        f"suite.CANARY_SEEDS = suite.REAL_CANARY_SEEDS = {canary}; suite_command.main(suite.command)"
     )
-    command = [sys.executable, "-c", code, "selftest", *options, "--jobs", "2", "--json"]
-    return msgspec.json.decode(subprocess.check_output(command, cwd=folder), type=SelfTest)
+    command = [sys.executable, "-c", code, *options, "--jobs=2", "--json", f"--results={folder}/runs"]
+    done = subprocess.run(command, cwd=Path(__file__).parents[2], stdout=subprocess.PIPE, check=False)
+    result = msgspec.json.decode(done.stdout, type=SelfTest)
+    assert done.returncode == exit_code(result.verdict, interrupted=False)
+    return result
 
 
 def test_planted_bugs_are_found_and_shrunk_and_the_correct_store_is_not_accused(tmp_path: Path) -> None:

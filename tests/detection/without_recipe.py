@@ -16,8 +16,8 @@ import msgspec
 
 from harness import interpreter
 from harness.record.batch_result import BATCH_FILE, BatchResult
-from harness.verify import calibration
 from harness.verify.calibration import CalibrationCase
+from tests.databases import track_record
 
 LOSING = ("05a", "06a", "08c", "10a", "12a", "13b", "14b", "16a", "17a", "24a")
 """These were named before the first measurement."""
@@ -54,7 +54,7 @@ def _ask(case: CalibrationCase, folder: Path, command: str, *options: str) -> Ba
 def main(folder: Path, wanted: Sequence[str]) -> None:
     """Print the table."""
     print("| case | `verify` | failures that lost writes, and how many |\n| --- | --- | --- |")
-    for case in calibration.cases(wanted or (*LOSING, *SAFE)):
+    for case in track_record.cases(wanted or (*LOSING, *SAFE)):
         print(row(case, folder), flush=True)
 
 

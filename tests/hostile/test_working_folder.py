@@ -42,8 +42,8 @@ LINES = {
     "system new mine": 0,
     "list schemas run": 0,
     **dict.fromkeys(("list checkers", "list faults", "list modes"), 0),
-    **dict.fromkeys(("calibrate none", "system client", "cluster ssh", "system install none 1"), 64),
-    **dict.fromkeys(("list cases none", "selftest --bug none"), 64),
+    **dict.fromkeys(("system client", "cluster ssh", "system install none 1"), 64),
+    "list cases none": 64,
 }
 """Commands with their exit codes. They start fork servers, resource trackers, workers, cells and a shrinker.
 

@@ -22,7 +22,6 @@ NAMED = {
 
 OTHER_WORDS = {
     "nodes/ssh/kind.py": "a failure",
-    "nodes/systems/controls.py": "a failure",
     "nodes/systems/redis/configuration.py": "a failure",
     "nodes/systems/postgresql/patroni.py": "a request to Patroni",
     "harness/verify/conformance.py": "a step of the check of an adapter",

@@ -1,6 +1,6 @@
 """Measures the controls on real processes, and writes their table into a page, for `make controls`.
 
-python tests/support/controls_page.py PAGE FOLDER [quiet] [busy] [SYSTEM...]
+python -m tests.support.controls_page PAGE FOLDER [quiet] [busy] [SYSTEM...]
 
 Each system has a batch in FOLDER for each kind of host. A second call resumes those that have not finished.
 """
@@ -12,13 +12,12 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import msgspec
-from marked_parts import replace_part
 
-from harness import plugins
-from harness.api import System
 from harness.record.batch_result import BATCH_FILE
 from harness.verify import failures
-from harness.verify.controls import ControlOutcome, ControlsResult
+from tests.detection.controls import ControlOutcome, ControlsResult
+from tests.detection.known_bad import BY_SYSTEM
+from tests.support.marked_parts import replace_part
 
 SYSTEMS = {"reference": (5, 3), "redis": (2, 1), "postgresql": (2, 1), "mariadb": (2, 1), "galera": (2, 1)}
 """The runs of each control on each of the `HOSTS`."""
@@ -37,7 +36,7 @@ def measure(folder: Path, chosen: Sequence[str]) -> None:
         for system in [each for each in SYSTEMS if each in chosen] or SYSTEMS:
             if not _finished(batch := folder / f"{system}-{host}"):
                 repeat = SYSTEMS[system][list(HOSTS).index(host)]
-                command = [sys.executable, "-m", "harness", "selftest", "--controls", "--machines=local"]
+                command = [sys.executable, "-m", "tests.detection.controls", "--machines=local"]
                 with contextlib.ExitStack() as loops:
                     for _ in range(HOSTS[host]):
                         loops.callback(loops.enter_context(subprocess.Popen(_BUSY_LOOP)).kill)
@@ -58,7 +57,7 @@ def write(page: Path, folder: Path) -> None:
 def _rows(folder: Path) -> Iterator[tuple[int, str]]:
     for system in SYSTEMS:
         measured = [_finished(folder / f"{system}-{host}") for host in HOSTS]
-        for control in plugins.load(System, system).controls:
+        for control in BY_SYSTEM[system]:
             figures = " | ".join(_figure(cells.get((control.failure, str(control)))) for cells in measured)
             place = list(failures.of_system(system)).index(control.failure)
             yield place, f"| `{control.failure}` | {system}: `{control}` | {figures} |"

@@ -1,6 +1,6 @@
 """Writes the result of a self-test into docs/explanation/planted-bugs.md, for `make planted-bugs`.
 
-acked selftest --json | python tests/support/planted_bugs_page.py PAGE
+python -m tests.detection.planted_bugs --json | python -m tests.support.planted_bugs_page PAGE
 """
 
 import sys
@@ -9,11 +9,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
-from marked_parts import replace_part
 
 from harness.record.batch_result import CellState
-from harness.search.selftest import CANARY, CORRECT, SelfTest
 from harness.text import plural
+from tests.detection.planted_bugs import CANARY, CORRECT, SelfTest
+from tests.support.marked_parts import replace_part
 
 _HEAD = ("| found by | bugs, with the seeds that each took |", "| --- | --- |")
 
@@ -26,7 +26,7 @@ def write(page: Path, printed: bytes) -> None:
         sys.exit(f"the self-test gave no result, so {page} is left as it was")
     if result.interrupted or result.gaps or any(cell.state is CellState.NOT_REACHED for cell in result.cells):
         sys.exit(f"the self-test did not finish, so {page} is left as it was")
-    mark = f"acked selftest --machines {result.machines}" + " --unaided" * result.unaided
+    mark = f"make planted-bugs: {result.machines}"
     page.write_text(replace_part(page.read_text("utf-8"), mark, table(result)), "utf-8")
 
 

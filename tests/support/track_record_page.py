@@ -1,6 +1,6 @@
 """Writes the result of a calibration into docs/explanation/track-record.md, for `make track-record`.
 
-acked calibrate --json | python tests/support/track_record_page.py PAGE
+python -m tests.databases.track_record --json | python -m tests.support.track_record_page PAGE
 """
 
 import os
@@ -11,12 +11,12 @@ from datetime import date
 from pathlib import Path
 
 import msgspec
-from marked_parts import replace_part
 
 from harness.record.batch_result import CellState
 from harness.text import escape_invisible
 from harness.verify import calibration
-from harness.verify.track_record import COLUMNS, TrackRecord
+from tests.databases.track_record import COLUMNS, TrackRecord
+from tests.support.marked_parts import replace_part
 
 _SHOWN = [column for column in COLUMNS if column not in ("case", "expected")]
 _FOLDER = Path(__file__).parents[2] / "docs/explanation"
@@ -31,11 +31,11 @@ def write(page: Path, printed: bytes) -> None:
     if result.interrupted or result.gaps or any(cell.state is CellState.NOT_REACHED for cell in result.cells):
         sys.exit(f"the calibration did not finish, so {page} is left as it was")
     table = "\n".join(_lines(result)) + "\n"
-    page.write_text(replace_part(page.read_text("utf-8"), "acked calibrate", table), "utf-8")
+    page.write_text(replace_part(page.read_text("utf-8"), "make track-record", table), "utf-8")
 
 
 def _lines(result: TrackRecord) -> Iterator[str]:
-    yield f"`acked calibrate --repeat {result.repeat}` measured this table on {date.today()}.\n"
+    yield f"`make databases` with `--repeat {result.repeat}` measured this table on {date.today()}.\n"
     yield f"| case | {' | '.join(_SHOWN)} |"
     yield "| --- |" + " --- |" * len(_SHOWN)
     catalogue = {path.stem: (path, known) for path, known in calibration.catalogue()}

@@ -26,18 +26,22 @@ REAL_SEEDS = 20
 @click.option("--fault", "faults", multiple=True, metavar="FAULT", help="Only this fault (repeatable).")
 @click.option("--bug", metavar="NAME", help="Plant this bug in the system.")
 @click.option(
+    "--no-hints",
+    is_flag=True,
+    help="Do not use the modes, settings and faults that are known to expose --bug.",
+)
+@click.option(
     "--seeds",
     type=options.COUNT,
     help=f"Number of seeds. [default without --budget: {DEFAULT_SEEDS} simulated, or {REAL_SEEDS} real]",
 )
-@click.option("--seed", "first", type=options.SEED, help="The first seed. [default: 1; 0 with --every-crash]")
+@click.option("--seed", "first", type=options.SEED, default=1, help="The first seed.")
 @click.option(
     "--nodes", type=click.IntRange(2, 99), help="Number of nodes in each cluster. [default: random]"
 )
-@click.option("--every-crash", is_flag=True, help="Crash each node at each step of one short run instead.")
 @options.config
 @batch_options.add()
-def command(*, batch: BatchOptions, seeds: int | None, first: int | None, **what: Any) -> int:
+def command(*, batch: BatchOptions, seeds: int | None, first: int, **what: Any) -> int:
     system = batch.system or defaults.SYSTEM
     kind = batch.one_kind or defaults.MACHINES
     batch, _ = batches.with_answers(batch, system=system, machines=kind, nodes=what["nodes"] or NODES)
@@ -46,8 +50,6 @@ def command(*, batch: BatchOptions, seeds: int | None, first: int | None, **what
     aim = machines.fit(aim, what["faults"])
     if seeds is None and batch.budget_s is None:
         seeds = DEFAULT_SEEDS if assembly.is_simulator(aim.machines) else REAL_SEEDS
-    if first is None:
-        first = 0 if aim.every_crash else 1
     bug = f" with the planted bug {aim.settings[BUG]}" if BUG in aim.settings else ""
     outline = [f"  {aim.system}{bug} on {aim.machines} machines"]
     modes = tuple(dict.fromkeys(what["modes"]))

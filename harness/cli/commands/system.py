@@ -59,7 +59,9 @@ def new(*, name: str) -> None:
 @command.command()
 @click.argument("system")
 @click.argument("version")
-@options.third_party
+@click.option(
+    "--third-party", is_flag=True, help="Accept third parties' wheels for releases that conda-forge lacks."
+)
 @click.option("--sha256", metavar="HASH", help="Take the third party's wheel that has this hash.")
 def install(*, system: str, version: str, third_party: bool, sha256: str | None) -> None:
     """Fetch an exact release of a server, from conda-forge.

@@ -48,28 +48,24 @@ _LENIENT_READ = Edit("segments.py", _READ, _READ.replace("frame_at", "_lenient")
 BUGS = (
     Bug(
         name="crc-not-checked",
-        way=10,
         summary="The checksum of an entry is not compared with its content.",
         edits=(Edit("records.py", "if zlib.crc32(data[start:end]) != crc:", "if False:"),),
         needs=("bit-rot", "kill"),
     ),
     Bug(
         name="torn-tail-accepted",
-        way=10,
         summary="Recovery takes an entry that a power cut has torn for a whole, empty entry.",
         edits=(_LENIENT_READ, Edit("segments.py", _ADD, _EMPTIED + _TORN_TAIL + _ADD)),
         needs=("power-cut",),
     ),
     Bug(
         name="damage-in-the-middle-skipped",
-        way=10,
         summary="Recovery skips a damaged entry if intact entries follow.",
         edits=(_LENIENT_READ, Edit("segments.py", _ADD, _EMPTIED + _MIDDLE + _ADD)),
         needs=("bit-rot", "kill"),
     ),
     Bug(
         name="damage-taken-for-a-torn-tail",
-        way=10,
         summary="Recovery drops all entries after a damaged one, though they are known to have been durable.",
         edits=(Edit("segments.py", "if proven > found.last:", "if False:"),),
         where=Where(settings={"segment_kb": 1024}),
@@ -77,15 +73,12 @@ BUGS = (
     ),
     Bug(
         name="fsync-error-swallowed",
-        way=10,
         summary="The node ignores a failed flush and counts the entries as durable.",
         edits=(Edit("disk_effects.py", "raise self._flush_failed(error)\n", "pass\n"),),
         needs=("flush-error", "power-cut"),
-        real="flush-error",
     ),
     Bug(
         name="short-write-acknowledged",
-        way=10,
         summary="On a full disk, the node drops the entries that do not fit and counts them as written.",
         edits=(
             Edit("disk_effects.py", "self._node.set_disk_full(True)", "pass"),
@@ -101,21 +94,17 @@ BUGS = (
         ),
         where=Where(settings={"segment_kb": 4}),
         needs=("disk-full", "kill"),
-        real="disk-full",
     ),
     Bug(
         name="log-trusted-after-a-failed-flush",
-        way=10,
         summary="After a failed flush and a restart, the node takes the log in its page cache for durable.",
         edits=(
             Edit("wal.py", "intact + bytes(found.torn_bytes), 0)", "bytes(found.torn_bytes), self._offset)"),
         ),
         needs=("flush-error", "power-cut"),
-        real="flush-error",
     ),
     Bug(
         name="snapshot-renamed-before-flush",
-        way=10,
         summary="A snapshot replaces the previous one before it is flushed.",
         edits=(
             Edit("snapshot.py", "rename_durably(self._files, self._temporary, self._path)", "pass"),

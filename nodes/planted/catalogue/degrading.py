@@ -8,7 +8,6 @@ _SYNC = Where(modes=(Mode.SYNC,), settings={"degrade_after_ms": 100})
 BUGS = (
     Bug(
         name="degrade-silently",
-        way=3,
         summary="The primary does not mark an acknowledgement with fewer copies as degraded.",
         edits=(Edit("primary.py", "degraded=write.index > full", "degraded=False"),),
         where=Where(modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100}),
@@ -16,7 +15,6 @@ BUGS = (
     ),
     Bug(
         name="degrade-though-never",
-        way=3,
         summary="The primary goes on with fewer copies though it is set never to do so.",
         edits=(Edit("protection.py", "if not core.settings.degrade_after_ns:", "if False:"),),
         where=Where(modes=(Mode.SYNC, Mode.SEMI_SYNC)),
@@ -24,7 +22,6 @@ BUGS = (
     ),
     Bug(
         name="never-leave-degraded",
-        way=3,
         summary="Once degraded, the primary never asks for all copies again, though all replicas are back.",
         edits=(Edit("protection.py", "self._restore(now)", "pass"),),
         where=_SYNC,
@@ -32,7 +29,6 @@ BUGS = (
     ),
     Bug(
         name="leave-degraded-too-early",
-        way=3,
         summary="The primary declares a returning replica in sync before the replica has caught up.",
         edits=(
             Edit("protection.py", "if full >= max(self._seen_end, self._start):", "if True:"),
@@ -43,7 +39,6 @@ BUGS = (
     ),
     Bug(
         name="degraded-ack-before-it-is-on-record",
-        way=3,
         summary="The primary acknowledges as degraded before the other nodes have stored who is in sync.",
         edits=(Edit("protection.py", ">= self.record.need", ">= 0"),),
         where=_SYNC,
@@ -51,7 +46,6 @@ BUGS = (
     ),
     Bug(
         name="in-sync-list-not-awaited",
-        way=3,
         summary="While degraded, the primary does not wait for the replicas that it has on record as in sync.",
         edits=(Edit("rules.py", "for name in in_sync if name != me", "for name in ()"),),
         where=_SYNC,
@@ -59,7 +53,6 @@ BUGS = (
     ),
     Bug(
         name="absent-member-not-awaited",
-        way=3,
         summary="The primary does not wait for a member of the sync set that is disconnected.",
         edits=(
             Edit("rules.py", "settings.sync_set if name != me", "settings.sync_set if name in confirmed"),

@@ -6,7 +6,6 @@ from harness.api.planted_bug import Bug, Edit, Where
 BUGS = (
     Bug(
         name="ack-before-local-flush",
-        way=1,
         summary="The primary counts what it has only written to its page cache as its own durable copy.",
         edits=(
             Edit("protection.py", "settings, core.name, core.flushed", "settings, core.name, core.written"),
@@ -15,7 +14,6 @@ BUGS = (
     ),
     Bug(
         name="lose-last-group-commit-batch",
-        way=1,
         summary="The node takes a flush to cover entries that were written while the flush ran.",
         edits=(
             Edit(
@@ -28,7 +26,6 @@ BUGS = (
     ),
     Bug(
         name="own-log-not-counted",
-        way=1,
         summary="A replica's confirmation is enough to acknowledge: the primary's own flush is not awaited.",
         edits=(Edit("rules.py", "return min(own, others[settings.k - 1])", "return others[settings.k - 1]"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)),
@@ -36,7 +33,6 @@ BUGS = (
     ),
     Bug(
         name="degraded-ack-before-local-flush",
-        way=1,
         summary="While degraded, the primary acknowledges what it has only written to its page cache.",
         edits=(
             Edit("protection.py", "in_sync, core.name, core.flushed", "in_sync, core.name, core.written"),

@@ -9,7 +9,6 @@ _COUNTED_UP = Edit("requests.py", "least=(core.wall_ns() - YEAR_2000_NS) // MS",
 BUGS = (
     Bug(
         name="promote-the-shortest-log",
-        way=4,
         summary="Voters refuse candidates with a more recent log than their own, not those with an older one.",
         edits=(Edit("election.py", "< core.log.end:", "> core.log.end:"),),
         where=_PROTECTED,
@@ -17,7 +16,6 @@ BUGS = (
     ),
     Bug(
         name="compare-logs-by-length",
-        way=4,
         summary="Voters compare logs by their length alone, not by the epoch of their last entry.",
         edits=(Edit("election.py", "LogEnd(request.log_epoch,", "LogEnd(core.log.end.epoch,"),),
         where=Where(
@@ -29,7 +27,6 @@ BUGS = (
     ),
     Bug(
         name="vote-forgotten-by-a-restart",
-        way=4,
         summary="A vote is not durable: after a restart the voter may vote again, or obey the old primary.",
         edits=(
             Edit(
@@ -44,7 +41,6 @@ BUGS = (
     ),
     Bug(
         name="own-epoch-forgotten-by-a-restart",
-        way=4,
         summary="A primary's epoch is not durable: promoted after a restart, it begins the same epoch again.",
         edits=(
             _COUNTED_UP,
@@ -68,7 +64,6 @@ BUGS = (
     ),
     Bug(
         name="forgotten-epoch-begun-again",
-        way=4,
         summary="A promoted node counts up from the epochs that it knows, so it reuses one after a disk loss.",
         edits=(_COUNTED_UP,),
         where=Where(modes=(Mode.ASYNC, Mode.SEMI_SYNC), settings={"failover": "manual"}),
@@ -76,7 +71,6 @@ BUGS = (
     ),
     Bug(
         name="election-without-n-minus-k-logs",
-        way=4,
         summary="In semi-sync, any majority can elect, even one that lacks an acknowledged write.",
         edits=(Edit("rules.py", "len(logs) < len(data) - settings.k:", "False:"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY), nodes=5),
@@ -84,7 +78,6 @@ BUGS = (
     ),
     Bug(
         name="wiped-member-votes-at-once",
-        way=4,
         summary="A node whose disk was lost votes before it has caught up.",
         edits=(
             Edit(
@@ -97,7 +90,6 @@ BUGS = (
     ),
     Bug(
         name="half-of-the-members-elects",
-        way=4,
         summary="In a cluster with an even number of nodes, half of them are enough to elect a primary.",
         edits=(Edit("rules.py", "return count // 2 + 1", "return (count + 1) // 2"),),
         where=Where(modes=(Mode.QUORUM,), nodes=4),
@@ -105,7 +97,6 @@ BUGS = (
     ),
     Bug(
         name="election-without-the-pair",
-        way=4,
         summary="The sites of hybrid outside of the pair elect one of themselves.",
         edits=(
             Edit("rules.py", "pair and not logs & pair:", "False:"),
@@ -116,7 +107,6 @@ BUGS = (
     ),
     Bug(
         name="election-without-those-in-sync",
-        way=4,
         summary="An election after degraded acknowledgements does not need a node that was in sync.",
         edits=(Edit("rules.py", "not logs.intersection(record.in_sync):", "False:"),),
         where=Where(
@@ -126,7 +116,6 @@ BUGS = (
     ),
     Bug(
         name="record-of-those-in-sync-forgotten",
-        way=4,
         summary="Replicas do not store who is in sync, so an election after their restart ignores it.",
         edits=(
             Edit("replica.py", "import deque\n", "import deque\nfrom dataclasses import replace\n"),
@@ -144,7 +133,6 @@ BUGS = (
     ),
     Bug(
         name="waits-in-silence",
-        way=4,
         summary="A candidate that lacks logs gives up without reporting what the cluster waits for.",
         edits=(Edit("node.py", "waits_for=waits_for", 'waits_for=""'),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.ASYNC), nodes=2),

@@ -8,7 +8,6 @@ _PROTECTED = Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM, Mode.SYNC))
 BUGS = (
     Bug(
         name="reads-show-unacknowledged-writes",
-        way=6,
         summary="A read of the primary shows writes that still wait for their copies, with visibility on_ack.",
         edits=(Edit("primary.py", "if core.settings.visibility is Visibility.ON_APPLY:", "if True:"),),
         where=_PROTECTED,
@@ -16,7 +15,6 @@ BUGS = (
     ),
     Bug(
         name="replica-shows-unprotected-writes",
-        way=6,
         summary="A replica shows entries of its log before the primary has committed them.",
         edits=(
             Edit("replica.py", "if core.due_commit > core.applied:", "if True:"),
@@ -27,7 +25,6 @@ BUGS = (
     ),
     Bug(
         name="failed-write-resurfaces",
-        way=6,
         summary="A primary that steps down reports its pending writes as failed, but they stay in the log.",
         edits=(Edit("primary.py", '"sure": False', '"sure": True'),),
         where=_PROTECTED,
@@ -35,7 +32,6 @@ BUGS = (
     ),
     Bug(
         name="cut-entries-stay-readable",
-        way=6,
         summary="Entries that a former primary truncates from its log stay in its state.",
         edits=(Edit("core.py", "self._roll_back()", "self.applied = after"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM, Mode.SYNC), settings={"visibility": "on_apply"}),
@@ -43,7 +39,6 @@ BUGS = (
     ),
     Bug(
         name="new-primary-reads-too-early",
-        way=6,
         summary="A new primary answers reads before it has applied what its predecessor acknowledged.",
         edits=(Edit("requests.py", "if not role.is_current(now)", "if not role.holds_lease(now)"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM), settings={"apply_delay_ms": 1000}),
@@ -51,7 +46,6 @@ BUGS = (
     ),
     Bug(
         name="replica-read-beyond-its-lag-bound",
-        way=6,
         summary="A replica answers a read although it lags more than the read allows.",
         edits=(Edit("requests.py", "lag_ms is None or lag_ms > bound", "lag_ms is None"),),
         needs=("partition",),

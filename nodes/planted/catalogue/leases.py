@@ -8,7 +8,6 @@ _ASYNC = Where(modes=(Mode.ASYNC,))
 BUGS = (
     Bug(
         name="old-primary-not-fenced",
-        way=5,
         summary="Replicas follow whichever primary spoke last, and primaries ignore newer epochs.",
         edits=(
             Edit("node.py", "if epoch < core.meta.promised:", "if isinstance(self.role, Primary):"),
@@ -21,7 +20,6 @@ BUGS = (
     ),
     Bug(
         name="acks-without-lease",
-        way=5,
         summary="The primary acknowledges though its lease has ended.",
         edits=(Edit("primary.py", "if waits and held:", "until = 0\n        if waits:"),),
         where=_ASYNC,
@@ -29,7 +27,6 @@ BUGS = (
     ),
     Bug(
         name="lease-by-one-answer",
-        way=5,
         summary="The answer of one member is enough for the primary's lease.",
         edits=(Edit("primary.py", "needed = self.protection.record.need", "needed = 1"),),
         where=_ASYNC,
@@ -37,7 +34,6 @@ BUGS = (
     ),
     Bug(
         name="heartbeats-keep-a-paused-primary-alive",
-        way=5,
         summary="The lease counts from the arrival of an answer to a heartbeat, not from when it was sent.",
         edits=(Edit("primary.py", "feed.lease_ns = max(feed.lease_ns, message.at)", "feed.lease_ns = now"),),
         where=Where(modes=(Mode.ASYNC,), settings={"lease_ms": 250, "election_ms": 300}),
@@ -45,7 +41,6 @@ BUGS = (
     ),
     Bug(
         name="wall-clock-lease",
-        way=5,
         summary="The lease is measured by the wall clock, which may be set back.",
         edits=(
             Edit("server.py", "now >= reply.until_ns", "self._host.wall_ns() >= reply.until_ns"),
@@ -57,11 +52,9 @@ BUGS = (
         ),
         where=_ASYNC,
         needs=("clock-jump", "partition"),
-        real="clock-jump",
     ),
     Bug(
         name="stale-read-without-lease",
-        way=5,
         summary="The primary answers reads though its lease has ended.",
         edits=(
             Edit("requests.py", "if not role.is_current(now)", "if core.commit < role.start"),

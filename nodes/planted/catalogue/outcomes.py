@@ -10,7 +10,6 @@ _QUICK = {"lease_ms": 150, "election_ms": 200, "heartbeat_ms": 30}
 BUGS = (
     Bug(
         name="retry-applied-twice",
-        way=8,
         summary="The store applies a retried request again.",
         edits=(Edit("state.py", "return known[1]", "pass"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM), settings=_QUICK),
@@ -18,7 +17,6 @@ BUGS = (
     ),
     Bug(
         name="request-ids-forgotten-at-failover",
-        way=8,
         summary="A new primary does not know which requests its predecessor carried out.",
         edits=(
             Edit(
@@ -35,7 +33,6 @@ BUGS = (
     ),
     Bug(
         name="transaction-in-part",
-        way=8,
         summary="A transaction changes only the keys that existed before, and is acknowledged as a whole.",
         edits=(
             Edit(
@@ -48,7 +45,6 @@ BUGS = (
     ),
     Bug(
         name="abandoned-write-is-acknowledged",
-        way=8,
         summary="A primary that steps down acknowledges its pending writes.",
         edits=(
             Edit(
@@ -62,7 +58,6 @@ BUGS = (
     ),
     Bug(
         name="client-takes-a-timeout-for-a-failure",
-        way=8,
         summary="The client says that an operation failed when its answer did not come in time.",
         edits=(Edit("client.py", 'UnknownError(f"{name} did not', 'RefusedError(f"{name} did not'),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM, Mode.SYNC)),
@@ -70,21 +65,18 @@ BUGS = (
     ),
     Bug(
         name="client-takes-a-lost-connection-for-a-failure",
-        way=8,
         summary="The client says that an operation failed when its connection broke before the answer came.",
         edits=(Edit("client.py", "set_exception(UnknownError(", "set_exception(RefusedError("),),
         needs=("kill",),
     ),
     Bug(
         name="client-forgets-its-doubt",
-        way=8,
         summary="The client says that an operation failed when its retry is refused, whatever the first try did.",
         edits=(Edit("client.py", "\n        raise unknown or RefusedError", "\n        raise RefusedError"),),
         needs=("kill", "partition"),
     ),
     Bug(
         name="client-retries-without-a-session",
-        way=8,
         summary="The client retries operations of unknown outcome without a session to deduplicate them.",
         edits=(Edit("client.py", "if not retry:\n                        raise\n", "pass\n"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM), settings={**_QUICK, "retries": False}),

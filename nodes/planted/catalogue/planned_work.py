@@ -23,7 +23,6 @@ def _leads_alone(condition: str) -> tuple[Edit, ...]:
 BUGS = (
     Bug(
         name="switchover-goes-on-acknowledging",
-        way=5,
         summary="In a switchover, the primary takes writes to the end, but hands over only the earlier ones.",
         edits=(
             Edit("requests.py", "if role.handover:", "if core.stopping:"),
@@ -42,7 +41,6 @@ BUGS = (
     ),
     Bug(
         name="shutdown-drops-unapplied-entries",
-        way=7,
         summary="A node that shuts down drops the entries that it has confirmed, but not yet applied.",
         edits=(
             Edit(
@@ -58,7 +56,6 @@ BUGS = (
     ),
     Bug(
         name="shutdown-acknowledges-waiting-writes",
-        way=3,
         summary="A primary that shuts down acknowledges its pending writes without their copies.",
         edits=(Edit("primary.py", "full = self.", "full = core.log.last if core.stopping else self."),),
         where=Where(modes=(Mode.SYNC,)),
@@ -66,7 +63,6 @@ BUGS = (
     ),
     Bug(
         name="first-node-back-leads",
-        way=4,
         summary="A node that restarts and finds no other makes itself the primary, however old its data is.",
         edits=_leads_alone("core.heard_of is None and not core.connected"),
         where=Where(modes=(Mode.QUORUM, Mode.SEMI_SYNC)),
@@ -74,7 +70,6 @@ BUGS = (
     ),
     Bug(
         name="half-made-copy-leads",
-        way=4,
         summary="A node with a new disk makes itself the primary if the primary dies during the copy.",
         edits=(
             Edit(

@@ -1,7 +1,7 @@
 """Way 9: acknowledged writes do not survive when all nodes lose power."""
 
 from harness.api.contract import Mode
-from harness.api.planted_bug import LOST_NAME, Bug, Edit, Where
+from harness.api.planted_bug import Bug, Edit, Where
 
 _OFTEN = {"snapshot_kb": 4, "retain_kb": 0, "segment_kb": 16}
 _IN_MEMORY = Where(modes=(Mode.SEMI_SYNC_MEMORY,), settings={"flush_every_ms": 5000})
@@ -9,7 +9,6 @@ _IN_MEMORY = Where(modes=(Mode.SEMI_SYNC_MEMORY,), settings={"flush_every_ms": 5
 BUGS = (
     Bug(
         name="flush-skipped-at-rotation",
-        way=9,
         summary="The log continues in a new file without flushing the end of the old file.",
         edits=(Edit("wal.py", "self._files.sync_data(self._current)\n        self._begin(", "self._begin("),),
         where=Where(settings={"segment_kb": 16}),
@@ -17,16 +16,13 @@ BUGS = (
     ),
     Bug(
         name="segment-without-directory-fsync",
-        way=9,
         summary="The name of a new file of the log is not flushed.",
         edits=(Edit("wal.py", "path)\n        self._files.sync_folder(self._folder)", "path)"),),
         where=Where(settings={"segment_kb": 16}),
         needs=("power-cut",),
-        real=LOST_NAME,
     ),
     Bug(
         name="snapshot-not-flushed",
-        way=9,
         summary="A snapshot replaces the log that it covers, but is never flushed.",
         edits=(Edit("snapshot.py", "self._files.sync(self._descriptor)", "pass"),),
         where=Where(settings=_OFTEN),
@@ -34,14 +30,12 @@ BUGS = (
     ),
     Bug(
         name="votes-not-flushed",
-        way=9,
         summary="The node writes the file with its votes and its protection record, but does not flush it.",
         edits=(Edit("meta.py", "self._files.sync_data(self._descriptor)", "pass"),),
         needs=("power-cut", "partition"),
     ),
     Bug(
         name="vouches-after-a-power-cut",
-        way=9,
         summary="A log that lost unflushed entries in a power cut counts as complete in an election.",
         edits=(Edit("core.py", "self.vouches = found.vouches", "self.vouches = True"),),
         where=_IN_MEMORY,
@@ -49,7 +43,6 @@ BUGS = (
     ),
     Bug(
         name="mark-outlives-the-power",
-        way=9,
         summary="The marker that tells a kill from a power cut is on the disk, and survives both.",
         edits=(
             Edit(
@@ -68,7 +61,6 @@ BUGS = (
     ),
     Bug(
         name="gives-up-though-never",
-        way=9,
         summary="Elections go on without the last primary after a while, though they are set to wait for it.",
         edits=(
             Edit(
@@ -82,7 +74,6 @@ BUGS = (
     ),
     Bug(
         name="log-never-flushed",
-        way=9,
         summary="The node skips the flushes of its log, and reports them as done.",
         edits=(
             Edit(

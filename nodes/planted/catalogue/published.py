@@ -8,7 +8,6 @@ _REPLICATED = (Mode.SEMI_SYNC, Mode.SYNC, Mode.QUORUM)
 BUGS = (
     Bug(
         name="log-cut-to-the-known-commit",
-        way=7,
         summary="A replica that starts to follow a primary truncates its log to the commit index that it knows.",
         report="https://cwiki.apache.org/confluence/display/KAFKA/KIP-101+-+Alter+Replication+Protocol+to+use+"
         "Leader+Epoch+rather+than+High+Watermark+for+Truncation",
@@ -26,7 +25,6 @@ BUGS = (
     ),
     Bug(
         name="blank-primary-goes-on",
-        way=7,
         summary="The last primary resumes with a blank disk, and the replicas copy its empty log.",
         report="https://github.com/redis/redis/issues/2087",
         edits=(
@@ -38,7 +36,6 @@ BUGS = (
     ),
     Bug(
         name="large-entry-left-out-of-a-batch",
-        way=7,
         summary="The primary skips an entry that does not fit into a message, and sends smaller later ones.",
         report="https://github.com/atomix/copycat/pull/18",
         edits=(
@@ -64,7 +61,6 @@ BUGS = (
     ),
     Bug(
         name="snapshot-ahead-of-its-state",
-        way=7,
         summary="A snapshot is labelled with the commit index, though not all committed entries are applied.",
         report="https://github.com/etcd-io/etcd/issues/13766",
         edits=(Edit("node.py", "core.state, core.applied)", "core.state, core.commit)"),),
@@ -72,7 +68,6 @@ BUGS = (
     ),
     Bug(
         name="sessions-not-in-snapshots",
-        way=8,
         summary="A snapshot omits the sessions, so the store applies retried requests again.",
         report="https://github.com/atomix/copycat/issues/14",
         edits=(Edit("state.py", "dict(self._sessions)", "{}"),),
@@ -80,7 +75,6 @@ BUGS = (
     ),
     Bug(
         name="files-in-the-order-of-their-text",
-        way=7,
         summary="The files of the log are read in the order of their names as text: 10 comes before 9.",
         report="https://github.com/sbtourist/Journal.IO/issues/15",
         edits=(Edit("wal.py", "{number:08}.log", "{number}.log"),),
@@ -88,7 +82,6 @@ BUGS = (
     ),
     Bug(
         name="cancelled-wait-is-acknowledged",
-        way=3,
         summary="A write that has waited half a second for its copies is acknowledged without them.",
         report="https://github.com/patroni/patroni/issues/1412",
         edits=(
@@ -107,7 +100,6 @@ BUGS = (
     ),
     Bug(
         name="what-is-in-common-counts-as-flushed",
-        way=2,
         summary="The primary counts all entries that it shares with a joining replica as flushed there.",
         report="https://issues.apache.org/jira/browse/ZOOKEEPER-4646",
         edits=(Edit("feed.py", "self.flushed = min(common, flushed)", "self.flushed = common"),),
@@ -116,7 +108,6 @@ BUGS = (
     ),
     Bug(
         name="flush-of-what-was-cut-counts",
-        way=1,
         summary="A flush that ends after the log was cut, and has grown again, is taken to cover the new entries.",
         report="https://github.com/redpanda-data/redpanda/pull/3114",
         edits=(
@@ -132,7 +123,6 @@ BUGS = (
     ),
     Bug(
         name="lease-forgotten-by-a-restart",
-        way=5,
         summary="A restarted voter does not wait for the end of the lease that it has granted.",
         report="https://github.com/tikv/tikv/issues/15035",
         edits=(Edit("core.py", "self.heard_ns = now", "self.heard_ns = -1 << 62"),),
@@ -141,7 +131,6 @@ BUGS = (
     ),
     Bug(
         name="logs-compared-by-promised-epochs",
-        way=4,
         summary="Voters compare logs by the epochs that their nodes have promised, not by their last entries.",
         report="https://issues.apache.org/jira/browse/ZOOKEEPER-4643",
         edits=(
@@ -153,7 +142,6 @@ BUGS = (
     ),
     Bug(
         name="damaged-snapshot-taken-for-none",
-        way=10,
         summary="A node whose snapshot is damaged begins with an empty log, and keeps its vote.",
         report="https://github.com/nats-io/nats-server/issues/7556",
         edits=(

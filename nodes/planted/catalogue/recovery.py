@@ -21,7 +21,6 @@ _REJOIN = Where(modes=(Mode.ASYNC, Mode.SEMI_SYNC, Mode.QUORUM))
 BUGS = (
     Bug(
         name="truncate-one-entry-too-many",
-        way=7,
         summary="A rejoining node also truncates the last shared entry, and continues as if it still held it.",
         edits=(
             Edit(
@@ -36,7 +35,6 @@ BUGS = (
     ),
     Bug(
         name="log-taken-anew-from-the-snapshot",
-        way=7,
         summary="A reconnecting replica truncates its log to its last snapshot, and fetches the rest again.",
         edits=(
             Edit(
@@ -51,7 +49,6 @@ BUGS = (
     ),
     Bug(
         name="truncate-one-entry-too-few",
-        way=7,
         summary="A former primary that rejoins keeps the first entry in which its log differs from the new one's.",
         edits=(Edit("replica.py", "truncate(message.common", "truncate(message.common + 1"),),
         where=_REJOIN,
@@ -59,7 +56,6 @@ BUGS = (
     ),
     Bug(
         name="divergent-suffix-kept",
-        way=7,
         summary="A former primary that rejoins keeps the entries in which its log differs from the new one's.",
         edits=(Edit("replica.py", "core.truncate(message.common, now)", "pass"),),
         where=_REJOIN,
@@ -67,7 +63,6 @@ BUGS = (
     ),
     Bug(
         name="logs-matched-by-length",
-        way=7,
         summary="The primary matches two logs by their lengths alone, and misses a divergent suffix.",
         edits=(
             Edit(
@@ -81,7 +76,6 @@ BUGS = (
     ),
     Bug(
         name="cut-not-on-disk",
-        way=7,
         summary="A rejoining node truncates its log only in memory, so a restart brings the entries back.",
         edits=(Edit("wal.py", "for _ in range(2):", "for _ in ():"),),
         where=_REJOIN,
@@ -89,7 +83,6 @@ BUGS = (
     ),
     Bug(
         name="skip-an-offset-after-reconnect",
-        way=7,
         summary="A replica that reconnects leaves out the next entry when it applies its log.",
         edits=(
             Edit(
@@ -102,7 +95,6 @@ BUGS = (
     ),
     Bug(
         name="apply-twice-after-reconnect",
-        way=7,
         summary="A replica that reconnects applies the last entry again.",
         edits=(
             Edit(
@@ -116,14 +108,12 @@ BUGS = (
     ),
     Bug(
         name="log-not-replayed",
-        way=7,
         summary="After a restart, the node takes its whole log as applied, but has only its snapshot's state.",
         edits=(Edit("core.py", "self.commit = found.snapshot", "self.commit = found.log.last"),),
         needs=("kill",),
     ),
     Bug(
         name="snapshot-without-its-offset",
-        way=7,
         summary="After a restart, the log is applied from its beginning to a state that already has some of it.",
         edits=(Edit("core.py", "self.commit = found.snapshot", "self.commit = found.log.base"),),
         where=Where(settings={**_OFTEN, "retain_kb": 2, "retries": False}),
@@ -131,7 +121,6 @@ BUGS = (
     ),
     Bug(
         name="snapshot-claims-too-much",
-        way=7,
         summary="A snapshot is labelled with the end of the log, though its state is not that far.",
         edits=(Edit("node.py", "core.state, core.applied)", "core.state, core.log.last)"),),
         where=Where(settings={**_OFTEN, "retain_kb": 0}),
@@ -139,7 +128,6 @@ BUGS = (
     ),
     Bug(
         name="snapshot-installed-log-not-reset",
-        way=7,
         summary="A replica that installs a snapshot keeps appending to its old log file.",
         edits=(Edit("storage.py", "            self.wal.reset(index, frames)\n", ""),),
         where=Where(
@@ -149,7 +137,6 @@ BUGS = (
     ),
     Bug(
         name="snapshot-replaces-a-longer-log",
-        way=7,
         summary="A rejoining node installs the primary's snapshot, and drops the later entries that both have.",
         edits=(
             Edit("feed.py", "if common >= message.base and", "if common == message.last and"),
@@ -160,7 +147,6 @@ BUGS = (
     ),
     Bug(
         name="compaction-past-a-replica",
-        way=7,
         summary="A replica fills in empty entries for those that the primary has compacted away.",
         edits=(
             Edit("feed.py", "feed.stop()\n        while", "feed.sent = core.log.base\n        while"),

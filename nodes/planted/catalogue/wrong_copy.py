@@ -8,7 +8,6 @@ _THE_REST = "return min([own, *(confirmed.get(name, 0) for name in settings.sync
 BUGS = (
     Bug(
         name="ack-before-replica-flush",
-        way=2,
         summary="A replica confirms as flushed what it has only written to its page cache.",
         edits=(Edit("replica.py", "acknowledge(core.flushed", "acknowledge(core.written"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.SYNC, Mode.QUORUM, Mode.HYBRID)),
@@ -16,7 +15,6 @@ BUGS = (
     ),
     Bug(
         name="memory-counts-as-disk",
-        way=2,
         summary="The primary takes what a replica holds in memory for a copy on disk, whatever the mode.",
         edits=(
             Edit("protection.py", "feed.written if memory else feed.flushed", "feed.written"),
@@ -27,7 +25,6 @@ BUGS = (
     ),
     Bug(
         name="count-an-ack-of-an-old-epoch",
-        way=2,
         summary="The primary counts entries that a replica flushed in an old epoch as copies of new entries.",
         edits=(Edit("feed.py", "self.flushed = min(common, flushed)", "self.flushed = flushed"),),
         where=Where(modes=(Mode.SYNC,)),
@@ -35,7 +32,6 @@ BUGS = (
     ),
     Bug(
         name="count-one-replica-twice",
-        way=2,
         summary="The confirmation of one replica counts as those of two.",
         edits=(Edit("rules.py", "], reverse=True)", "] * 2, reverse=True)"),),
         where=Where(modes=(Mode.QUORUM,), nodes=5),
@@ -43,7 +39,6 @@ BUGS = (
     ),
     Bug(
         name="one-confirmation-too-few",
-        way=2,
         summary="The semi-sync modes wait for one replica fewer than k.",
         edits=(Edit("rules.py", "others[settings.k - 1]", "others[max(0, settings.k - 2)]"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY), settings={"k": 2}),
@@ -51,7 +46,6 @@ BUGS = (
     ),
     Bug(
         name="half-is-a-quorum",
-        way=2,
         summary="In a cluster with an even number of nodes, half of them count as a majority of copies.",
         edits=(Edit("rules.py", "majority(len(settings.data))", "(len(settings.data) + 1) // 2"),),
         where=Where(modes=(Mode.QUORUM,), nodes=4),
@@ -59,7 +53,6 @@ BUGS = (
     ),
     Bug(
         name="sync-set-is-any-one",
-        way=2,
         summary="One member of the sync set is enough for an acknowledgement, instead of all.",
         edits=(
             Edit(
@@ -73,7 +66,6 @@ BUGS = (
     ),
     Bug(
         name="count-the-async-site",
-        way=2,
         summary="The asynchronous site of hybrid counts as the partner, and is sent what the pair may lack.",
         edits=(
             Edit("rules.py", _THE_REST, "return min(own, others[0])"),

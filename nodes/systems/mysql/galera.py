@@ -33,7 +33,6 @@ from harness.api import (
     wait_for_roles,
 )
 from harness.api.servers import WAIT_S, endpoint
-from nodes.systems import controls
 from nodes.systems.mysql.client import GaleraClient
 from nodes.systems.mysql.configuration import GALERA, REFUSAL
 from nodes.systems.mysql.galera_settings import GaleraOptions, GaleraSettings, join_options
@@ -190,7 +189,6 @@ class GaleraSystem(SqlSystem[GaleraServer]):
     """MariaDB Galera Cluster. Clients write to one node, as behind a proxy."""
 
     name = "galera"
-    controls = controls.GALERA
     modes = (Mode.SEMI_SYNC_MEMORY, Mode.ASYNC)
     read_config = GALERA.dialect.read
     refusal = REFUSAL

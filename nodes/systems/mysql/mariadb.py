@@ -6,7 +6,6 @@ from typing import Any
 
 from harness.api import Machine, NodeError, OperationFailed
 from harness.api.servers import WAIT_S
-from nodes.systems import controls
 from nodes.systems.mysql.configuration import MARIADB
 from nodes.systems.mysql.server import BaseServer, BinlogServer, SettingsT
 from nodes.systems.mysql.settings import BinlogSettings
@@ -89,7 +88,6 @@ class MariaDBSystem(BinlogSystem[MariaDBServer], BackedUpSystem[MariaDBServer]):
     """MariaDB 10.11. A primary, and replicas that follow it by GTID."""
 
     name = "mariadb"
-    controls = controls.MARIADB
     operations = _OPERATIONS
     read_config = MARIADB.dialect.read
     _flavor = MARIADB

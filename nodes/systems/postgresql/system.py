@@ -17,7 +17,6 @@ from harness.api import (
     UsageError,
 )
 from harness.api.servers import FAILOVER_AFTER_S, FailoverAfter
-from nodes.systems import controls
 from nodes.systems.configuration import roles
 from nodes.systems.postgresql.configuration import (
     DIALECT,
@@ -46,7 +45,6 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
     """PostgreSQL 13 or newer, or 12 on one node. A primary, and standbys that stream from it."""
 
     name = "postgresql"
-    controls = controls.POSTGRESQL
     operations = _OPERATIONS
     read_config = DIALECT.read
     refusal = REFUSAL

@@ -34,7 +34,6 @@ from harness.api.servers import (
     timer_s,
     until,
 )
-from nodes.systems import controls
 from nodes.systems.configuration import Parameters, roles
 from nodes.systems.redis import configuration
 from nodes.systems.redis.client import RedisClient, ReplicaWait
@@ -62,7 +61,6 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
     """A Redis primary and its replicas. The first node is the first primary."""
 
     name = "redis"
-    controls = controls.REDIS
     client_class = RedisClient
     read_config = configuration.DIALECT.read
     refusal = configuration.REFUSAL

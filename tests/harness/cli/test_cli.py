@@ -34,7 +34,7 @@ from harness.run import running
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from harness.verify import matrix
-from nodes.systems.controls import STORE
+from tests.detection import controls
 
 pytestmark = pytest.mark.slow
 
@@ -653,12 +653,10 @@ def test_the_help_shows_every_command_in_a_group_and_the_main_job_first(acked: A
     assert sorted(shown) == sorted(module.name for module in pkgutil.iter_modules(commands.__path__))
 
 
-def test_controls_that_get_a_tick_fail_the_selftest(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_known_bad_configuration_that_passes_gives_exit_code_1(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
     behave(monkeypatch, {})
-    monkeypatch.setattr("harness.api.System.controls", STORE)
-    code, out, _ = acked(
-        "selftest", "--controls", "--machines=local", "--failure=primary-lost", "--repeat=2", "--json"
-    )
+    monkeypatch.setattr(command_line, "main", functools.partial(command_line.main, command=controls.command))
+    code, out, _ = acked("--machines=local", "--failure=primary-lost", "--repeat=2", "--json")
     assert (code, [cell["ticked"] for cell in json.loads(out)["cells"]]) == (1, [2])
-    assert "--repeat needs --controls" in acked("selftest", "--repeat=2")[2]
-    assert "--unaided does not go with --controls" in acked("selftest", "--controls", "--unaided")[2]

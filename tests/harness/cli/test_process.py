@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 
 BEGIN = f"""
 import atexit, os, signal, sys
-sys.path[:0] = [{str(Path(__file__).parent)!r}, {str(Path(__file__).parents[1])!r}]
+sys.path[:0] = {[str(Path(__file__).parents[up]) for up in (0, 1, 3)]!r}
 import test_cli
 from harness import __main__
 from harness.cli import command_line as cli

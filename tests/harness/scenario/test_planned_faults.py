@@ -35,7 +35,7 @@ FAULTS = "as-kill = theirs:AsKill\nonly-named = theirs:OnlyNamed\nout-of-memory 
 SHOW = """\
 import json
 from harness.scenario import planned_faults
-from harness.search import crashes, fault_plans, fault_steps
+from harness.search import fault_plans, fault_steps
 from harness.search.drawn_scenarios import Aim, scenario
 from harness.verify import matrix
 
@@ -45,7 +45,6 @@ print(json.dumps({
     "in search": list(planned_faults.in_search()),
     "in matrix": list(planned_faults.in_matrix()),
     "unasked": [fault_steps.usual(), fault_steps.usual(["Clocks"]), usual],
-    "first crashes": sorted({crashes.crash(seed, Aim()).faults[0].fault for seed in range(100)}),
     "drawn": [
         (step.fault, step.target, step.for_s)
         for seed in range(10)
@@ -85,7 +84,6 @@ def test_third_party_faults_are_drawn_and_get_a_column_only_on_request(packages:
     assert shown["in search"] == [*alone["in search"], "as-kill", "out-of-memory"]
     assert set(shown["in matrix"]) - set(alone["in matrix"]) == {"as-kill", "out-of-memory"}
     assert shown["unasked"] == alone["unasked"], "a seed stands for the same whatever is installed"
-    assert shown["first crashes"] == alone["first crashes"] == ["kill", "power-cut"]
     assert ["out-of-memory", "n4", 0.7] in shown["drawn"]
     assert shown["columns"] == ["as-kill-all", "out-of-memory-replica"]
 

@@ -18,7 +18,7 @@ from fakes import StubSystem as Plain
 class Rich(Plain):
     simulated_program = "theirs"
     cases = Path(__file__).parent
-    planted_bugs = {"lazy": Bug(name="lazy", way=1, summary="It never flushes.", edits=())}
+    planted_bugs = {"lazy": Bug(name="lazy", summary="It never flushes.", edits=())}
     crash_settings = {}
 
     @staticmethod

@@ -22,11 +22,6 @@ def test_explicit_options_override_the_aim_of_a_planted_bug() -> None:
     assert (aim.modes, aim.faults, aim.nodes) == ((Mode.SYNC,), ("kill",), 4)
 
 
-def test_every_crash_ignores_the_faults_that_a_planted_bug_prefers() -> None:
-    assert aims.aim(bug="count-one-replica-twice", every_crash=True).faults == ()
-    assert aims.aim(faults=("kill",), every_crash=True).faults == ("kill",)
-
-
 @pytest.mark.parametrize(
     "named,message",
     [
@@ -34,7 +29,6 @@ def test_every_crash_ignores_the_faults_that_a_planted_bug_prefers() -> None:
         ({"faults": ("kil",)}, "--fault kil: .* did you mean 'kill'?"),
         ({"bug": "ack-before-local-flus"}, "--bug .* did you mean 'ack-before-local-flush'?"),
         ({"bug": "zzz"}, r"--bug zzz: unknown name \(the nearest of \d+ are: (\S+, ){5}\S+\)$"),
-        ({"every_crash": True, "faults": ("clog",)}, "--every-crash: --fault clog: .*kill, power-cut"),
         ({"nodes": 2, "modes": ("quorum",)}, "--nodes 2: too few for quorum, which needs at least 3"),
         ({"nodes": 1}, "--nodes 1: too few for semi_sync"),
     ],

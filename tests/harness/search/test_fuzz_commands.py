@@ -1,4 +1,4 @@
-"""`acked fuzz` and `acked selftest`: exit codes, the one JSON object, and a stop in good order."""
+"""`acked fuzz` and the search for planted bugs: exit codes, the one JSON object, and a stop in good order."""
 
 import json
 import os
@@ -9,7 +9,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import click
 import pytest
+from msgspec.structs import replace
 from stand_ins import FAILED, LOST, UNDECIDED, RuledRuns
 from waiting import alive, wait_until
 
@@ -17,8 +19,10 @@ from harness.cli import batches, command_line
 from harness.record import run_folder
 from harness.run import signals
 from harness.scenario import scenario_file
+from harness.scenario.scenario import Scenario
 from harness.search.drawn_scenarios import Aim, scenario
 from nodes.planted import BUGS
+from tests.detection import planted_bugs
 
 pytestmark = pytest.mark.slow
 
@@ -31,8 +35,8 @@ def acked(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, t
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(signals, "give", lambda receiver: None)
 
-    def run(*args: str) -> tuple[int, str, str]:
-        code = command_line.main(args)
+    def run(*args: str, command: click.Command = command_line.cli) -> tuple[int, str, str]:
+        code = command_line.main(args, command)
         output = capsys.readouterr()
         return code, output.out, output.err
 
@@ -90,13 +94,20 @@ def test_a_resumed_search_may_take_more_seeds_but_no_other_aim(
     assert [each.name for each in maker.made] == ["seed-1", "seed-2", "seed-3"]
 
 
-def test_fuzz_with_every_crash_starts_at_the_first_crash(
+def test_without_hints_a_search_for_a_bug_runs_the_scenarios_of_the_correct_store(
     acked: Acked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    maker = answer(monkeypatch, {})
-    assert acked("fuzz", "--every-crash", "--fault", "kill", "--mode", "sync", "--seeds", "4")[0] == 0
-    struck = [(each.scenario.name, each.scenario.faults[0].fault) for each in maker.made]
-    assert struck == [(f"crash-{seed}", "kill") for seed in range(4)]
+    def fuzz(*options: str) -> list[Scenario]:
+        maker = answer(monkeypatch, {})
+        assert acked("fuzz", "--seeds=30", "--jobs=1", *options)[0] == 0
+        return [each.scenario for each in maker.made]
+
+    bug = BUGS["leave-degraded-too-early"]
+    assert bug.where.modes and bug.where.settings and bug.needs
+    expected = [replace(each, settings={**each.settings, "bug": bug.name}) for each in fuzz()]
+    assert fuzz("--bug", bug.name, "--no-hints") == expected
+    assert {each.mode for each in expected} > set(bug.where.modes)
+    assert {each.mode for each in fuzz("--bug", bug.name)} == set(bug.where.modes)
 
 
 @pytest.mark.parametrize(
@@ -113,28 +124,17 @@ def test_fuzz_with_every_crash_starts_at_the_first_crash(
             "acked fuzz: Invalid value for '--seeds': 0 is not in the range x>=1.",
         ),
         (("fuzz", "--budget", "nan"), "Invalid value for '--budget'"),
-        (("selftest", "--time", "inf"), "'inf' is not a finite number"),
         (("verify", "--time-limit", "nan"), "'nan' is not a finite number"),
-        (
-            ("fuzz", "--every-crash", "--fault", "clog"),
-            "--fault clog: unknown name (known: kill,",
-        ),
+        (("fuzz", "--no-hints"), "--no-hints needs --bug"),
         (
             ("fuzz", "--scheduler", "garbage"),
             "missing port number in address 'garbage'",
         ),
-        (("selftest", "--blind", "copiez"), "did you mean 'copies'?"),
-        (("selftest", "--bug", "none"), "--bug none"),
-        (("selftest", "--machines", "none"), "none"),
-        (("selftest", "--machines", "ssh"), "does not run on your hosts"),
         (("fuzz", "--system", "redis", "--machines", "sim"), "redis needs machines that run real programs"),
         (("fuzz", "--system", "redis", "--bug", "any"), "redis has no planted bugs"),
         (("fuzz", "--system", "redis", "--set", "settings.wiat=1"), "did you mean 'wait'?"),
         (("fuzz", "--set", "seed=3"), "a search chooses that itself"),
         (("fuzz", "--fault", "promote", "--set", "settings.failover=automatic"), "no fault can be drawn"),
-        (("selftest", "--machines", "vagrant", "--jobs", "2"), "one run at a time"),
-        (("selftest", "--machines", "local", "--results", "/dev/shm/runs"), "/dev/shm"),
-        (("selftest", "--system", "redis"), "it has no planted bugs"),
     ],
 )
 def test_a_usage_error_exits_with_64(acked: Acked, args: tuple[str, ...], message: str) -> None:
@@ -144,22 +144,43 @@ def test_a_usage_error_exits_with_64(acked: Acked, args: tuple[str, ...], messag
     assert json.loads(out)["exit_code"] == 64
 
 
+@pytest.mark.parametrize(
+    "args,message",
+    [
+        (("--time", "inf"), "'inf' is not a finite number"),
+        (("--blind", "copiez"), "did you mean 'copies'?"),
+        (("--bug", "none"), "--bug none"),
+        (("--machines", "none"), "none"),
+        (("--machines", "ssh"), "does not run on your hosts"),
+        (("--machines", "vagrant", "--jobs", "2"), "one run at a time"),
+        (("--machines", "local", "--results", "/dev/shm/runs"), "/dev/shm"),
+        (("--system", "redis"), "it has no planted bugs"),
+    ],
+)
+def test_a_usage_error_of_the_selftest_exits_with_64(
+    acked: Acked, args: tuple[str, ...], message: str
+) -> None:
+    code, _, err = acked(*args, command=planted_bugs.command)
+    assert (code, message in err) == (64, True)
+
+
 @pytest.mark.parametrize("fields,code,found", [({}, 1, 0), (LOST, 1, 1), (FAILED, 3, 0)])
 def test_selftest_fails_on_a_missed_bug_a_false_accusation_or_an_error(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], code: int, found: int
 ) -> None:
     answer(monkeypatch, fields)
     twice = ("--bug", "ack-before-local-flush") * 2
-    status, out, _ = acked("selftest", *twice, "--bug-seeds", "3", "--seeds", "3", "--unaided", "--json")
+    status, out, _ = acked(*twice, "--bug-seeds=3", "--seeds=3", "--json", command=planted_bugs.command)
     result = json.loads(out)
-    assert (status, result["found"], result["unaided"], result["interrupted"]) == (code, found, True, False)
+    assert (status, result["found"], result["interrupted"]) == (code, found, False)
     assert [hunt["name"] for hunt in result["bugs"]] == ["ack-before-local-flush"]
 
 
 def test_an_interrupted_selftest_has_not_failed(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
     answer(monkeypatch, {}, stop_after=1)
-    code, out, _ = acked("selftest")
+    code, out, _ = acked(command=planted_bugs.command)
     assert code == 130
+    assert "to go on: python -m tests.detection.planted_bugs " in out
     assert f"INCONCLUSIVE: 0 of {len(BUGS)} planted bugs found" in out
 
 

@@ -13,7 +13,7 @@ from fake_batch import batch, entry
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import Control, Mode, System, UsageError, Verdict
+from harness.api import Mode, UsageError, Verdict
 from harness.batch import attempts, batch_folder, second_try
 from harness.batch.suite import PlannedRun
 from harness.nights import plan_file
@@ -24,10 +24,10 @@ from harness.run import running
 from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import Scenario
 from harness.verify import failures
-from harness.verify.controls import ControlRuns, ControlsResult
 from harness.verify.matrix import Plan
 from harness.verify.verification import Verification, VerifyResult
-from nodes.systems.controls import STORE
+from tests.detection.controls import ControlRuns, ControlsResult
+from tests.detection.known_bad import BY_SYSTEM, STORE, KnownBad
 
 HOLDS, INCONCLUSIVE, ERROR, VIOLATED = Verdict
 ROOT = Path(__file__).parents[3]
@@ -35,7 +35,7 @@ ROOT = Path(__file__).parents[3]
 
 def test_every_failure_of_every_system_has_a_control_that_the_nights_run() -> None:
     offered = {name for system in plugins.installed("acked.systems") for name in failures.of_system(system)}
-    controls = [each for system in controls_page.SYSTEMS for each in plugins.load(System, system).controls]
+    controls = [each for system in controls_page.SYSTEMS for each in BY_SYSTEM[system]]
     assert {each.failure for each in controls} == offered - {failures.NONE}
     assert {each.failure for each in STORE} == failures.of_system("reference").keys() - {failures.NONE}
     assert f"[{', '.join(controls_page.SYSTEMS)}]" in (ROOT / ".github/workflows/nightly.yml").read_text()
@@ -47,7 +47,7 @@ def test_each_system_accepts_its_controls_and_their_failures_apply(system: str) 
 
 
 @pytest.mark.parametrize("control", STORE, ids=lambda control: control.failure)
-def test_each_control_of_the_store_is_caught_in_simulation(tmp_path: Path, control: Control) -> None:
+def test_each_control_of_the_store_is_caught_in_simulation(tmp_path: Path, control: KnownBad) -> None:
     suite = ControlRuns(Plan(machines=("sim",), failures=(control.failure,)), repeat=size(1, 3))
     runs = [run for run in suite.runs if int(run.name[:2]) == STORE.index(control) + 1]
     assert runs

@@ -1,7 +1,6 @@
 """The planted bugs as data: whole, distinct, and kept out of the store."""
 
 import ast
-from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -9,13 +8,14 @@ from effort import size
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api.planted_bug import LOST_NAME, Bug
+from harness.api.planted_bug import Bug
 from harness.scenario import scenario_file
 from harness.search.aims import planted
 from harness.search.drawn_scenarios import scenario
 from nodes.planted import BUGS
 from nodes.planted.catalogue import _FILES
 from nodes.planted.variant import changed
+from tests.detection.planted_bugs import LOST_NAME, SPECIAL_FAULTS
 
 STORE = Path(__file__).parents[3] / "nodes" / "reference"
 
@@ -25,13 +25,6 @@ every_bug = pytest.mark.parametrize("bug", BUGS.values(), ids=lambda bug: bug.na
 def test_planted_bugs_have_unique_names() -> None:
     assert len(BUGS) == sum(len(file.BUGS) for file in _FILES)
     assert list(BUGS) == [bug.name for bug in BUGS.values()]
-
-
-def test_every_way_to_lose_acknowledged_writes_has_at_least_two_bugs() -> None:
-    ways = Counter(bug.way for bug in BUGS.values())
-    assert set(ways) == set(range(1, 11))
-    assert min(ways.values()) >= 2
-    assert len(BUGS) >= 40
 
 
 @every_bug
@@ -54,7 +47,11 @@ def test_every_edit_fits_the_store_and_leaves_it_sound_python(bug: Bug) -> None:
 @every_bug
 def test_a_bug_needs_only_installed_faults(bug: Bug) -> None:
     assert set(bug.needs) <= set(plugins.installed("acked.faults"))
-    assert bug.real is True or bug.real in (*bug.needs, "crash-point", LOST_NAME)
+
+
+@pytest.mark.parametrize("name,fault", SPECIAL_FAULTS.items())
+def test_a_bug_is_skipped_only_for_a_fault_that_it_needs(name: str, fault: str) -> None:
+    assert fault in (*BUGS[name].needs, LOST_NAME)
 
 
 @every_bug

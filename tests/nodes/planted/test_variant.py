@@ -27,7 +27,7 @@ def system(**settings: Any) -> ReferenceSystem:
 
 
 def bug(edit: Edit) -> Bug:
-    return Bug(name="trial", way=1, summary="Nothing.", edits=(edit,))
+    return Bug(name="trial", summary="Nothing.", edits=(edit,))
 
 
 def test_a_variant_differs_from_the_store_only_by_its_edits() -> None:

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.needs("power cuts", "PostgreSQL", "mariadbd")
 
 @contextlib.asynccontextmanager
 async def running(kind, cluster, mode=Mode.SEMI_SYNC, **settings):
-    settings["ports"] = {"server": 15000}  # the cases of `acked calibrate` have the default port
+    settings["ports"] = {"server": 15000}  # the cases of the track record have the default port
     system = kind(SystemConfig(mode=mode, nodes=tuple(cluster.machines), settings=settings, seed=0))
     await set_up(system, cluster)
     try:

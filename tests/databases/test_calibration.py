@@ -17,9 +17,8 @@ from harness.batch.simulation import unjudged
 from harness.record.batch_result import CellState
 from harness.record.summary import CheckLine, summarise
 from harness.scenario.scenario import Scenario
-from harness.verify import calibration
 from harness.verify.calibration import CalibrationCase, KnownBehaviour
-from harness.verify.track_record import Calibration, TrackRecord
+from tests.databases.track_record import Calibration, TrackRecord, cases
 
 HOLDS, INCONCLUSIVE, ERROR, VIOLATED = Verdict
 LOSS, SAFE = {"verdict": VIOLATED, "loses": True}, {"verdict": HOLDS, "loses": False}
@@ -94,16 +93,10 @@ def test_a_resumed_calibration_counts_recorded_runs_that_it_did_not_request_agai
     assert suite_of(2, **SAFE).conclude(replace(batch, runs=batch.runs[1:])).verdict is VIOLATED
 
 
-def test_a_bisection_gets_the_verdict_of_the_system() -> None:
-    suite = suite_of(**LOSS)
-    assert suite.conclude(answer_requests(suite, [(VIOLATED, 1)])).verdict is HOLDS
-    assert suite.verdict_of_systems() is VIOLATED
-
-
 def test_the_time_to_find_includes_failed_tries(tmp_path: Path) -> None:
     missed, found = (HOLDS, 0), (VIOLATED, 7)
     result = calibrate([found, missed, found, missed, missed, found], 3, tries=3, **LOSS)
-    (tmp_path / "page.md").write_text("before\n<!-- acked calibrate -->\nstale\n<!-- end -->\nafter\n")
+    (tmp_path / "page.md").write_text("before\n<!-- make track-record -->\nstale\n<!-- end -->\nafter\n")
     track_record_page.write(tmp_path / "page.md", msgspec.json.encode(result))
     page = (tmp_path / "page.md").read_text()
     assert r"| 1\|\<b> | contract | violated | 7 of 0 | 3 of 3 | 20 (15 to 25) |" in page
@@ -120,10 +113,10 @@ def test_only_a_complete_result_replaces_the_page(tmp_path: Path) -> None:
 
 
 def test_all_installed_cases_load_and_can_be_chosen() -> None:
-    assert {int(case.name[:2]) for case in calibration.cases()} >= set(range(1, 24))
-    assert {case.name[:2] for case in calibration.cases(["2"])} == {"02"}
-    assert {case.scenario.system for case in calibration.cases(["mariadb"])} == {"mariadb"}
-    soaked = calibration.cases(["postgresql"], soak_s=777)
+    assert {int(case.name[:2]) for case in cases()} >= set(range(1, 24))
+    assert {case.name[:2] for case in cases(["2"])} == {"02"}
+    assert {case.scenario.system for case in cases(["mariadb"])} == {"mariadb"}
+    soaked = cases(["postgresql"], soak_s=777)
     assert all((case.scenario.time_limit_s == 777) is case.known.soak for case in soaked)
     with pytest.raises(UsageError, match="did you mean 'postgresql'"):
-        calibration.cases(["postgres"])
+        cases(["postgres"])

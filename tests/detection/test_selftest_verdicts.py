@@ -18,10 +18,10 @@ from harness.batch.suite import PlannedRun
 from harness.record.batch_result import CellState
 from harness.search import aims, drawn_scenarios
 from harness.search.drawn_scenarios import Aim
-from harness.search.selftest import CANARY, CORRECT, HOPELESS, SelfTest, SelfTesting, SelfTestPlan
 from harness.verdict import Verdict
 from nodes.local.cluster import ELSEWHERE
 from nodes.planted import BUGS
+from tests.detection.planted_bugs import CANARY, CORRECT, HOPELESS, SelfTest, SelfTesting, SelfTestPlan
 
 pytestmark = pytest.mark.slow
 
@@ -167,13 +167,16 @@ def test_the_canary_repeats_the_first_bug_search_without_its_bug(tmp_path: Path)
     assert {each.scenario.mode for each in maker.made if each.cell == CANARY} == set(BUGS[TWO].where.modes)
 
 
-@pytest.mark.parametrize("unaided", [False, True])
-def test_an_unaided_bug_search_draws_as_if_there_were_no_bug(tmp_path: Path, unaided: bool) -> None:
-    result = selftest(tmp_path, maker := stores(one_bug_shows), bugs=(TWO,), unaided=unaided)
-    aim = Aim(settings={"bug": TWO}) if unaided else aims.planted(BUGS[TWO])
+def test_a_bug_search_uses_the_hints_of_its_bug(tmp_path: Path) -> None:
+    selftest(tmp_path, maker := stores(one_bug_shows), bugs=(TWO,))
     tried = [each.scenario for each in maker.made if each.cell == TWO]
-    assert tried == [drawn_scenarios.scenario(seed, aim) for seed in range(1, 11)]
-    assert result.unaided is unaided
+    assert tried == [drawn_scenarios.scenario(seed, aims.planted(BUGS[TWO])) for seed in range(1, 11)]
+
+
+@pytest.mark.parametrize("rule,verdict", [(both_bugs_show, Verdict.HOLDS), (one_bug_shows, Verdict.VIOLATED)])
+def test_bugs_only_leaves_out_the_correct_store(tmp_path: Path, rule: ByBug, verdict: Verdict) -> None:
+    result = selftest(tmp_path, maker := stores(rule), bugs_only=True)
+    assert (result.verdict, {each.cell for each in maker.made}) == (verdict, {ONE, TWO})
 
 
 def test_a_bug_that_needs_an_unavailable_fault_is_skipped_on_real_processes(tmp_path: Path) -> None:
@@ -195,7 +198,7 @@ def test_the_selftest_needs_the_requested_share_of_bugs(
 
 
 def test_a_search_ends_when_its_runs_have_used_its_time_even_across_a_resume(tmp_path: Path) -> None:
-    limits = {"time_s": 4, "bug_seeds": None, "silence": None, "silence_s": 7}
+    limits = {"time_s": 4, "bug_seeds": None, "silence": 7}
     assert selftest(tmp_path, stores(one_bug_shows, 5), **limits).interrupted
     result = selftest(tmp_path, stores(one_bug_shows), **limits)
     assert {cell.name: cell.runs for cell in result.cells} == {ONE: 3, TWO: 4, CANARY: 4, CORRECT: 7}
@@ -236,7 +239,7 @@ def test_only_a_complete_result_is_written_into_the_page(tmp_path: Path) -> None
         with pytest.raises(SystemExit, match="left as it was"):
             planted_bugs_page.write(page, msgspec.json.encode(printed))
     assert page.read_text() == "good\n"
-    for printed in (result, result, replace(result, unaided=True)):
+    for printed in (result, result, replace(result, machines="local")):
         planted_bugs_page.write(page, msgspec.json.encode(printed))
     assert page.read_text().count(f" {ONE} (") == 2
-    assert "<!-- acked selftest --machines sim --unaided -->" in page.read_text()
+    assert "<!-- make planted-bugs: local -->" in page.read_text()

@@ -1,20 +1,41 @@
-"""The suite of `acked calibrate`: each case runs until it comes out as documented. The cells judge Acked."""
+"""Reproduce the known issues of real databases.
 
+A CASE is a row number of the track record, a system, a name or a pattern; the default is all cases. --system keeps
+only the cases of that system. Each case runs until it gives its documented result or has used its tries.
+
+The exit code is 0 if every case gave its documented result, and 1 if a case did not. The other codes are those of
+`acked`.
+"""
+
+import fnmatch
 import statistics
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 
+import click
 from msgspec.structs import asdict, replace
 
 from harness.api.contract import Promise
 from harness.batch import conclusion
+from harness.batch.host_checks import require_host
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import PlannedRun
+from harness.cli import batch_options, batches, options
+from harness.cli.batch_options import BatchOptions
+from harness.cli.batches import SuiteDefaults
+from harness.cli.display import say
+from harness.errors import UsageError
 from harness.record.batch_result import BatchResult, CellResult, CellState, Section
 from harness.record.summary import RunSummary
+from harness.scenario import overrides
+from harness.scenario.overrides import Override
+from harness.scenario.problems import hint
 from harness.text import plural
 from harness.verdict import Verdict, merge
-from harness.verify.calibration import CalibrationCase
+from harness.verify.calibration import CalibrationCase, KnownBehaviour, catalogue, load
+from nodes.systems import installing
+from tests.support import suite_command
 
 COLUMNS = (
     "case",
@@ -87,10 +108,6 @@ class Calibration:
         )
         return TrackRecord(**asdict(result), repeat=self._repeat)
 
-    def verdict_of_systems(self) -> Verdict:
-        """Return the merged verdict of all runs, whatever was expected."""
-        return merge(run.summary.verdict for run in self._runs.values())
-
     def _due(self) -> Iterator[PlannedRun]:
         for number in range(self._repeat):
             for case in self._cases:
@@ -112,7 +129,7 @@ class Calibration:
             if (run := self._runs.get(f"{case.name}-s{seed}")) is None:
                 return tries, seed
             tries.append(run)
-            if case.known.shown_by(run.summary) or case.known.contradicted_by(run.summary):
+            if shown_by(case.known, run.summary) or contradicted_by(case.known, run.summary):
                 break
         return tries, None
 
@@ -141,14 +158,95 @@ class Calibration:
         )
 
 
+@click.command("python -m tests.databases.track_record", help=__doc__)
+@click.argument("wanted", metavar="[CASE]...", nargs=-1)
+@click.option("--short", is_flag=True, help="Only the cases that CI runs.")
+@click.option("--install", is_flag=True, help="First fetch the exact releases that the cases need.")
+@click.option(
+    "--third-party", is_flag=True, help="Accept third parties' wheels, as `acked system install` does."
+)
+@click.option("--soak", type=options.SECONDS, metavar="S", help="Run each safe configuration for this long.")
+@options.repeat
+@batch_options.add()
+def command(
+    *,
+    batch: BatchOptions,
+    wanted: tuple[str, ...],
+    short: bool,
+    install: bool,
+    third_party: bool,
+    soak: float | None,
+    repeat: int,
+) -> int:
+    if third_party and not install:
+        raise UsageError("--third-party needs --install")
+    chosen = cases(wanted, short=short, soak_s=soak, changes=batch._replace(system=None).all_changes())
+    if batch.system:
+        chosen = tuple(case for case in chosen if case.scenario and case.scenario.system == batch.system)
+        if not chosen:
+            raise UsageError(f"--system {batch.system}: none of these cases has that system")
+    suite = Calibration(chosen, repeat=repeat)
+    if install:
+        require_host((each.machines for each in suite.scenarios), batch.results)
+        pins = {
+            (each.system, version) for each in suite.scenarios if (version := each.settings.get("version"))
+        }
+        for system, version in sorted(pins):
+            say(installing.install(system, version, third_party=third_party), err=batch.as_json)
+    return batches.execute(suite, batch, SuiteDefaults("track-record", 0, chosen))
+
+
+def cases(
+    wanted: Sequence[str] = (),
+    *,
+    short: bool = False,
+    soak_s: float | None = None,
+    changes: Sequence[Override] = (),
+) -> tuple[CalibrationCase, ...]:
+    """Return the installed cases that are named by number, system, name or pattern; raises UsageError."""
+    index = dict(sorted(catalogue(), key=lambda entry: entry[0].name))
+    for word in wanted:
+        if not any(_matches(path, word) for path in index):
+            systems = sorted({path.parent.name for path in index})
+            raise UsageError(f"no case matches {word!r} (`acked list cases` lists all){hint(word, systems)}")
+    soak = [overrides.of_set(f"time_limit_s={soak_s:g}")] if soak_s else []
+    return tuple(
+        load(path, known, [*(soak if known.soak else ()), *changes])
+        for path, known in index.items()
+        if (known.ci or not short) and any(_matches(path, word) for word in wanted or ("*",))
+    )
+
+
+def shown_by(known: KnownBehaviour, result: RunSummary) -> bool:
+    """Return whether a run has the expected verdict, from the expected checker, with the expected loss."""
+    violated = {check.checker for check in result.checks if check.verdict is Verdict.VIOLATED}
+    return (
+        result.verdict is known.verdict
+        and (known.checker is None or known.checker in violated)
+        and (known.loses is None or (result.lost is not None and (result.lost > 0) == known.loses))
+    )
+
+
+def contradicted_by(known: KnownBehaviour, result: RunSummary) -> bool:
+    """Return whether a run shows harm that the case rules out. No further try can make up for that."""
+    accused = result.verdict is Verdict.VIOLATED and known.verdict is not Verdict.VIOLATED
+    return accused or (known.loses is False and bool(result.lost))
+
+
+def _matches(path: Path, word: str) -> bool:
+    row = word.lstrip("0")
+    patterns = (row, f"{row}-*", f"{row}[a-z]-*")
+    return word == path.parent.name or any(fnmatch.fnmatch(path.stem.lstrip("0"), each) for each in patterns)
+
+
 def _agreement(case: CalibrationCase, tries: Sequence[JournalEntry]) -> CellState:
     """Return the state of a finished repetition."""
     if (last := tries[-1].summary).skipped:
         return CellState.SKIPPED
-    if case.known.shown_by(last):
+    if shown_by(case.known, last):
         return CellState.PASSING
     undecided = {run.summary.verdict for run in tries} & {Verdict.INCONCLUSIVE, Verdict.ERROR}
-    if undecided and not case.known.contradicted_by(last):
+    if undecided and not contradicted_by(case.known, last):
         return CellState.of(merge(undecided))
     return CellState.FAILING
 
@@ -156,7 +254,7 @@ def _agreement(case: CalibrationCase, tries: Sequence[JournalEntry]) -> CellStat
 def _row(case: CalibrationCase, repetitions: Sequence[Sequence[JournalEntry]]) -> tuple[str, ...]:
     known, ends = case.known, [tries[-1].summary for tries in repetitions]
     seconds = [
-        sum(run.seconds for run in tries) for tries in repetitions if known.shown_by(tries[-1].summary)
+        sum(run.seconds for run in tries) for tries in repetitions if shown_by(known, tries[-1].summary)
     ]
     losses = sorted((run.lost, run.acknowledged) for run in ends if run.lost is not None)
     return (
@@ -183,3 +281,7 @@ def _spread(seconds: list[float]) -> str:
         return f"{seconds[0]:.0f}" if seconds else "-"
     low, median, high = statistics.quantiles(seconds, method="inclusive")
     return f"{median:.0f} ({low:.0f} to {high:.0f})"
+
+
+if __name__ == "__main__":
+    suite_command.main(command)

@@ -1,30 +1,34 @@
-"""The suite of `acked selftest --controls`: each control runs as the very cell that `acked verify` would run.
+"""Run each fault scenario of the matrix against the known-bad configurations of a system.
 
-The cells judge Acked. A control that gets a tick shows that its failure can pass without asking its question.
+Each configuration runs as the test case that `acked verify` would run. If it passes, its scenario can pass without
+testing anything, and the exit code is 1. The other codes are those of `acked`.
 """
 
 from collections import Counter
 from collections.abc import Sequence
 
+import click
 from msgspec.structs import asdict, replace
 
-from harness import plugins
-from harness.api.planning import Control
-from harness.api.system import System
 from harness.batch import conclusion
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.states import by_cell
 from harness.batch.suite import ListedRuns, PlannedRun
+from harness.cli import batch_options, batches, options
+from harness.cli.batch_options import BatchOptions
+from harness.cli.batches import SuiteDefaults
 from harness.errors import UsageError
 from harness.record.batch_result import BatchResult, CellResult, CellState, Section
 from harness.record.summary import RunSummary
-from harness.scenario import overrides
+from harness.scenario import assembly, defaults, overrides
 from harness.scenario.overrides import Override
 from harness.text import plural
 from harness.verdict import Verdict
 from harness.verify import matrix
 from harness.verify.matrix import Plan
 from harness.verify.verification import Verification
+from tests.detection.known_bad import BY_SYSTEM, KnownBad
+from tests.support import suite_command
 
 COLUMNS = ("failure", "control", "caught", "inconclusive", "ticked")
 
@@ -51,7 +55,7 @@ class ControlRuns(ListedRuns):
     """Runs the controls of the plan's system and failures, `repeat` times each. Raises UsageError."""
 
     def __init__(self, plan: Plan, changes: Sequence[Override] = (), *, repeat: int = 1) -> None:
-        declared = plugins.load(System, plan.system).controls
+        declared = BY_SYSTEM.get(plan.system)
         if not declared:
             raise UsageError(f"--system {plan.system}: it has no controls")
         if missing := set(plan.failures) - {each.failure for each in declared}:
@@ -108,7 +112,22 @@ class ControlRuns(ListedRuns):
         )
 
 
-def _plan_run(name: str, control: Control, plan: Plan, changes: Sequence[Override]) -> PlannedRun:
+@click.command("python -m tests.detection.controls", help=__doc__)
+@click.option("--failure", "failures", multiple=True, metavar="NAME", help="Only this scenario (repeatable).")
+@click.option("--seed", type=options.SEED, default=1, help="The first seed.")
+@options.repeat
+@batch_options.add()
+def command(*, batch: BatchOptions, failures: tuple[str, ...], seed: int, repeat: int) -> int:
+    matrix.refuse_changes(batch.changes)
+    system = batch.system or defaults.SYSTEM
+    usual = defaults.SIMULATOR if assembly.can_simulate(system) else defaults.MACHINES
+    kind = batch.one_kind or (defaults.ON_HOSTS if batch.hosts else usual)
+    plan = matrix.Plan(system=system, machines=(kind,), failures=failures, seed=seed)
+    suite, jobs = ControlRuns(plan, batch.changes, repeat=repeat), matrix.usual_jobs(plan, options.cpus())
+    return batches.execute(suite, batch, SuiteDefaults("controls", seed, suite.runs, len(suite.runs), jobs))
+
+
+def _plan_run(name: str, control: KnownBad, plan: Plan, changes: Sequence[Override]) -> PlannedRun:
     plan = replace(plan, modes=(control.mode,), failures=(control.failure,), expect_no_loss=control.loses)
     plan, _ = matrix.fit_to_machines(plan, configured=False)
     weakness = overrides.of_value(f"the control {name}", "settings", control.settings)
@@ -125,7 +144,7 @@ def _plan_run(name: str, control: Control, plan: Plan, changes: Sequence[Overrid
     )
 
 
-def _state(control: Control, run: RunSummary) -> CellState:
+def _state(control: KnownBad, run: RunSummary) -> CellState:
     """Return PASSING if the control was caught, and FAILING for a tick. Another violation is neither."""
     if run.lost if control.loses else run.verdict is Verdict.VIOLATED:
         return CellState.PASSING
@@ -133,3 +152,7 @@ def _state(control: Control, run: RunSummary) -> CellState:
         return CellState.SKIPPED
     states = {Verdict.HOLDS: CellState.FAILING, Verdict.ERROR: CellState.ERROR}
     return states.get(run.verdict, CellState.INCONCLUSIVE)
+
+
+if __name__ == "__main__":
+    suite_command.main(command)

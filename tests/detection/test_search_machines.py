@@ -3,16 +3,16 @@
 from msgspec.structs import replace
 
 from harness.scenario.scenario import Scenario
-from harness.search import machines
 from harness.search.drawn_scenarios import Aim
 from nodes.local.cluster import ELSEWHERE
 from nodes.planted import BUGS
+from tests.detection.planted_bugs import missing_fault, new_search
 
 LOCAL = Aim(machines="local", lacking=tuple(ELSEWHERE))
 
 
 def draw_scenarios(aim: Aim, seeds: int) -> list[Scenario]:
-    return [planned.scenario for planned in iter(machines.search(aim, first=1, limit=seeds).next, None)]
+    return [planned.scenario for planned in iter(new_search(aim, first=1, limit=seeds).next, None)]
 
 
 def test_a_search_on_real_machines_draws_only_the_faults_that_they_support() -> None:
@@ -42,9 +42,9 @@ def test_a_search_on_real_machines_draws_only_the_faults_that_they_support() -> 
 def test_a_bug_is_skipped_only_on_machines_that_lack_its_fault() -> None:
     virtual = Aim(machines="vagrant", lacking=("CrashPoints", "TrafficShaper"))
     without_fuse = replace(LOCAL, lacking=(*LOCAL.lacking, "FaultyDisk"))
-    waiting = {bug.name for bug in BUGS.values() if machines.missing_fault(bug, without_fuse)}
+    waiting = {bug.name for bug in BUGS.values() if missing_fault(bug, without_fuse)}
     assert "fsync-error-swallowed" in waiting and "ack-before-local-flush" not in waiting
-    assert {name for name in waiting if machines.missing_fault(BUGS[name], virtual)} == {
+    assert {name for name in waiting if missing_fault(BUGS[name], virtual)} == {
         "segment-without-directory-fsync"
     }
     aim = replace(virtual, faults=("flush-error", "clock-jump", "flaky"))
@@ -61,6 +61,6 @@ def test_machines_without_crash_points_get_crashes_without_them() -> None:
 
 
 def test_a_real_search_for_a_planted_bug_starts_in_simulation() -> None:
-    search = machines.search(replace(LOCAL, settings={"bug": "ack-before-local-flush"}), first=1, limit=None)
+    search = new_search(replace(LOCAL, settings={"bug": "ack-before-local-flush"}), first=1, limit=None)
     wanted = search.next()
     assert wanted is not None and wanted.scenario.machines == "sim"

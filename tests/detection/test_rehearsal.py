@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from stand_ins import LOST, outcome
 
 from harness.batch.suite import PlannedRun
-from harness.search import rehearsal
 from harness.search.drawn_scenarios import Aim
-from harness.search.rehearsal import AHEAD, RATE, REAL_RUNS, RECOVERY_S, REPEATS, UNREHEARSED, Rehearsal
+from tests.detection import rehearsal
+from tests.detection.rehearsal import AHEAD, RATE, REAL_RUNS, RECOVERY_S, REPEATS, UNREHEARSED, Rehearsal
 
 AIM = Aim(machines="local", rate=5 * RATE, settings={"bug": "half-is-a-quorum"})
 

@@ -1,0 +1,87 @@
+"""The known-bad configurations of all fault scenarios: modes and planted bugs of the store, and weakened servers.
+
+A real server is listed only if a mode or a setting makes it fail. Of several, we chose the quickest.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from harness.api import Mode
+
+
+class KnownBad(Struct, frozen=True):
+    """A mode and settings with which a system must fail the fault scenario `failure`."""
+
+    failure: str
+    mode: Mode
+    settings: Mapping[str, Any] = {}
+    loses: bool = True
+    """If true, the run must lose an acknowledged write, permitted or not. Otherwise it must report a violation."""
+
+    def __str__(self) -> str:
+        groups = (each if isinstance(each, Mapping) else {name: each} for name, each in self.settings.items())
+        return ", ".join(
+            (self.mode, *(f"{name} = {value}" for each in groups for name, value in each.items()))
+        )
+
+
+def _bug(failure: str, mode: Mode, bug: str, *, loses: bool = False, **settings: object) -> KnownBad:
+    return KnownBad(failure, mode, {"bug": bug, **settings}, loses=loses)
+
+
+STORE = (
+    _bug("probe", Mode.SEMI_SYNC, "log-never-flushed"),
+    _bug("primary-restarts", Mode.QUORUM, "log-not-replayed"),
+    _bug("all-lose-power", Mode.QUORUM, "log-never-flushed", loses=True),
+    KnownBad("primary-lost", Mode.ASYNC),
+    KnownBad("primary-cut-off", Mode.ASYNC),
+    KnownBad("replicas-down", Mode.SEMI_SYNC, {"failover": "manual", "degrade_after_ms": 2000}),
+    _bug("replica-lags", Mode.QUORUM, "promote-the-shortest-log", loses=True),
+    KnownBad("flush-pending", Mode.SEMI_SYNC_MEMORY),
+    _bug("primary-paused", Mode.QUORUM, "old-primary-not-fenced"),
+    _bug("logs-diverge", Mode.ASYNC, "divergent-suffix-kept"),
+    _bug("flush-fails", Mode.ASYNC, "fsync-error-swallowed"),
+    _bug("disk-fills", Mode.ASYNC, "short-write-acknowledged"),
+    _bug("switchover", Mode.ASYNC, "switchover-goes-on-acknowledging", loses=True),
+    _bug("rolling-restart", Mode.SYNC, "shutdown-acknowledges-waiting-writes"),
+    _bug("rolling-restart", Mode.SYNC, "shutdown-drops-unapplied-entries", apply_delay_ms=1000),
+    _bug("replicas-stopped", Mode.SYNC, "absent-member-not-awaited", loses=True, failover="manual"),
+    _bug("stale-node-returns", Mode.QUORUM, "first-node-back-leads", loses=True),
+    _bug("replica-rebuilt", Mode.QUORUM, "half-made-copy-leads", loses=True),
+)
+
+POSTGRESQL = (
+    KnownBad("probe", Mode.SEMI_SYNC, {"parameters": {"fsync": "off"}}, loses=False),
+    KnownBad("flush-pending", Mode.SEMI_SYNC_MEMORY),
+)
+
+REDIS = (
+    KnownBad("primary-restarts", Mode.ASYNC, {"parameters": {"appendonly": "no"}}),
+    KnownBad("all-lose-power", Mode.ASYNC, {"parameters": {"appendfsync": "no"}}),
+    KnownBad("primary-lost", Mode.ASYNC),
+    KnownBad("primary-cut-off", Mode.ASYNC),
+    KnownBad("primary-paused", Mode.ASYNC),
+    KnownBad("logs-diverge", Mode.ASYNC),
+    KnownBad("switchover", Mode.ASYNC, {"failover": "sentinel"}),
+    KnownBad("rolling-restart", Mode.ASYNC, {"parameters": {"appendonly": "no"}}),
+    KnownBad("replicas-stopped", Mode.ASYNC, {"wait": 1, "ignore_count": True}),
+    KnownBad("stale-node-returns", Mode.ASYNC),
+)
+
+MARIADB = (
+    KnownBad("replicas-down", Mode.SEMI_SYNC, {"parameters": {"rpl_semi_sync_master_timeout": 2000}}),
+    KnownBad("late-replicas-restart", Mode.SEMI_SYNC),
+    KnownBad("late-replicas-lose-power", Mode.SEMI_SYNC_MEMORY),
+)
+
+GALERA = (KnownBad("replicas-stopped", Mode.SEMI_SYNC_MEMORY),)
+
+BY_SYSTEM = {
+    "reference": STORE,
+    "redis": REDIS,
+    "postgresql": POSTGRESQL,
+    "mariadb": MARIADB,
+    "galera": GALERA,
+}

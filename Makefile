@@ -26,7 +26,7 @@ PYTEST := pytest --numprocesses $(WORKERS)
 # Tests start thousands of interpreters. Without bytecode, each would compile Acked again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install verify test test-system test-long test-newest test-sanitized test-vm docs databases grouping blind measured \
+.PHONY: install verify test test-system test-long test-newest test-vm docs databases grouping blind measured \
 	test-planted-bugs test-controls planted-bugs controls track-record reference schemas constraints vm clean
 
 install:
@@ -65,10 +65,6 @@ test-long: install-test-system
 test-newest: install-test
 	@.ci/host run
 	@.ci/newest $(PYTEST_ARGS)
-
-# The C extensions under AddressSanitizer and UndefinedBehaviorSanitizer.
-test-sanitized: install-test
-	@.ci/sanitized $(PYTEST_ARGS)
 
 # Injectors, planted bugs and the cluster's life on virtual machines (as root).
 test-vm: install-test

@@ -4,7 +4,6 @@ Acked's environment is often not on the PATH, least of all under sudo. So each c
 """
 
 import importlib.util
-import json
 import os
 import re
 import shlex
@@ -13,14 +12,8 @@ import sys
 import sysconfig
 from importlib import metadata
 from pathlib import Path
-from urllib.parse import unquote
 
 from harness import interpreter
-
-EXTENSIONS = ("harness.history.reading._scan",)
-"""The optional C extensions. pip leaves them out in silence if it has no compiler."""
-
-_REINSTALL = ("--force-reinstall", "--no-deps", "--no-cache-dir")
 
 
 def pip_command(*modules: str, package: str = "acked") -> str:
@@ -50,25 +43,3 @@ def acked_command(*arguments: str) -> str:
     if shutil.which("acked") == program or not Path(program).exists():
         program = "acked"
     return shlex.join([*(["sudo"] if os.environ.get("SUDO_UID", "0") != "0" else []), program, *arguments])
-
-
-def warnings() -> tuple[str, ...]:
-    """Return one warning with its remedy if an extension can't be imported, and otherwise none."""
-    try:
-        for module in EXTENSIONS:
-            importlib.import_module(module)
-    except ImportError:
-        return (
-            "Acked was installed without its C extensions, so checks are much slower and may end without a "
-            f"verdict. To build them: apt-get install gcc python3-dev && {pip_install(*_REINSTALL, *_source())}",
-        )
-    return ()
-
-
-def _source() -> tuple[str, ...]:
-    """Return pip's arguments for the checkout that Acked runs from, or was installed from (PEP 610)."""
-    top = Path(__file__).parents[1]
-    if (top / "pyproject.toml").is_file():
-        return "-e", str(top)
-    origin = json.loads(metadata.distribution("acked").read_text("direct_url.json") or "{}")
-    return (unquote(origin["url"].removeprefix("file://")) if "dir_info" in origin else "PATH-OF-A-CHECKOUT",)

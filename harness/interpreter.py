@@ -5,13 +5,8 @@ run a `selectors.py` or a `msgspec.py` there.
 """
 
 import os
-import subprocess
 import sys
 from enum import Enum
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from multiprocessing.context import ForkServerContext
 
 
 class Imports(Enum):
@@ -27,13 +22,3 @@ class Imports(Enum):
 def command(*arguments: str, imports: Imports = Imports.INSTALLED, python: str = sys.executable) -> list[str]:
     """Return the argv that starts Python with these arguments."""
     return [python, *imports.value, *arguments]
-
-
-def forkserver() -> "ForkServerContext":
-    """Return the context for pools of processes. Its server and its resource tracker start like `command`."""
-    from multiprocessing import get_context, util
-
-    # multiprocessing has no public way to give these two an option, and -E disables PYTHONSAFEPATH.
-    inherited = vars(subprocess)["_args_from_interpreter_flags"]
-    vars(util)["_args_from_interpreter_flags"] = lambda: [*inherited(), *Imports.INSTALLED.value]
-    return get_context("forkserver")

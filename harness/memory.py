@@ -1,6 +1,6 @@
 """Memory limits, so that a large check ends as inconclusive instead of exhausting the host.
 
-The kernel enforces the limit (RLIMIT_DATA), so it also covers numpy and compiled code. An allocation beyond the
+The kernel enforces the limit (RLIMIT_DATA), so it also covers numpy. An allocation beyond the
 limit raises MemoryError.
 """
 

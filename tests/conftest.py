@@ -33,7 +33,7 @@ SYSTEM_ONLY = tuple(
 )
 """`make test` does not even import these, because it lacks their packages."""
 
-QUICK_NEEDS = {"C extensions", "other users"}
+QUICK_NEEDS = {"other users"}
 """A test with any other need starts programs, so it counts as slow."""
 
 EXPECTED_SKIPS = {"vagrant is not installed", ABILITIES["oracles"].why_not}

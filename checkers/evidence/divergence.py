@@ -97,8 +97,7 @@ def _flaws(write: LedgerRow, times: Mapping[str, int], gapped: Collection[str]) 
 
 def _changes(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[int]:
     """Yield the increments of the counters that differ, and the writes that nodes hold in different orders."""
-    history = facts.run.history
-    yield from (each.id for each in history.take(history.rows("increment")) if each.args[0] in views)
+    yield from (each.id for each in facts.run.history.called("increment") if each.args[0] in views)
     for key in sorted(facts.ledger.lists.intersection(views)):
         common = set.intersection(*map(set, views[key].values()))
         orders = (filter(common.__contains__, dict.fromkeys(view)) for view in views[key].values())

@@ -1,7 +1,6 @@
 """The facts of a run that several checkers need. Each index is built once, on first use."""
 
 from bisect import bisect_right
-from collections.abc import Iterable
 from functools import cached_property
 from itertools import zip_longest
 
@@ -15,7 +14,6 @@ from checkers.evidence.lineage import ENDLESS, Lineage
 from checkers.evidence.reports import ReportIndex
 from harness.api import Cause, Effect, Elected, Episode, Reads, RecordedRun
 from harness.api.system import MOST_ADVANCED
-from harness.history.history import History
 
 
 class RunFacts:
@@ -212,10 +210,6 @@ class RunFacts:
         """Return the write of an element, or None if no client wrote it."""
         rows = self.rows_of(key)
         return next(map(self.ledger.write, rows[self.ledger.value[rows] == value].tolist()), None)
-
-    def operations(self, ids: Iterable[int]) -> History:
-        """Return the operations with these ids."""
-        return self.run.history.take(np.flatnonzero(np.isin(self.run.history.id, list(ids))))
 
     def read_ns(self, key: str) -> int | None:
         """Return when the survivor answered the final read of a key."""

@@ -28,7 +28,7 @@ def connected(run: RecordedRun, result: CheckResult) -> CheckResult:
 def _involved(run: RecordedRun, groups: Sequence[Sequence[int]]) -> list[tuple[int, ...]]:
     """Extend each group of operation ids by the writes that its reads should not show, or should not lack."""
     facts = RunFacts(run)
-    operations = facts.operations(id_ for group in groups for id_ in group)
+    operations = run.history.with_ids(id_ for group in groups for id_ in group)
     writes = {operation.id: tuple(_misread(facts, operation)) for operation in operations}
     return [(*group, *(write for id_ in group for write in writes.get(id_, ()))) for group in groups]
 

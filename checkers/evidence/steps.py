@@ -125,7 +125,7 @@ def becomes_primary(election: Elected) -> str:
 
 def write_steps(facts: RunFacts, write: LedgerRow) -> tuple[StoryStep, StoryStep]:
     """Return the call of a write, and what its client learned."""
-    (operation, *_) = facts.operations([write.id])
+    (operation, *_) = facts.run.history.with_ids([write.id])
     error = f" ({operation.error})" if operation.error else ""
     outcome = {
         Outcome.OK: f"{facts.primary_of(write) or 'the system'} acknowledges the write",

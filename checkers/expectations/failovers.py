@@ -124,7 +124,7 @@ def _before_final_cut(run: RecordedRun) -> RecordedRun:
         statuses=[each for each in run.statuses if each.at_ns < cut_ns],
         survivor=run.last_primary,
         last_primary=None,
-        stopped_ns=int(history.call_ns[history.process >= 0].max(initial=0)),
+        stopped_ns=max((op.call_ns for op in history if op.process >= 0), default=0),
         final_cut_ns=0,
     )
 

@@ -174,7 +174,7 @@ def _impossible_counters(facts: RunFacts) -> Iterator[Finding]:
     """
     history, least, most = facts.run.history, Counter[str](), Counter[str]()
     failed = Counter[str]()
-    for op in history.take(history.rows("increment")):
+    for op in history.called("increment"):
         key, amount = op.args[:2]
         least[key] += amount if op.outcome is Outcome.OK and _survives(facts, op) else 0
         (failed if op.outcome is Outcome.FAIL else most)[key] += amount
@@ -213,9 +213,7 @@ def _miscounted(facts: RunFacts, key: str, final: int, possible: range, failed: 
             ),
         ),
         follows=("durability/failed-writes",) if refused else ("convergence",) if final < least else (),
-        through=()
-        if refused
-        else [[each.id for each in history.take(history.rows("increment")) if each.args[0] == key]],
+        through=() if refused else [[each.id for each in history.called("increment") if each.args[0] == key]],
     )
 
 

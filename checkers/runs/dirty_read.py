@@ -148,7 +148,7 @@ def _judged_sightings(run: RecordedRun) -> dict[Element, Sighting]:
     samples: dict[str | None, list[StatusSample]] = defaultdict(list)
     for sample in run.statuses:
         samples[sample.node].append(sample)
-    for read in facts.operations(sightings.saw_absent):
+    for read in facts.run.history.with_ids(sightings.saw_absent):
         if read.call_ns >= run.stopped_ns or (eager_peek and read.f == "peek"):
             continue
         if not eager_replicas or _by_primary(
@@ -203,7 +203,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
     elements = {(each.key, each.value) for each in writes}
     kinds = Counter(
         read.f
-        for read in facts.operations(facts.run.derived(Sightings).saw_absent)
+        for read in facts.run.history.with_ids(facts.run.derived(Sightings).saw_absent)
         if read.call_ns < facts.run.stopped_ns and not elements.isdisjoint(facts.run.workload.sees(read))
     )
     reads, unanswered = kinds.total(), found.how == _UNACKNOWLEDGED

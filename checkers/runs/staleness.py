@@ -29,7 +29,6 @@ from harness.api import (
     result_of,
     violation,
 )
-from harness.history.history import OK
 from harness.text import plural
 
 STORIES = 5
@@ -46,17 +45,17 @@ class Staleness(Checker):
     position = 7
 
     def check(self, run: RecordedRun) -> CheckResult:
-        answered = int((run.history.called("get_within") & (run.history.outcome == OK)).sum())
+        answered = run.history.answered("get_within")
         if not answered:
             return not_judged(self.name, "no bounded read was answered")
         if run.contract.replica_reads is not Reads.BOUNDED or RunFacts(run).operator_promoted:
             return not_judged(self.name, "leases don't hold when an operator promotes a node")
         if result := without_final_state(self.name, run):
             return result
-        surviving, judged = SurvivingWrites(run), plural(answered, "bounded read")
+        surviving, judged = SurvivingWrites(run), plural(len(answered), "bounded read")
         stale = [
             (read, write)
-            for read in run.history.answered("get_within")
+            for read in answered
             for write in surviving.missed(read, before_ns=read.call_ns - round(_bound_ns(read) * (1 + DRIFT)))
         ]
         if not stale:

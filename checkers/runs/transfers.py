@@ -27,7 +27,6 @@ from harness.api import (
     result_of,
     violation,
 )
-from harness.history.history import History
 from harness.text import plural, share_of
 
 _EXAMPLES = 5
@@ -44,10 +43,10 @@ class Transfers(Checker):
         self._options = ModelOptions.read(options)
 
     def fits(self, run: RecordedRun) -> bool:
-        return any(map(increments, run.history.take(run.history.rows("txn"))))
+        return any(map(increments, run.history.called("txn")))
 
     def check(self, run: RecordedRun) -> CheckResult:
-        transactions, model = run.history.take(run.history.rows("txn")), self._options.model(run)
+        transactions, model = run.history.called("txn"), self._options.model(run)
         audits = [each for each in transactions if _is_audit(run, each)]
         unbalanced = [each for each in audits if _total(each) != 0]
         summary = f"{plural(len(audits), 'audit')}, {len(unbalanced)} with a wrong total"
@@ -105,7 +104,7 @@ def _describe_audit(audit: Operation) -> str:
     )
 
 
-def _final_balances(run: RecordedRun, transactions: History) -> dict[str, tuple[Any, int]]:
+def _final_balances(run: RecordedRun, transactions: Sequence[Operation]) -> dict[str, tuple[Any, int]]:
     """Return each account's final balance, and the sum of the transfers whose ids the same read shows."""
     ledger, due = RunFacts(run).ledger, Counter[str]()
     survivors = set(ledger.id[ledger.present].tolist())

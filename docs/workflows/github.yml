@@ -34,7 +34,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$PWD" # so that the night can record commits
           apt-get install -y --no-install-recommends e2fsprogs fuse3 iproute2 mount nftables procps util-linux \
-            python3-venv gcc libc6-dev python3-dev \
+            python3-venv \
             vagrant vagrant-libvirt libvirt-daemon-system libvirt-clients dnsmasq-base iptables qemu-system-x86 \
             qemu-utils mmdebstrap syslinux fdisk mtools openssh-client
           python3 -m venv .venv
@@ -82,7 +82,7 @@ jobs:
         run: |
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends e2fsprogs fuse3 iproute2 mount nftables procps util-linux \
-            python3-venv gcc libc6-dev python3-dev
+            python3-venv
           python3 -m venv .venv
           .venv/bin/pip install -r acked/requirements.txt
       - name: Restore the earlier nights

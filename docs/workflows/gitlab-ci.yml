@@ -18,7 +18,7 @@ acked-night:
   before_script: # add the packages of your system here
     - apt-get update
     - apt-get install -y --no-install-recommends e2fsprogs fuse3 iproute2 mount nftables procps util-linux
-      ca-certificates git python3-venv gcc libc6-dev python3-dev
+      ca-certificates git python3-venv
     - python3 -m venv .venv
     - .venv/bin/pip install -r acked/requirements.txt
   script:

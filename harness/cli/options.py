@@ -33,12 +33,6 @@ results = click.option("--results", type=FOLDER, default=Path("runs"), help="The
 jobs = click.option("--jobs", type=COUNT, help="Number of parallel processes. [default: number of CPUs]")
 trust = click.option("--trust", is_flag=True, help="Allow the run's scenario to run code and commands.")
 modes = click.option("--mode", "modes", multiple=True, metavar="MODE", help="Only this mode (repeatable).")
-input_format = click.option(
-    "--format",
-    "format_name",
-    type=click.Choice(("acked", "edn", "json", "log", "txt")),
-    help="Format of the history. [default: detected]",
-)
 assignments = click.option(
     "--set", "assignments", multiple=True, metavar="KEY=VALUE", help="Change a field: settings.k=2"
 )
@@ -65,13 +59,3 @@ exit_codes = click.option(
 def cpus() -> int:
     """Return the number of CPUs that this process may use, which is the default of `--jobs`."""
     return len(os.sched_getaffinity(0))
-
-
-def history_in(path: Path) -> Path | None:
-    """Resolve a `FILE|RUN` argument to a history file, also inside a Jepsen folder; None for a run's folder."""
-    if path.is_file():
-        return path
-    if (path / "scenario.json").is_file():
-        return None
-    names = ("history.edn", "history.json", "history.txt", "jepsen.log")
-    return next((path / name for name in names if (path / name).is_file()), None)

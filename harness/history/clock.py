@@ -53,7 +53,7 @@ class Origin(Struct, frozen=True, kw_only=True):
     def unix_ms(self) -> int | None:
         """The origin in milliseconds since 1970, or None if no real clock was read.
 
-        Simulations begin in the year 2000, and converted histories in 1970.
+        Simulations begin in the year 2000.
         """
         try:
             moment = datetime.datetime.fromisoformat(self.utc)

@@ -49,7 +49,7 @@ class Operation(Struct, frozen=True, kw_only=True):
     """A call and its return. Times are nanoseconds since the origin of the history.
 
     If the call never returned, `return_ns` is None and `outcome` is INFO. An INFO operation may take effect at
-    any time after `call_ns`. A `final` operation was called after the system had been given time to converge.
+    any time after `call_ns`.
     """
 
     id: int
@@ -65,4 +65,3 @@ class Operation(Struct, frozen=True, kw_only=True):
     offset: int | None = None
     degraded: bool = False
     error: str | None = None
-    final: bool = False

@@ -54,7 +54,6 @@ class CallLine(Struct, frozen=True, kw_only=True, omit_defaults=True):
     args: tuple[Any, ...] = ()
     node: str | None = None
     call: int
-    final: bool = False
 
 
 class ReturnLine(Struct, frozen=True, kw_only=True, omit_defaults=True, rename={"returned": "return"}):

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from harness import installation, memory, plugins
+from harness import memory, plugins
 from harness.api import System, undeclared
 from harness.api.checker import CheckResult, Limits, RecordedRun, not_judged, undecided
 from harness.api.measurement import Measurement
@@ -207,7 +207,7 @@ def _conclude(
         measurement=msgspec.convert(probed, Measurement | None),
         stretches=measured.stretches,
         episodes=tuple(run.episodes),
-        warnings=(*state.warnings, *cut, *installation.warnings()),
+        warnings=(*state.warnings, *cut),
     )
     if state.survivor is None and (state.error or state.recovered is None):
         result = replace(result, causes=tuple(_without_echoes(result)))

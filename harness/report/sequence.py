@@ -6,9 +6,10 @@ of the gravest cause.
 
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import compress, groupby
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import groupby
+from operator import attrgetter
+from typing import Final, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -23,8 +24,7 @@ from harness.scenario import assembly
 from harness.text import brief, plural
 from harness.verdict import Verdict
 
-if TYPE_CHECKING:
-    from harness.history.columns.values import Ints, Mask
+T = TypeVar("T")
 
 MOST_ROWS: Final = 80
 """A run with up to this many rows is shown in full."""
@@ -59,14 +59,12 @@ class Chart(Struct, frozen=True, kw_only=True):
 
 def of(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     """Return the chart of a judged run; raises DamagedError or UsageError if the recording can't be read."""
-    import numpy as np
-
     violations = tuple(cause for cause in causes if cause.verdict is Verdict.VIOLATED)
     moments_ns = [step.at_ns for cause in violations[:1] for step in cause.steps if step.at_ns is not None]
     moments_ns += [cause.lost_ns for cause in violations[:1] if cause.lost_ns is not None]
-    history, events = recording.history, recording.reports.events
-    cited = np.isin(history.id, list(_cited_operations(violations[0]) if violations else ()))
-    for operation in history.at(np.flatnonzero(cited)):
+    operations, events = recording.history.operations, recording.reports.events
+    cited = recording.history.with_ids(_cited_operations(violations[0]) if violations else ())
+    for operation in cited:
         moments_ns += [
             operation.call_ns,
             operation.return_ns or operation.call_ns,
@@ -74,15 +72,16 @@ def of(recording: Recording, causes: Iterable[RootCause]) -> Chart:
         ]
     faults = list(sequence_rows.faults(recording.episodes))
     stopped_ns = recording.state.stopped_ns if recording.state else None
-    if long := max(len(history), len(events)) > MOST_EVENTS:
+    if long := max(len(operations), len(events)) > MOST_EVENTS:
         centres_ns = [*moments_ns, *(row.at_ns for row in faults)]
-        near = _nearest(history.call_ns, centres_ns) | _nearest(history.return_ns, centres_ns)
-        # A part of the final reads would look like a node's whole state.
-        history, stopped_ns = history.take(np.flatnonzero(near | cited)), None
-        events = tuple(compress(events, _nearest(np.array([event.at_ns for event in events]), centres_ns)))
+        called = _nearest(operations, attrgetter("call_ns"), centres_ns)
+        returned = _nearest(operations, lambda op: op.return_ns or op.call_ns, centres_ns)
+        operations = recording.history.with_ids(op.id for op in (*cited, *called, *returned))
+        stopped_ns = None  # a part of the final reads would look like a node's whole state
+        events = _nearest(events, attrgetter("at_ns"), centres_ns)
     rows = [
         *faults,
-        *sequence_rows.operations(history, recording.workload, stopped_ns),
+        *sequence_rows.operations(operations, recording.workload, stopped_ns),
         *(sequence_rows.node_rows(events) if events else sequence_rows.role_changes(recording.statuses)),
     ]
     rows.sort(key=lambda row: row.at_ns)
@@ -107,14 +106,13 @@ def _copied_ns(operation: Operation, events: Iterable[NodeEvent]) -> Iterator[in
             yield event.at_ns
 
 
-def _nearest(times_ns: "Ints", centres_ns: Sequence[int]) -> "Mask":
-    """Select more of the times on each side of each centre than an excerpt can show."""
-    import numpy as np
-
-    order, chosen = np.argsort(times_ns), np.zeros(len(times_ns), bool)
-    for place in np.searchsorted(times_ns[order], centres_ns):
-        chosen[order[max(0, place - MOST_ROWS) : place + MOST_ROWS]] = True
-    return chosen
+def _nearest(items: Sequence[T], time_of: Callable[[T], int], centres_ns: Sequence[int]) -> tuple[T, ...]:
+    """Return more of the items on each side of each centre than an excerpt can show, by time."""
+    ordered, chosen = sorted(items, key=time_of), set[int]()
+    for centre_ns in centres_ns:
+        place = bisect_left(ordered, centre_ns, key=time_of)
+        chosen.update(range(max(0, place - MOST_ROWS), min(len(ordered), place + MOST_ROWS)))
+    return tuple(ordered[place] for place in sorted(chosen))
 
 
 def marked(rows: Sequence[Row], cause: RootCause) -> list[Row]:

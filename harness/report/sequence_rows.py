@@ -13,7 +13,6 @@ from harness.api.events import NodeEvent
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.api.workload import Workload, is_final_read
-from harness.history.history import History
 from harness.history.operation import Operation, Outcome
 from harness.report import node_events
 from harness.text import brief
@@ -40,7 +39,7 @@ class Row(Struct, frozen=True, kw_only=True):
     marks: tuple[str, ...] = ()
 
 
-def operations(history: History, workload: Workload, stopped_ns: int | None) -> Iterator[Row]:
+def operations(history: Iterable[Operation], workload: Workload, stopped_ns: int | None) -> Iterator[Row]:
     """Yield the rows of calls and responses. A call and its response share the operation's id."""
     final: list[Operation] = []
     others: list[Operation] = []

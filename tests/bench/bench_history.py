@@ -1,4 +1,4 @@
-"""How fast a history is read, and in how much memory: into columns, and from them as records.
+"""How fast a history is read, and in how much memory.
 
 python tests/bench/bench_history.py [OPERATIONS]
 """
@@ -39,11 +39,7 @@ def main() -> None:
         print(
             f"read: {count / (time.perf_counter() - began):,.0f} operations/s, +{peak_mb() - before:.0f} MB"
         )
-        before, began = peak_mb(), time.perf_counter()
-        assert sum(1 for _ in history) == count
-        print(
-            f"iterate: {count / (time.perf_counter() - began):,.0f} operations/s, +{peak_mb() - before:.0f} MB"
-        )
+        assert len(history) == count
 
 
 if __name__ == "__main__":

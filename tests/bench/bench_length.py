@@ -4,7 +4,7 @@
 
 Takes the folders of two runs of one scenario, for example with `--set time_limit_s=30` and `=300`. Judges each
 run and renders its page in a new process, as `acked run` does at its end. Prints the peak memory and the CPU time,
-and their slopes between the two runs. The memory should grow by about 1 KB a write.
+and their slopes between the two runs. The memory should grow by about 2 KB a write.
 """
 
 import multiprocessing

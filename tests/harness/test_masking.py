@@ -5,7 +5,6 @@ import json
 import pytest
 
 from harness import environment
-from harness.history.reading.read import read
 from harness.masking import Mask
 
 MASKED_NAMES = """masterauth requirepass tls-key-file-pass tls-client-key-file-pass ssl_passphrase_command
@@ -60,7 +59,7 @@ def test_text_is_masked_by_the_place_of_the_secret(text: str) -> None:
         "password_encryption = 'scram-sha-256', key: 5",
         'the names "password" and "token" are reserved',
         "stale fencing token: 17, fencing-token=18",
-        "no token: empty",  # the checker of queues reads this error
+        "no token: empty",
     ],
 )
 def test_text_without_secrets_is_not_masked(text: str) -> None:
@@ -101,12 +100,3 @@ def test_a_known_secret_is_masked_wherever_it_is_quoted(monkeypatch: pytest.Monk
         "system": "redis",
         "command": "x ***",
     }
-
-
-def test_the_errors_of_a_history_are_masked_but_not_its_values(tmp_path) -> None:
-    (tmp_path / "history.edn").write_text(
-        '{:type :invoke, :process 0, :f :write, :value "password=x1"}\n'
-        '{:type :info, :process 0, :f :write, :value "password=x1", :error "password=x1"}\n'
-    )
-    (operation,) = read(tmp_path / "history.edn").history
-    assert (operation.args, operation.error) == (("password=x1",), "password=***")

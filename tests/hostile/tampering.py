@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 
 TOKENS = (
     b"", b"\n", b'"', b"{", b"}", b"[", b"]", b"(", b")", b",", b":", b"#", b"\\", b" ", b"\t", b"\x00", b"\xff",
-    b"\x1b[2J", b"\xed\xa0\x80", b"\xe2\x80\xae", b"null", b"nil", b"true", b"NaN", b"-0", b"1e999", b"9" * 30,
-    b"7" * 5000, b"-1", b"\\ud800", b'""', b"[]", b"{}", b"#inst ", b"#_", b"##Inf", b"1/0", b"[" * 3000,
-    b'{"a":' * 2000, b":process", b":type", b":invoke", b":ok", b"&a", b"*a", b"!!", b"|", b"- ",
+    b"\x1b[2J", b"\xed\xa0\x80", b"\xe2\x80\xae", b"null", b"true", b"NaN", b"-0", b"1e999", b"9" * 30,
+    b"7" * 5000, b"-1", b"\\ud800", b'""', b"[]", b"{}", b"[" * 3000,
+    b'{"a":' * 2000, b"&a", b"*a", b"!!", b"|", b"- ",
 )  # fmt: skip
 """What is put into a text."""
 

@@ -5,7 +5,6 @@
 
 import contextlib
 import functools
-import gzip
 import json
 import os
 import shutil
@@ -16,16 +15,13 @@ from typing import Any
 
 import pytest
 import tampering
-import zstandard
 from effort import size
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from synthetic.catalogue import generated
 
 from harness import memory
 from harness.api.contract import Mode
 from harness.errors import AckedError
-from harness.history.reading.read import read
 from harness.judge import runs
 from harness.record.recording import Recording
 from harness.report import html
@@ -82,63 +78,6 @@ def in_one_line(*refusals: type[Exception]) -> Iterator[None]:
             assert "\n" not in str(error)
 
 
-LOG = b"""INFO [2026-01-02 03:04:05,678] jepsen worker 0 - jepsen.util 0\t:invoke\t:write\t3
-INFO [2026-01-02 03:04:05,679] jepsen worker 1 - jepsen.util 1\t:invoke\t:read\tnil
-INFO [2026-01-02 03:04:05,680] jepsen worker 0 - jepsen.util 0\t:ok\t:write\t3
-INFO [2026-01-02 03:04:05,681] jepsen worker 1 - jepsen.util 1\t:ok\t:read\t3
-INFO [2026-01-02 03:04:05,682] jepsen nemesis - jepsen.util :nemesis\t:info\t:start\t{"n1" #{"n2"}}
-"""
-
-
-@pytest.fixture(scope="module")
-def histories(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[bytes]]:
-    folder = tmp_path_factory.mktemp("good")
-    kinds = ("list-append", "cas-register", "set-full", "bank")
-    found = {
-        form: [generated(folder / f"{kind}.{form}", kind, 12, unknown=0.2).read_bytes() for kind in kinds]
-        for form in ("edn", "json", "jsonl")
-    }
-    return {
-        **found,
-        "edn.gz": [gzip.compress(text) for text in found["edn"]],
-        "jsonl.zst": [zstandard.compress(text) for text in found["jsonl"]],
-        "log": [LOG],
-        "txt": [b"\n".join(line.partition(b"util ")[2] for line in LOG.splitlines())],
-    }
-
-
-@pytest.mark.parametrize("form", ["edn", "json", "jsonl", "log", "txt", "edn.gz", "jsonl.zst"])
-def test_a_tampered_history_is_read_or_refused_in_one_line(
-    form: str, histories: dict[str, list[bytes]], tmp_path: Path
-) -> None:
-    path = tmp_path / f"history.{form}"
-
-    @fuzz
-    @given(tampering.texts(histories[form]))
-    def each(text: bytes) -> None:
-        path.write_bytes(text)
-        with in_one_line():
-            read(path, jobs=1)
-
-    each()
-
-
-@pytest.mark.parametrize("form", ["json", "jsonl"])
-def test_a_history_with_odd_values_is_read_or_refused_in_one_line(
-    form: str, histories: dict[str, list[bytes]], tmp_path: Path
-) -> None:
-    path = tmp_path / f"history.{form}"
-
-    @fuzz
-    @given(tampering.lines(histories[form]))
-    def each(text: bytes) -> None:
-        path.write_bytes(text)
-        with in_one_line():
-            read(path, jobs=1)
-
-    each()
-
-
 @pytest.fixture(scope="module")
 def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return the folder of a short simulated run with a failover."""
@@ -182,7 +121,9 @@ def test_a_tampered_run_folder_is_judged_or_refused_in_one_line(
     each()
 
 
-@pytest.mark.parametrize("name", ["results.json", "run.json", "episodes.jsonl", "starvation.jsonl"])
+@pytest.mark.parametrize(
+    "name", ["results.json", "run.json", "history.jsonl", "episodes.jsonl", "starvation.jsonl"]
+)
 def test_a_tampered_result_is_rendered_or_refused_in_one_line(
     name: str, recorded: Path, tmp_path: Path
 ) -> None:

@@ -45,7 +45,7 @@ LINES = {
     **dict.fromkeys(("system client", "cluster ssh", "system install none 1"), 64),
     "list cases none": 64,
 }
-"""Commands with their exit codes. They start fork servers, resource trackers, workers, cells and a shrinker.
+"""Commands with their exit codes. They start workers, cells and a shrinker.
 
 A command that takes long, or needs a server or a download, runs only until it refuses its arguments.
 """
@@ -111,7 +111,7 @@ def test_there_is_no_second_way_to_start_python() -> None:
     """This covers the commands and children that the tests above do not start."""
     starts = re.compile(
         r"sys\.executable|\w+\.python|'python[\d.]*'|(\w+\.)?(get_context|set_start_method)\((?!'fork'\)).*"
-        r"|(\w+\.)?ProcessPoolExecutor\((?!.*mp_context).*|multiprocessing\.(Process|Pool|Manager)"
+        r"|(\w+\.)?ProcessPoolExecutor\(.*|multiprocessing\.(Process|Pool|Manager)"
     )
 
     def offences(node: ast.AST) -> Iterator[str]:

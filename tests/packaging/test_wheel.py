@@ -4,6 +4,7 @@ import shutil
 import subprocess
 import sys
 import sysconfig
+import zipfile
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -58,6 +59,13 @@ def run(argv: Sequence[str], *, cwd: Path, code: int = 0) -> str:
 def test_the_harness_is_imported_from_the_installed_wheel(python: Path, tmp_path: Path) -> None:
     where = run([str(python), "-c", "import harness; print(harness.__file__)"], cwd=tmp_path)
     assert Path(where.strip()).is_relative_to(python.parents[1])
+
+
+def test_the_wheel_is_pure_python(python: Path) -> None:
+    (wheel,) = python.parents[2].glob("*.whl")
+    assert wheel.name.endswith("-py3-none-any.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        assert [name for name in archive.namelist() if name.endswith((".c", ".so"))] == []
 
 
 def test_the_command_answers_from_any_folder(python: Path, tmp_path: Path) -> None:

@@ -75,12 +75,6 @@ ABILITIES = {
         'do test ! -e "$top/mysql-8.4.2" || exit 0; done; false',
         "MySQL is not installed: run `acked system install mysql 8.4.2`",
     ),
-    "C extensions": Ability(
-        """echo '#include <Python.h>' |
-        gcc -E -I "$("$PYTHON" -c 'import sysconfig; print(sysconfig.get_path("include"))')" -""",
-        "Python's headers are not installed",
-        ("gcc",),
-    ),
     "oracles": Ability('test -n "$ACKED_ORACLES"', "ACKED_ORACLES names no histories with known verdicts"),
 }
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import click
 
-from harness import installation, plugins
+from harness import plugins
 from harness.api.machine import Check
 from harness.api.machine_kind import MachineKind
 from harness.api.system import System
@@ -62,8 +62,6 @@ def command(*, results: Path, as_json: bool) -> int:
 def examine(results: Path) -> Iterator[Check]:
     """Check the host, and the disk that will hold the folder `results`. This takes a few seconds."""
     yield Check("Python", True, platform.python_version(), needed=True)
-    lacking = installation.warnings()
-    yield Check("C extensions", not lacking, "".join(lacking) or "built")
     setpriv, advice = (
         shutil.which("setpriv"),
         "stops cells when `acked verify` dies: apt-get install util-linux",

@@ -1,1 +1,1 @@
-"""Readers for Acked's own history format and Jepsen's formats. Start with `read`."""
+"""Reads the history that a run recorded."""

@@ -1,65 +1,111 @@
-"""Reads a history from a file. The parsers, and with them numpy, are imported on first use."""
+"""Reads the file that `harness.history.recorder` writes."""
 
-from collections.abc import Callable
+import functools
+import sys
+from collections.abc import Callable, Iterable
 from pathlib import Path
+from typing import Any
 
+import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.errors import DamagedError, UsageError
+from harness.errors import DamagedError
 from harness.history.history import History
+from harness.history.json_lines import DAMAGE
+from harness.history.operation import Operation, Outcome, Whole
+from harness.history.recorder import read_header
 from harness.masking import Mask
 
 
-class HistoryFile(Struct, frozen=True):
-    """A history, the name of the format that it was read from, and the reader's notes for the user."""
-
-    history: History
-    format: str
-    notes: tuple[str, ...] = ()
-
-
-def read(
-    path: Path,
-    *,
-    format_name: str | None = None,
-    jobs: int = 1,
-    progress: Callable[[int, int], None] | None = None,
-) -> HistoryFile:
-    """Read a history in any format. Without `format_name`, the content of the file decides.
-
-    `progress` receives the number of bytes read so far and the size of the file. If the file ends in the middle
-    of an event, that event is left out with a note. Raises UsageError if the file is not a history, and
-    DamagedError, with file and line, if the history is damaged. Secrets in errors and in the nemesis's entries
-    are masked.
-    """
-    from harness.history.reading import text
-
-    history, format_, notes = text.read(path, format_name, jobs, progress)
-    return HistoryFile(_masked(history), format_, notes)
-
-
 def read_recorded(path: Path) -> History:
-    """Read the history that a run recorded. Raises DamagedError if the file is missing or damaged."""
+    """Read the history of a run, and mask the secrets in its error messages.
+
+    A killed harness can leave the last line incomplete, so such a line is left out. Raises DamagedError, with
+    file and line, if the file is missing or has any other damage.
+    """
     try:
-        history = read(path, format_name="acked").history
-    except UsageError as error:
-        raise DamagedError(str(error)) from error
-    if not history.timed:  # the checkers compare these times with the times of faults
-        raise DamagedError(f"{path}: damaged: a time is negative, or an operation returns before its call")
-    return history
+        with path.open("rb") as file:
+            origin = read_header(file.readline(), str(path)).origin
+            operations, truncated = _read_operations(file, path)
+    except OSError as error:
+        raise DamagedError(f"{path}: can't be read: {error.strerror or error}") from error
+    return History.of(operations, origin=origin, truncated=truncated)
 
 
-def _masked(history: History) -> History:
-    import numpy as np
+class _Line(Struct, rename={"call_ns": "call", "return_ns": "return"}):
+    """The fields of the recorder's `CallLine` and `ReturnLine` together, because a line may be either."""
 
-    from harness.history.columns.values import distinct
+    id: Whole
+    node: str | None = None
+    call_ns: Whole | None = None
+    process: Whole | None = None
+    f: str | None = None
+    args: tuple[Any, ...] = ()
+    return_ns: Whole | None = None
+    outcome: Outcome | None = None
+    value: Any = None
+    epoch: Whole | None = None
+    offset: Whole | None = None
+    degraded: bool = False
+    error: str | None = None
 
-    mask, texts = Mask(), history.values.texts
-    errors = {at: mask.text(texts[at]) for at in distinct(history.error[history.error >= 0]).tolist()}
-    if changed := {at: text for at, text in errors.items() if text != texts[at]}:
-        moved = np.array([*range(len(texts)), -1], np.int32)  # a value may share its text with an error
-        moved[list(changed)] = range(len(texts), len(texts) + len(changed))
-        values = replace(history.values, texts=[*texts, *changed.values()])
-        history = replace(history, values=values, error=moved[history.error])
-    return replace(history, nemesis=mask.record(history.nemesis))
+
+def _read_operations(lines: Iterable[bytes], path: Path) -> tuple[list[Operation], bool]:
+    """Join each return with its call. Also return whether the last line was incomplete."""
+    decode, mask = msgspec.json.Decoder(_Line).decode, functools.cache(Mask().text)
+    pending, returned, truncated = dict[int, Operation](), dict[int, Operation](), False
+    for number, text in enumerate(lines, 2):
+        if truncated := not text.endswith(b"\n"):
+            break
+        try:
+            line = decode(text)
+            if line.call_ns is None and line.id in pending:
+                returned[line.id] = _complete(pending.pop(line.id), line, mask)
+            elif line.call_ns is not None and line.id not in pending and line.id not in returned:
+                pending[line.id] = _begin(line, line.call_ns)
+            else:
+                raise ValueError("neither a new call nor the return of an open one")
+        except (*DAMAGE, ValueError) as error:
+            raise DamagedError(f"{path}:{number}: damaged line: {error}") from error
+    return [*returned.values(), *pending.values()], truncated
+
+
+def _begin(line: _Line, call_ns: int) -> Operation:
+    """Return an operation that has not returned yet. Raises ValueError if the line is not a valid call."""
+    if line.process is None or line.f is None:
+        raise ValueError("a call needs the fields `process` and `f`")
+    if call_ns < 0:
+        raise ValueError("the time of a call is negative")
+    return Operation(
+        id=line.id,
+        process=line.process,
+        f=sys.intern(line.f),
+        args=line.args,
+        node=line.node,
+        call_ns=call_ns,
+    )
+
+
+def _complete(call: Operation, line: _Line, mask: Callable[[str], str]) -> Operation:
+    """Return the operation with its outcome. Raises ValueError if the line is not a valid return."""
+    if line.return_ns is None or line.outcome is None:
+        raise ValueError("a return needs the fields `return` and `outcome`")
+    if line.return_ns < call.call_ns:
+        raise ValueError("an operation returns before its call")
+    return replace(
+        call,
+        node=call.node if line.node is None else sys.intern(line.node),
+        return_ns=line.return_ns,
+        outcome=line.outcome,
+        value=line.value,
+        epoch=_position(line.epoch),
+        offset=_position(line.offset),
+        degraded=line.degraded,
+        error=None if line.error is None else mask(line.error),
+    )
+
+
+def _position(number: int | None) -> int | None:
+    """Return an epoch or an offset. A negative number means that the system reported none."""
+    return None if number is None or number < 0 else number

@@ -1,1 +1,1 @@
-"""Writers for Acked's own history format and Jepsen's formats. Start with `write`."""
+"""Exports a history in Jepsen's formats. Start with `write`."""

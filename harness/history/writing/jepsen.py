@@ -7,16 +7,16 @@
     increment k v            :add [k v]
     txn [[append k v] …]     :txn [[:append k v] [:r k nil] …]
 
-Keys follow the convention of `jepsen.independent`. Operations from other tools are written unchanged, with the
-first argument as the value.
+Keys follow the convention of `jepsen.independent`. Other operations keep their names, and have their arguments
+as the value.
 """
 
 import re
 from collections.abc import Mapping
 from typing import Any
 
-from harness.history.columns.values import Keyword
 from harness.history.operation import Operation, Outcome
+from harness.history.writing.edn import Keyword
 
 _NAMES: Mapping[str, str] = {"put": "write", "get": "read", "increment": "add"}
 _KEYED = frozenset({"put", "get", "cas", "add", "append", "increment"})
@@ -48,13 +48,11 @@ def _map(operation: Operation, kind: str, value: Any) -> dict[str, Any]:
     found = {"type": Keyword(kind), "process": operation.process, "f": _keyword(name), "value": value}
     if operation.node is not None:
         found["node"] = operation.node
-    if operation.final:
-        found["final?"] = True
     return found
 
 
 def _is_keyed(operation: Operation) -> bool:
-    """Return whether the key is a separate first argument, as it is only in Acked's own workloads."""
+    """Return whether the key is a separate first argument, as it is in the standard operations."""
     return operation.f in _KEYED and (len(operation.args) > 1 or operation.f == "get")
 
 

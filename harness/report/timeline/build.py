@@ -11,14 +11,14 @@ from msgspec.structs import replace
 
 from harness.api.episode import Episode
 from harness.api.system import System
-from harness.history.columns.values import Ints
 from harness.history.history import History
+from harness.history.operation import Operation
 from harness.record.causes import RootCause, ranges
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.report.timeline import lag, lanes, operations, replay, still, tracks
 from harness.report.timeline.lanes import NodeFacts
-from harness.report.timeline.operations import LAYERS, Plotted
+from harness.report.timeline.operations import LAYERS, Ints, Plotted
 from harness.report.timeline.still import Panel, TimeAxis
 from harness.report.timeline.tracks import Track, TrackSpan, shown
 from harness.scenario import assembly
@@ -80,11 +80,10 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
             )
     agreed = any(check.checker == "convergence" and check.outcome == Verdict.HOLDS for check in result.checks)
     if agreed and not facts.reported:
-        lost = _rows(history, (cause.lost for cause in result.causes))
-        by_node = {node: lost[history.node[lost] == node] for node in set(history.node[lost].tolist()) - {-1}}
-        dropped = {
-            history.values.texts[n]: sorted(history.return_ns[rows].tolist()) for n, rows in by_node.items()
-        }
+        dropped = dict[str, list[int]]()
+        for op in _lost_writes(history, result.causes):
+            if op.node is not None and op.return_ns is not None:
+                dropped.setdefault(op.node, []).append(op.return_ns)
         facts = replace(facts, dropped_ns=dropped)
     return _timeline(history, axis, result.episodes, result.causes, facts)
 
@@ -95,11 +94,10 @@ def _axis(
     """Return the period from the start of the clients to the last event, or None if there is nothing to draw."""
     if not len(history):
         return None
-    lost = _rows(history, (cause.lost for cause in causes))
     times_ns = [
-        int(history.call_ns.min()) if started_ns is None else started_ns,
-        int(max(history.call_ns.max(), history.return_ns.max())),
-        int(history.call_ns[lost].min(initial=history.call_ns.max())),
+        min(op.call_ns for op in history) if started_ns is None else started_ns,
+        max(op.return_ns or op.call_ns for op in history),
+        *(op.call_ns for op in _lost_writes(history, causes)),
         *(episode.until_ns or episode.from_ns for episode in episodes),
         *(step.at_ns for cause in causes for step in cause.steps if step.at_ns is not None),
     ]
@@ -122,7 +120,7 @@ def _timeline(
 ) -> Timeline:
     plotted = Plotted.of(history, _rows(history, (cause.lost for cause in causes)))
     of_nodes = {node: lanes.of_node(node, facts, episodes, axis.end_ns) for node in facts.names}
-    story = _story(history, plotted, causes)
+    story = _story(history, causes)
     rows = [*story, *of_nodes.values(), *tracks.of_faults(episodes, axis.end_ns)]
     lags = lag.of(facts.samples, of_nodes, axis.start_ns, axis.end_ns)
     cited = _rows(history, (str(cause.operation) for cause in causes if cause.operation is not None))
@@ -173,7 +171,7 @@ def _timeline(
     )
 
 
-def _story(history: History, plotted: Plotted, causes: Sequence[RootCause]) -> list[Track]:
+def _story(history: History, causes: Sequence[RootCause]) -> list[Track]:
     """Return a row with the numbered steps of the first cause, and one mark for each other cause."""
     pins = []
     for place, cause in enumerate(causes[:MOST_PINS]):
@@ -187,7 +185,8 @@ def _story(history: History, plotted: Plotted, causes: Sequence[RootCause]) -> l
                 pins.append(TrackSpan(at_ns, at_ns, look, str(number), shown(brief(step.text))))
         else:
             times_ns = [at_ns for _, at_ns, step in timed if step.decisive]
-            times_ns += plotted.at_ns[history.id == cause.operation].tolist()
+            cited = () if cause.operation is None else (cause.operation,)
+            times_ns += [op.return_ns or op.call_ns for op in history.with_ids(cited)]
             pins += (
                 TrackSpan(at_ns, at_ns, decisive, "!", shown(brief(cause.title))) for at_ns in times_ns[:1]
             )
@@ -195,9 +194,14 @@ def _story(history: History, plotted: Plotted, causes: Sequence[RootCause]) -> l
     return [Track(kind="story", name="finding", moments=pins)] if pins else []
 
 
+def _lost_writes(history: History, causes: Sequence[RootCause]) -> list[Operation]:
+    return [history.operations[row] for row in _rows(history, (cause.lost for cause in causes)).tolist()]
+
+
 def _rows(history: History, packed_ids: Iterable[str]) -> Ints:
     """Return the rows of the operations with these ids."""
     found = [each for ids in packed_ids for each in ranges(ids)]
-    begun = np.searchsorted(sorted(each.start for each in found), history.id, side="right")
-    ended = np.searchsorted(sorted(each.stop for each in found), history.id, side="right")
+    ids = np.array([op.id for op in history], np.int64)
+    begun = np.searchsorted(sorted(each.start for each in found), ids, side="right")
+    ended = np.searchsorted(sorted(each.stop for each in found), ids, side="right")
     return np.flatnonzero(begun > ended)

@@ -6,21 +6,29 @@ two parts.
 """
 
 import zlib
+from collections import Counter
 from collections.abc import Sequence
+from itertools import chain
+from typing import Any
 
 import numpy as np
 from msgspec import Struct
+from numpy.typing import NDArray
 
-from harness.history.columns.values import Ints, Kind, Values
-from harness.history.history import FAIL, INFO, OK, History
-from harness.history.reading import edn
+from harness.history.history import History
+from harness.history.operation import Operation, Outcome
+from harness.history.writing import edn
 from harness.report.timeline.tracks import shown
 from harness.text import quoted
+
+Ints = NDArray[np.int64]
 
 LAYERS = {"ok": "acknowledged", "lost": "acknowledged and lost", "info": "unknown", "fail": "failed"}
 """The outcomes in the order in which the bars stack them."""
 
 KEPT, LOST, UNKNOWN, FAILED = range(len(LAYERS))
+
+_LAYER_OF = {Outcome.OK: KEPT, Outcome.INFO: UNKNOWN, Outcome.FAIL: FAILED}
 
 MOST_SINGLES = 20_000
 MOST_TEXT_BYTES = 1_200_000
@@ -46,18 +54,18 @@ class Plotted(Struct, frozen=True, kw_only=True):
     @staticmethod
     def of(history: History, lost: Ints) -> "Plotted":
         """Place the operations. `lost` has the rows of the lost writes."""
-        layer = np.select([history.outcome == INFO, history.outcome == FAIL], [UNKNOWN, FAILED], KEPT)
-        layer[lost[history.outcome[lost] == OK]] = LOST
-        counts = np.bincount(history.f)
-        frequent = np.argsort(-counts, kind="stable")[: np.count_nonzero(counts)]
-        codes = np.zeros(len(counts), np.int64)
-        codes[frequent] = np.minimum(np.arange(len(frequent)), MOST_NAMES)
-        names = [shown(history.names[code], 40) for code in frequent[:MOST_NAMES]]
+        layer = np.array([_LAYER_OF[op.outcome] for op in history], np.int64)
+        layer[lost[layer[lost] == KEPT]] = LOST
+        frequent = [name for name, _ in Counter(op.f for op in history).most_common()]
+        codes = {name: min(rank, MOST_NAMES) for rank, name in enumerate(frequent)}
+        names = [shown(name, 40) for name in frequent[:MOST_NAMES]]
+        call_ns = np.array([op.call_ns for op in history], np.int64)
+        return_ns = np.array([-1 if op.return_ns is None else op.return_ns for op in history], np.int64)
         return Plotted(
-            at_ns=np.maximum(history.call_ns, history.return_ns),
-            took_ns=np.where(history.return_ns < 0, -1, history.return_ns - history.call_ns),
+            at_ns=np.maximum(call_ns, return_ns),
+            took_ns=np.where(return_ns < 0, -1, return_ns - call_ns),
             layer=layer,
-            name=codes[history.f],
+            name=np.array([codes[op.f] for op in history], np.int64),
             names=(*names, "other")[: len(frequent)],
         )
 
@@ -88,7 +96,7 @@ def singles(
         first = rows[:MOST_SINGLES]
         np.minimum.at(rank, first, np.arange(len(first)) * stride)
     chosen = np.argsort(rank, kind="stable")[:MOST_SINGLES]
-    texts = [_describe(history, row) for row in chosen.tolist()]
+    texts = [_describe(history.operations[row]) for row in chosen.tolist()]
     chosen = chosen[np.cumsum([len(text.encode()) for text in texts]) <= MOST_TEXT_BYTES]
     by_time = np.argsort(plotted.at_ns[chosen], kind="stable")
     return chosen[by_time], [texts[place] for place in by_time]
@@ -132,40 +140,32 @@ def counted(plotted: Plotted, without: Ints) -> tuple[int, int, bytes]:
         slice_ns *= 10
 
 
-def _describe(history: History, row: int) -> str:
+def _describe(op: Operation) -> str:
     """Return the call with its result, the id, the process and the node, separated by tabs."""
-    values, first, node = history.values, history.args.item(row), history.node.item(row)
-    words = [history.names[history.f.item(row)], _cells(values, first, history.arity.item(row), 3)]
-    if (value := history.value.item(row)) >= 0:
-        words += ("→", _cell(values, value, 3))
-    if (error := history.error.item(row)) >= 0:
-        words += ("→", values.texts[error])
-    if history.logged and history.logged.degraded[row]:
+    words = [op.f, _values(op.args, 3)]
+    if op.value is not None:
+        words += ("→", _value(op.value, 3))
+    if op.error is not None:
+        words += ("→", op.error)
+    if op.degraded:
         words.append("(degraded)")
-    call, where = (
-        shown(" ".join(filter(None, words)), 140),
-        shown(values.texts[node], 40) if node >= 0 else "",
-    )
-    return f"{call}\t{history.id.item(row)}\t{history.process.item(row)}\t{where}"
+    call = shown(" ".join(filter(None, words)), 140)
+    return f"{call}\t{op.id}\t{op.process}\t{shown(op.node or '', 40)}"
 
 
-def _cells(values: Values, first: int, size: int, depth: int) -> str:
-    """Describe consecutive cells in constant time, because one read may return millions of elements."""
-    if size > 4:
-        return f"{_cells(values, first, 2, depth)} …{size - 4} more… {_cells(values, first + size - 2, 2, depth)}"
-    return " ".join([_cell(values, cell, depth) for cell in range(first, first + size)])
+def _values(values: Sequence[Any], depth: int) -> str:
+    """Describe a few of the values, because one read may return millions of elements."""
+    if len(values) > 4:
+        return f"{_values(values[:2], depth)} …{len(values) - 4} more… {_values(values[-2:], depth)}"
+    return " ".join([_value(value, depth) for value in values])
 
 
-def _cell(values: Values, cell: int, depth: int) -> str:
-    kind, payload = values.kind.item(cell), values.payload.item(cell)
-    if kind == Kind.INT:
-        return str(payload)
-    if kind == Kind.NIL:
-        return "nil"
-    if Kind.TEXT <= kind <= Kind.WIDE:
-        text = shown(values.texts[payload], 32)
-        return text if kind == Kind.WIDE else quoted(text)
-    if kind < Kind.LIST:
-        return edn.write(values.get(cell))
-    inner = _cells(values, payload, values.size.item(cell), depth - 1) if depth else "…"
-    return f"[{inner}]" if kind == Kind.LIST else f"{{{inner}}}"
+def _value(value: Any, depth: int) -> str:
+    match value:
+        case str():
+            return quoted(shown(value, 32))
+        case list() | tuple():
+            return f"[{_values(value, depth - 1) if depth else '…'}]"
+        case dict():
+            return f"{{{_values([*chain(*value.items())], depth - 1) if depth else '…'}}}"
+    return edn.write(value)

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
-import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from test_spool import SmallDisk, wait_for
 
 from harness.errors import DamagedError, FolderError, HarnessError
@@ -123,33 +123,9 @@ def test_a_recorded_history_round_trips_and_can_be_iterated_twice(operations: li
         assert not history.truncated
         memory = History.of(reversed(operations))
         assert list(memory) == operations
-        assert list(history.by_call()) == list(memory.by_call())
-        assert list(history.take(np.arange(len(history)))) == operations
 
 
-@given(histories())
-def test_the_columns_match_the_operations(operations: list[Operation]) -> None:
-    columns = History.of(operations)
-    assert len(columns.id) == len(operations)
-    for row, op in enumerate(sorted(operations, key=lambda op: op.call_ns)):
-        assert columns.id[row] == op.id
-        assert columns.call_ns[row] == op.call_ns
-        assert columns.return_ns[row] == (-1 if op.return_ns is None else op.return_ns)
-        assert OUTCOMES[columns.outcome[row]] is op.outcome
-        assert columns.process[row] == op.process
-        assert columns.names[columns.f[row]] == op.f
-        if columns.logged is None:
-            assert (op.epoch, op.offset, op.degraded) == (None, None, False)
-            continue
-        assert columns.logged.epoch[row] == (-1 if op.epoch is None else op.epoch)
-        assert columns.logged.offset[row] == (-1 if op.offset is None else op.offset)
-        assert columns.logged.degraded[row] == op.degraded
-
-
-@pytest.mark.parametrize("cached", [0, 100])
-def test_returns_at_one_instant_keep_their_recorded_order(path, monkeypatch, cached) -> None:
-    monkeypatch.setattr("harness.history.history.CACHED_OPERATIONS", cached)
-    monkeypatch.setattr("harness.history.history.CHUNK", 2)
+def test_returns_at_one_instant_keep_their_recorded_order(path) -> None:
     with Spool() as spool:
         recorder = Recorder(spool.open(path), ORIGIN)
         for process in range(4):
@@ -161,20 +137,36 @@ def test_returns_at_one_instant_keep_their_recorded_order(path, monkeypatch, cac
     assert [op.id for op in history.answered("get")] == [3, 0, 2]
 
 
-def test_a_derived_history_does_not_inherit_cached_records() -> None:
+def test_operations_are_selected_by_name_and_by_id() -> None:
     history = History.of(example())
-    assert [op.outcome for op in history] == ["ok", "ok", "fail", "info"]
-    assert [op.outcome for op in history.doubted()] == ["ok", "ok", "info", "info"]
+    assert history.names == {"get", "append"}
+    assert [op.id for op in history.called("get")] == [1, 2]
+    assert [op.id for op in history.answered("get")] == [1]
+    assert history.others("append") == {"get": 1}
+    assert [op.id for op in history.with_ids([3, 0, 99, 1, 0])] == [1, 0, 3]
+
+
+def test_an_operation_that_succeeds_after_the_end_of_a_prefix_has_an_unknown_outcome() -> None:
+    history = History.of(example())
+    assert [(op.id, op.outcome) for op in history.until(5)] == [(1, "ok"), (0, "info"), (2, "fail")]
+    assert [op.value for op in history.until(3)] == [None, None]
+    assert [op.id for op in history.until(5).with_ids([2, 3])] == [2]
+
+
+def test_a_negative_log_position_means_that_there_is_none(path: Path) -> None:
+    write([replace(example()[1], epoch=-1, offset=-2)], path)
+    assert [(op.epoch, op.offset) for op in read_recorded(path)] == [(None, None)]
+
+
+def test_errors_are_masked_but_values_are_not(path: Path) -> None:
+    text = "password=x1"
+    write([Operation(id=0, process=0, f="put", args=(text,), call_ns=0, return_ns=1, error=text)], path)
+    (operation,) = read_recorded(path)
+    assert (operation.args, operation.error) == ((text,), "password=***")
 
 
 def test_outcome_codes_map_to_their_outcomes() -> None:
     assert (OUTCOMES[OK], OUTCOMES[FAIL], OUTCOMES[INFO]) == (Outcome.OK, Outcome.FAIL, Outcome.INFO)
-
-
-def test_two_iterators_over_a_history_are_independent(path: Path) -> None:
-    write(example(), path)
-    history = read_recorded(path)
-    assert [one.id for pair in zip(history, history, strict=True) for one in pair] == [1, 1, 0, 0, 2, 2, 3, 3]
 
 
 def test_the_answering_node_replaces_the_one_asked(path: Path) -> None:
@@ -213,6 +205,11 @@ def test_a_truncated_last_line_is_left_out_and_flagged(cut: int) -> None:
         (lambda lines: [lines[0], *lines[2:]], r"history.jsonl:\d: damaged line: neither"),
         (lambda lines: [*lines[:2], lines[1], *lines[2:]], r"history.jsonl:3: damaged line: neither"),
         (lambda lines: [*lines[:2], b'{"id":0,"return":0,"outcome":"ok"}\n'], r"returns before its call"),
+        (lambda lines: [*lines[:4], lines[3]], r"history.jsonl:5: damaged line: neither"),
+        (lambda lines: [*lines[:4], lines[2]], r"history.jsonl:5: damaged line: neither"),
+        (lambda lines: [*lines[:2], b'{"id":0,"return":4}\n'], r":3: damaged line: a return needs"),
+        (lambda lines: [lines[0], b'{"id":0,"call":4}\n'], r":2: damaged line: a call needs"),
+        (lambda lines: [lines[0], lines[1].replace(b'"call":1', b'"call":-1')], r":2: .* is negative"),
         (lambda lines: [*lines[:2], b"{}\n"], r"history.jsonl:3: damaged line"),
         (lambda lines: [*lines[:2], b'{"id":0,"return":"x","outcome":"ok"}\n'], r"history.jsonl:3: damaged"),
         (lambda lines: [*lines[:2], b'{"id":0,"return":4,"outcome":"odd"}\n'], r"history.jsonl:3: damaged"),

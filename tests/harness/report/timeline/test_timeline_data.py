@@ -159,8 +159,8 @@ def test_the_still_picture_counts_every_operation_and_draws_lost_ones_apart():
 
 def test_operations_near_findings_and_faults_and_the_slowest_ones_keep_their_details(monkeypatch):
     monkeypatch.setattr(operations, "MOST_SINGLES", 50)
-    history = history_of(4000)
-    history.return_ns[3000] += 5 * MS
+    slowed = (replace(op, return_ns=op.return_ns + 5 * MS * (op.id == 3000)) for op in history_of(4000))
+    history = History.of(slowed)
     plotted = operations.Plotted.of(history, NO_ROWS)
     rows, texts = operations.singles(
         history, plotted, named=np.array([500]), findings_ns=[10 * S], faults_ns=[20 * S]

@@ -1,1 +1,0 @@
-"""Columnar storage for the arguments and results of operations."""

@@ -115,7 +115,7 @@ class Attempts:
             _unpack(reply, folder)
             _save_scenario(planned.scenario, folder / "scenario.yaml")
         if RESULTS_FILE in reply.files:
-            await asyncio.to_thread(html.write, folder)
+            await asyncio.to_thread(html.write_run, Recording(folder))
         return reply, hung
 
     async def _simulate(self, request: SimulationRequest, left_s: float) -> tuple[SimulationReply, bool]:
@@ -194,7 +194,7 @@ def _revise_reports(folder: Path, summary: RunSummary) -> None:
     result = json_lines.read_record(folder / RESULTS_FILE, RunResult)
     causes = (summary.causes[0], *result.causes)
     files.write_json(folder / RESULTS_FILE, replace(result, verdict=summary.verdict, causes=causes))
-    html.write(folder)
+    html.write_run(Recording(folder))
 
 
 def _limit_s(scenario: Scenario) -> float:

@@ -15,7 +15,7 @@ from harness.verify.verification import VerifyResult
 RECORDS: Mapping[str, tuple[str, tuple[type, ...]]] = {
     "run": ("The output of acked run --json", (RunSummary, BatchResult)),
     "verify": ("The output of acked verify --json", (VerifyResult,)),
-    "check": ("The output of acked check --json", (RunSummary,)),
+    "check": ("The output of acked check --json", (RunSummary, BatchResult)),
     "nightly": ("The output of acked nightly --json", (NightResult, CellList)),
     "fuzz": ("The output of acked fuzz --json", (FuzzResult,)),
 }

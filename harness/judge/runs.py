@@ -27,6 +27,9 @@ from harness.scenario import assembly
 from harness.scenario.scenario import FINAL_CUT, Scenario
 from harness.verdict import Verdict, merge
 
+READING = "reading"
+"""The name of the result which says that the recorded run does not fit into memory."""
+
 
 def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = False) -> RunResult:
     """Judge a recorded run.
@@ -46,7 +49,7 @@ def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = 
         try:
             run = for_checkers(recording, state, limits)
         except MemoryError:
-            check = out_of_memory("reading", MemoryError("the recorded run does not fit"))
+            check = out_of_memory(READING, MemoryError("the recorded run does not fit"))
             verdict = Verdict.ERROR if state.error else check.verdict
             return with_checks(unjudged(scenario, state, verdict), [check])
         with blaming_damage(run):

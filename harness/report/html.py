@@ -12,7 +12,6 @@ from harness.api.contract import TEXTS, Contract
 from harness.errors import AckedError, PluginError, UsageError
 from harness.history import json_lines
 from harness.record import summary
-from harness.record.batch_result import BATCH_FILE
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.record.run_folder import RESULTS_FILE, RunInfo
@@ -54,19 +53,9 @@ class RunPage(Struct, frozen=True, kw_only=True):
         return self.scenario is not None and not assembly.is_endpoints(self.scenario.machines)
 
 
-def write(folder: Path) -> Path:
-    """Write the reports of a run again, and return the path of the page.
-
-    Raises UsageError if the folder holds no finished run, and DamagedError if a file is damaged.
-    """
-    if (folder / RESULTS_FILE).is_file():
-        return write_run(Recording(folder))
-    raise UsageError(f"{folder}: not a finished run: it has neither {RESULTS_FILE} nor {BATCH_FILE}")
-
-
-def write_run(recording: Recording) -> Path:
-    """Write the reports of a finished run."""
-    page, folder = load(recording), recording.folder
+def write_run(recording: Recording, result: RunResult | None = None) -> Path:
+    """Write the reports of a run, and return the path of the page. By default they show the recorded result."""
+    page, folder = load(recording, result), recording.folder
     run = summary.summarise(page.result, folder=folder)
     files.write(folder / junit.FILE, junit.of_run(run))
     files.write(folder / markdown.FILE, markdown.of_run(run))
@@ -88,10 +77,10 @@ def render_run(page: RunPage) -> str:
     )
 
 
-def load(recording: Recording) -> RunPage:
+def load(recording: Recording, result: RunResult | None = None) -> RunPage:
     """Read the contents of a run's page; raises DamagedError for a damaged file."""
     folder, info = recording.folder, recording.folder / "run.json"
-    result = json_lines.read_record(folder / RESULTS_FILE, RunResult)
+    result = result or json_lines.read_record(folder / RESULTS_FILE, RunResult)
     scenario = _available(lambda: recording.scenario)
     system = _available(lambda: recording.system)
     state = recording.state

@@ -8,7 +8,6 @@ history, reports and faults are repeated with new times. A FOLDER keeps the inpu
 
 import random
 import re
-import resource
 import shutil
 import statistics
 import subprocess
@@ -19,6 +18,9 @@ from pathlib import Path
 
 import msgspec
 from playwright.sync_api import sync_playwright
+
+from harness.record.recording import Recording
+from harness.report import html
 
 SCENARIO = """
 name: million
@@ -47,15 +49,11 @@ ZOOM = """async () => {
 }"""
 
 
-def acked(*arguments: object) -> str:
-    """Run a command, and return how long it took."""
-    cpu_s, began = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]), time.monotonic()
-    done = subprocess.run(
-        [sys.executable, "-m", "harness", *map(str, arguments)], capture_output=True, check=False
-    )
-    assert done.returncode in (0, 1), done
-    cpu_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - cpu_s
-    return f"{time.monotonic() - began:.1f} s ({cpu_s:.1f} s of CPU)"
+def write_reports(run: Path) -> str:
+    """Write the reports from the recorded result, and return how long that took."""
+    began, cpu_s = time.monotonic(), time.process_time()
+    html.write_run(Recording(run))
+    return f"{time.monotonic() - began:.1f} s ({time.process_time() - cpu_s:.1f} s of CPU)"
 
 
 def repeated(lines: bytes, rounds: int, ids: int) -> bytes:
@@ -77,7 +75,8 @@ def repeated(lines: bytes, rounds: int, ids: int) -> bytes:
 
 def make_run(run: Path, operations: int) -> None:
     run.with_suffix(".yaml").write_text(SCENARIO)
-    acked("run", run.with_suffix(".yaml"), "--folder", run)
+    argv = [sys.executable, "-m", "harness", "run", run.with_suffix(".yaml"), "--folder", run]
+    assert subprocess.run(argv, capture_output=True, check=False).returncode == 1
     header, lines = (run / "history.jsonl").read_bytes().split(b"\n", 1)
     calls = lines.count(b'"call":')
     rounds = -(-operations // calls)
@@ -128,7 +127,7 @@ def main() -> None:
         if not run.exists():
             folder.mkdir(exist_ok=True)
             make_run(run, operations)
-        measure("acked report", acked("report", run), run / "report.html")
+        measure("the page", write_reports(run), run / "report.html")
 
 
 if __name__ == "__main__":

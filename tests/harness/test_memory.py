@@ -39,6 +39,7 @@ def test_a_run_whose_history_does_not_fit_is_inconclusive(tmp_path, monkeypatch)
     ended = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert (ended.returncode, ended.stderr) == (2, "")
     assert "the recorded run does not fit" in ended.stdout
+    assert "the reports were not rewritten" in ended.stdout
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,6 @@ PLAN = (
 
 LINES = {
     "run s.yaml": 1,
-    "report runs/latest": 0,
     "export runs/latest --to edn --out h.edn": 0,
     "run runs/latest --shrink": 1,
     "check runs/latest": 1,

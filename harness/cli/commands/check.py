@@ -1,25 +1,42 @@
-"""Check a recorded run again."""
+"""Check a recorded run again, or rewrite the reports of a batch.
 
+For a run, this analyzes the record again, rewrites the reports with the new result, and exits with its verdict. A
+warning says if the result differs from the recorded one. For a batch, it rewrites the reports from batch.json and
+exits with the batch's verdict. It never changes results.json, batch.json or the history.
+"""
+
+import os
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 
 import click
+from msgspec.structs import replace
 
+from harness import ownership
 from harness.api.checker import Limits
 from harness.cli import options, steps
-from harness.errors import UsageError
+from harness.cli.display import print_result
+from harness.errors import DamagedError, UsageError
+from harness.history import json_lines
 from harness.judge import log_patterns, runs
-from harness.record.batch_result import BATCH_FILE
+from harness.record.batch_result import BATCH_FILE, BatchResult
+from harness.record.result import RunResult
+from harness.record.run_folder import CELLS, RESULTS_FILE, SHARD_FILE
+from harness.report import batch_reports, html
+from harness.verdict import Verdict, exit_code, merge
+
+_READ_ONLY = "the reports were not rewritten, because the directory is read-only"
 
 
 @click.command(help=__doc__)
-@click.argument("path", metavar="RUN", type=options.PATH)
+@click.argument("path", metavar="RUN|BATCH", type=options.PATH)
 @click.option(
     "--time-limit",
     "time_limit_s",
     type=options.SECONDS,
-    default=Limits().time_limit_s,
     metavar="S",
-    help="Give up a search after S seconds.",
+    help=f"Give up a search after S seconds. [default: {Limits().time_limit_s:g}]",
 )
 @click.option("--memory-limit", "memory_limit_mb", type=options.COUNT, metavar="MB", help="Give up above MB.")
 @click.option(
@@ -31,18 +48,84 @@ from harness.record.batch_result import BATCH_FILE
 def command(
     *,
     path: Path,
-    time_limit_s: float,
+    time_limit_s: float | None,
     memory_limit_mb: int | None,
     log_pattern: tuple[str, ...],
     trust: bool,
     as_json: bool,
 ) -> int:
     patterns = log_patterns.compiled(log_pattern)
-    if (path / BATCH_FILE).is_file():
-        raise UsageError(f"{path}: a batch, not a run; its runs are in {path.resolve() / 'cells'}")
     run = steps.open_run(path, trust=trust)
-    result = runs.analyse(run, limits=Limits(time_limit_s=time_limit_s, memory_limit_mb=memory_limit_mb))
+    if (run.folder / BATCH_FILE).is_file():
+        if time_limit_s or memory_limit_mb or patterns:
+            raise UsageError(
+                f"{path}: --time-limit, --memory-limit and --log-pattern apply only to a run; "
+                f"the runs of this batch are in {run.folder / CELLS}"
+            )
+        return _check_batch(run.folder, as_json=as_json)
+    if (run.folder / SHARD_FILE).is_file():
+        raise UsageError(
+            f"{path}: this batch has not finished. If it was killed, repeat its command to get the reports; "
+            f"unless that is `acked nightly`, add --resume {run.folder}"
+        )
+    limits = Limits(time_limit_s=time_limit_s or Limits().time_limit_s, memory_limit_mb=memory_limit_mb)
+    result = runs.analyse(run, limits=limits)
     if patterns:
         check = log_patterns.search(log_patterns.logs_of_run(run.folder), patterns, run.mask)
         result = runs.with_checks(result, [check])
+    result = _with_warning(result, _compare_with_recorded(result, run.folder))
+    if any(check.checker == runs.READING for check in result.checks):  # the page needs the history, too
+        result = _with_warning(result, "the reports were not rewritten, because the run does not fit")
+    elif not os.access(run.folder, os.W_OK):
+        result = _with_warning(result, _READ_ONLY)
+    elif failure := _rewrite(run.folder, partial(html.write_run, run, result)):
+        result = replace(
+            result, verdict=merge((result.verdict, Verdict.ERROR)), error=result.error or failure
+        )
     return steps.print_run(result, run, as_json=as_json)
+
+
+def _check_batch(folder: Path, *, as_json: bool) -> int:
+    result = json_lines.read_record(folder / BATCH_FILE, BatchResult)
+    problem: str | None = _READ_ONLY
+    if os.access(folder, os.W_OK) and (problem := _rewrite(folder, partial(batch_reports.write, folder))):
+        result = replace(result, verdict=merge((result.verdict, Verdict.ERROR)))
+    lines = [f"{result.verdict.upper()}: {result.headline}", f"  {result.about}"]
+    if problem:
+        result = replace(result, warnings=(*result.warnings, problem))
+        lines.append(f"  warning: {problem}")
+    print_result(result, [*lines, steps.last_line(folder, "report")], as_json=as_json)
+    return exit_code(result.verdict, interrupted=result.interrupted)
+
+
+def _rewrite(folder: Path, write: Callable[[], Path]) -> str | None:
+    """Write the reports, and return the error message if that fails."""
+    ownership.resume(folder)
+    return steps.try_saving(write)
+
+
+def _with_warning(result: RunResult, warning: str | None) -> RunResult:
+    return replace(result, warnings=(warning, *result.warnings)) if warning else result
+
+
+def _compare_with_recorded(result: RunResult, folder: Path) -> str | None:
+    """Return a warning unless the run recorded the same verdict, headline and outcome of each check."""
+    start = "this result comes from `acked check`"
+    if not (folder / RESULTS_FILE).exists():
+        return f"{start}; the run itself recorded no result"
+    try:
+        recorded = json_lines.read_record(folder / RESULTS_FILE, RunResult)
+    except DamagedError as error:
+        return f"{start}; the recorded result is unreadable: {error}"
+    old, new = _outcomes(recorded), _outcomes(result)
+    changed = [name for name in {**old, **new} if old.get(name) != new.get(name)]
+    if not changed and (recorded.verdict, recorded.headline) == (result.verdict, result.headline):
+        return None
+    checks = f" (changed checks: {', '.join(changed)})" if changed else ""
+    return (
+        f"{start} and differs from {RESULTS_FILE}{checks}, which says {recorded.verdict}: {recorded.headline}"
+    )
+
+
+def _outcomes(result: RunResult) -> Mapping[str, str]:
+    return {check.checker: check.outcome for check in result.checks}

@@ -141,7 +141,6 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
         (["run", "s.yaml", "s.yaml"], "two runs would be called s"),
         (["verify", "--nodes", "0"], "0 is not in the range 1<=x<=99"),
         (["check", "gone"], "acked: gone: there is no such run folder\n"),
-        (["report", "."], "it has neither results.json nor batch.json"),
     ],
 )  # fmt: skip
 def test_a_usage_error_exits_with_64_and_a_message_without_traceback(
@@ -163,9 +162,7 @@ def test_every_error_in_a_scenario_is_reported(acked: Acked, tmp_path: Path) -> 
     ]
 
 
-@pytest.mark.parametrize(
-    "args", [["run", "--bogus"], ["report"], ["check"], ["verify", "--nodes", "x"], ["bogus"]]
-)
+@pytest.mark.parametrize("args", [["run", "--bogus"], ["check"], ["verify", "--nodes", "x"], ["bogus"]])
 def test_an_unknown_option_prints_a_json_object_with_json(acked: Acked, args: list[str]) -> None:
     code, out, err = acked(*args, "--json")
     result = json.loads(out)
@@ -408,12 +405,10 @@ def test_a_run_that_is_killed_says_where_its_record_is(
     assert err == (f"acked: the run was killed (SIGKILL); `acked check {folder}` judges what was recorded\n")
 
 
-# acked check and acked report
+# acked check
 
 
-def test_check_distinguishes_a_damaged_run_from_a_batch_and_from_any_other_folder(
-    acked: Acked, tmp_path: Path
-) -> None:
+def test_check_distinguishes_a_damaged_run_from_any_other_folder(acked: Acked, tmp_path: Path) -> None:
     code, _, err = acked("check", ".")
     assert (code, err) == (
         64, f"acked: {tmp_path}: not the folder of a run: there is no scenario.json in it\n"
@@ -422,19 +417,6 @@ def test_check_distinguishes_a_damaged_run_from_a_batch_and_from_any_other_folde
     code, _, err = acked("check", ".")
     assert code == 3
     assert "scenario.json: damaged: " in err
-    (tmp_path / "batch.json").write_text("{}")
-    code, _, err = acked("check", ".")
-    assert (code, err) == (64, f"acked: .: a batch, not a run; its runs are in {tmp_path}/cells\n")
-
-
-def test_the_report_command_rewrites_the_page_of_a_run(
-    acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    conclude(monkeypatch)
-    acked("run", "s.yaml", "--folder", "here")
-    assert acked("report", "here") == (0, f"{tmp_path}/here/report.html\n", "")
-    code, out, _ = acked("report", "here", "--json")
-    assert (code, json.loads(out)) == (0, {"report": f"{tmp_path}/here/report.html"})
 
 
 # acked verify

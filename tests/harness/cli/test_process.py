@@ -138,7 +138,7 @@ def test_a_process_with_closed_stdout_does_not_print_into_its_result_files(tmp_p
         (PASS, "holds", 3),
         (PASS, "inconclusive", 3),
         (PASS, "violated", 1),
-        (["report", "gone", "--json"], "holds", 64),
+        (["check", "gone", "--json"], "holds", 64),
         (VERIFY, "holds", 3),
     ],
 )

@@ -193,7 +193,7 @@ def test_code_that_a_run_folder_names_runs_only_with_the_trust_option(folder, ca
     (folder / "plain.yaml").write_text(BASE)
     found = acked("run", "s.yaml", "--folder", "run", cwd=folder)
     (folder / "mine.py").write_text("open('was-run', 'w')\n" + MINE)
-    for command in ("check", "report", "run"):
+    for command in ("check", "run"):
         assert main([command, "run"]) == ExitCode.USAGE
         assert f"names code that runs only with --trust: {folder}/mine.py" in capsys.readouterr().err
     assert not (folder / "was-run").exists()

@@ -37,7 +37,7 @@ def test_a_skipped_run_has_no_figures(tmp_path):
     assert running.perform(
         recording(tmp_path, "faults: [{failover-command: {command: [echo]}, at_s: 1}]")
     ).skipped
-    assert "<dt>Acknowledged" not in html.write(tmp_path).read_text()
+    assert "<dt>Acknowledged" not in html.write_run(Recording(tmp_path)).read_text()
 
 
 def test_a_loss_that_is_permitted_but_not_expected_is_explained_once(tmp_path):

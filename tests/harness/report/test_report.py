@@ -16,7 +16,7 @@ from harness.api import StoryStep, sharing
 from harness.api.checker import CheckResult, Finding
 from harness.api.contract import Mode, contract_for
 from harness.api.episode import Episode, Proof
-from harness.errors import DamagedError, UsageError
+from harness.errors import DamagedError
 from harness.history.history import History
 from harness.history.operation import Operation, Outcome
 from harness.judge.folding import fold
@@ -31,6 +31,7 @@ from harness.record.batch_result import (
     Section,
 )
 from harness.record.causes import RootCause
+from harness.record.recording import Recording
 from harness.record.result import Latency, Rpo, RunResult
 from harness.record.run_folder import RunInfo
 from harness.report import batch_reports, html, junit, overview, summary_text
@@ -317,7 +318,7 @@ def test_a_run_with_only_an_error_still_has_a_page() -> None:
 
 def test_reports_are_written_from_a_folder(tmp_path: Path) -> None:
     files.write_json(tmp_path / "results.json", page().result)
-    assert html.write(tmp_path) == tmp_path / "report.html"
+    assert html.write_run(Recording(tmp_path)) == tmp_path / "report.html"
     assert "VIOLATED" in (tmp_path / "report.html").read_text()
     assert b'<failure type="violated"' not in (tmp_path / "junit.xml").read_bytes()
     assert b"<skipped" in (tmp_path / "junit.xml").read_bytes()
@@ -337,7 +338,7 @@ def test_a_verification_links_the_pages_of_its_cells(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "content,message",
     [
-        (None, "not a finished run: it has neither results.json nor batch.json"),
+        (None, "can't be read: No such file or directory"),
         (b"{", "damaged: Input data was truncated"),
         (b'{"name": 3}', "damaged: Expected `str`, got `int` - at `$.name`"),
     ],
@@ -345,8 +346,8 @@ def test_a_verification_links_the_pages_of_its_cells(tmp_path: Path) -> None:
 def test_a_folder_without_results_is_named(tmp_path: Path, content: bytes | None, message: str) -> None:
     if content is not None:
         (tmp_path / "results.json").write_bytes(content)
-    with pytest.raises(UsageError if content is None else DamagedError) as caught:
-        html.write(tmp_path)
+    with pytest.raises(DamagedError) as caught:
+        html.write_run(Recording(tmp_path))
     assert str(tmp_path) in str(caught.value)
     assert str(caught.value).endswith(message)
 

@@ -1,4 +1,8 @@
 import json
+import os
+import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -17,6 +21,117 @@ def acked(tmp_path, monkeypatch, capsys):
         return code, captured.out, captured.err
 
     return run
+
+
+REPORTS = ("report.html", "junit.xml", "summary.md")
+SCENARIO = """
+{name: s, mode: async, machines: sim, time_limit_s: 0.3, workload: {rate: 30},
+ settings: {bug: ack-before-local-flush}, faults: [{power-cut: {}, target: all, at_s: 0.2, for_s: 0.05}]}
+"""
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    """A batch with one run, which violates its guarantee."""
+    place = tmp_path_factory.mktemp("check")
+    (place / "s.yaml").write_text(SCENARIO)
+    argv = [sys.executable, "-m", "harness", "run", "s.yaml", "--budget", "1h", "--folder", "batch"]
+    done = subprocess.run(argv, cwd=place, capture_output=True, check=False)
+    assert done.returncode == 1, done
+    return place / "batch"
+
+
+@pytest.fixture
+def batch(original, tmp_path):
+    return shutil.copytree(original, tmp_path / "batch")
+
+
+@pytest.fixture
+def run(batch):
+    return batch / "cells" / "s"
+
+
+def records(folder):
+    """Return the content of every file except the reports and the manifests."""
+    files = (path for path in folder.rglob("*") if path.is_file() and path.name not in REPORTS)
+    return {path: path.read_bytes() for path in files if not path.name.endswith("acked-files.txt")}
+
+
+@pytest.mark.parametrize("kind", ["run", "batch"])
+def test_check_rewrites_the_reports_preserves_the_records_and_exits_with_the_verdict(acked, request, kind):
+    folder = request.getfixturevalue(kind)
+    before = records(folder)
+    for name in REPORTS:
+        (folder / name).unlink()
+    code, out, err = acked("check", str(folder))
+    assert (code, err) == (1, "")
+    assert out.startswith("VIOLATED: ") and out.endswith(f": {folder}/report.html\n")
+    assert "warning" not in out
+    assert all("violated" in (folder / name).read_text().lower() for name in REPORTS)
+    assert records(folder) == before
+    assert json.loads(acked("check", str(folder), "--json")[1])["verdict"] == "violated"
+
+
+def test_a_result_that_differs_from_the_recorded_one_is_reported_everywhere(acked, run):
+    recorded = json.loads((run / "results.json").read_text())
+    next(each for each in recorded["checks"] if each["checker"] == "copies")["verdict"] = "holds"
+    (run / "results.json").write_text(json.dumps(recorded | {"verdict": "holds"}))
+    before = records(run)
+    code, out, _ = acked("check", str(run))
+    assert code == 1
+    for text in (out, *((run / name).read_text() for name in REPORTS)):
+        assert "differs from results.json (changed checks: copies), which says holds: " in text
+    assert "<title>violated: " in (run / "report.html").read_text()
+    assert records(run) == before
+
+
+@pytest.mark.parametrize("content,warning", [(None, "recorded no result"), ("{", "result is unreadable")])
+def test_a_run_without_a_readable_result_gets_a_report(acked, run, content, warning):
+    for name in (*REPORTS, "results.json"):
+        (run / name).unlink()
+    if content:
+        (run / "results.json").write_text(content)
+    before = records(run)
+    code, out, _ = acked("check", str(run))
+    assert code == 1
+    assert warning in out and warning in (run / "report.html").read_text()
+    assert records(run) == before
+
+
+def test_a_log_pattern_adds_a_check_to_a_run_and_is_refused_for_a_batch(acked, batch, run):
+    (run / "logs").mkdir(exist_ok=True)
+    (run / "logs" / "n1.log").write_text("panic: oh\n")
+    assert "changed checks: log-patterns" in acked("check", str(run), "--log-pattern", "panic")[1]
+    assert "n1.log:1: panic: oh" in (run / "report.html").read_text()
+    code, _, err = acked("check", str(batch), "--log-pattern", "panic")
+    assert code == 64 and f"apply only to a run; the runs of this batch are in {batch}/cells" in err
+
+
+@pytest.mark.parametrize("kind", ["run", "batch"])
+def test_a_read_only_directory_gets_its_verdict_and_a_warning(acked, request, monkeypatch, kind):
+    folder = request.getfixturevalue(kind)
+    (folder / "report.html").unlink()
+    monkeypatch.setattr(os, "access", lambda _, mode: mode != os.W_OK)  # root ignores the mode of a directory
+    code, out, err = acked("check", str(folder))
+    assert (code, err) == (1, "")
+    assert "warning: the reports were not rewritten, because the directory is read-only" in out
+    assert not (folder / "report.html").exists()
+
+
+def test_a_batch_that_passed_is_an_error_if_its_report_cannot_be_written(acked, batch):
+    recorded = json.loads((batch / "batch.json").read_text())
+    (batch / "batch.json").write_text(json.dumps(recorded | {"verdict": "holds"}))
+    assert acked("check", str(batch))[0] == 0
+    (batch / "report.html").unlink()
+    (batch / "report.html").mkdir()
+    code, _, err = acked("check", str(batch))
+    assert code == 3 and "report.html: can't be written" in err
+
+
+def test_check_says_how_to_finish_a_batch_that_was_killed(acked, batch):
+    (batch / "batch.json").unlink()
+    code, _, err = acked("check", str(batch))
+    assert code == 64 and err.endswith(f"add --resume {batch}\n")
 
 
 HISTORY = """\

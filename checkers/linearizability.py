@@ -23,7 +23,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from checkers.evidence.involved import connected
-from checkers.evidence.keys import KeyAccess, KeyAction, keys, why_not_ordered
+from checkers.evidence.keys import KeyAccess, KeyAction, keys, unanswered_transactions, why_not_ordered
 from harness.api import (
     Checker,
     CheckResult,
@@ -400,7 +400,8 @@ class Linearizable(Checker):
                     violations += _check_key(key, model, [_call(each) for each in accesses], budget)
                 except LimitExceeded as limit:
                     undecided.setdefault(str(limit), []).append(quoted(key))
-        if not checked:
+        unanswered = list(unanswered_transactions(run))
+        if not checked and not unanswered:
             return not_judged(self.name, "no key was read that is a list, a set or a register")
         findings = [_finding(violations, place, checked) for place in range(len(violations))[:MAX_FINDINGS]]
         findings += (doubt(why, f"keys: {first_few(names, MAX_LISTED)}") for why, names in undecided.items())
@@ -408,7 +409,7 @@ class Linearizable(Checker):
             self.name,
             f"{plural(operations, 'operation')} on {plural(checked, 'key')} that "
             f"{'was' if checked == 1 else 'were'} read: {len(violations)} not linearizable",
-            findings,
+            (*findings, *unanswered),
             figures={"keys": checked, "not_judged": unchecked, "violated": len(violations)},
             anomalies=("not-linearizable",) if violations else (),
         )

@@ -29,7 +29,13 @@ from msgspec.structs import replace
 from checkers.evidence.branches import LostBranches, lost_branches
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.involved import connected
-from checkers.evidence.keys import STRICTEST, parts, unknown_operations, why_not_ordered
+from checkers.evidence.keys import (
+    STRICTEST,
+    parts,
+    unanswered_transactions,
+    unknown_operations,
+    why_not_ordered,
+)
 from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY
 from harness.api import (
     Checker,
@@ -162,7 +168,9 @@ class RunTransactions(Checker):
                 return not_judged(self.name, NO_FINAL_STATE)
             lost = lost_branches(run)
         transactions = _list_transactions(run, lost.ids)
-        if not lost.orphans and all(step.is_append for each in transactions.values() for step in each.steps):
+        unanswered = list(unanswered_transactions(run))
+        has_reads = any(not step.is_append for each in transactions.values() for step in each.steps)
+        if not (has_reads or lost.orphans or unanswered):
             return not_judged(self.name, "no list was read" + " in the surviving history" * bool(lost.ids))
         anomalies, unchecked = find_anomalies(
             transactions, realtime=level == STRICTEST, time_limit_s=run.limits.time_limit_s
@@ -181,6 +189,7 @@ class RunTransactions(Checker):
         findings = [
             *(_finding(cases, level, transactions) for cases in by_name.values()),
             *map(doubt, unchecked),
+            *unanswered,
         ]
         figures = {
             "transactions": len(transactions),

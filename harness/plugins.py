@@ -262,7 +262,9 @@ def _find_misspelling(names: Iterable[str], members: Collection[str]) -> str | N
     """Return a message about the first name that nearly matches one of the members."""
     for name in sorted(names):
         # A typing error hardly changes the length, whereas a helper such as `restart` adds to a member's name.
-        candidates = [member for member in members if abs(len(member) - len(name)) <= 1]
+        candidates = [
+            member for member in members if abs(len(member) - len(name)) <= max(1, len(member) // 6)
+        ]
         matches = difflib.get_close_matches(name.lower(), candidates, n=1, cutoff=_SIMILAR)
         # difflib gives a low score to swapped letters in a short name, such as `stpo`.
         matches += [member for member in candidates if sorted(member) == sorted(name)]

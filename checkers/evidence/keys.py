@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.text import NO_RECOVERY, names
-from harness.api import Operation, Outcome, RecordedRun, UsageError
+from harness.api import Finding, Operation, Outcome, RecordedRun, doubt
 
 _MODEL_NAMES: Mapping[str, str] = {
     "get": "read", "put": "write", "cas": "cas", "append": "append", "add": "add", "increment": "increment",
@@ -79,32 +79,36 @@ def _accesses(run: RecordedRun) -> Iterator[tuple[str, KeyAccess]]:
 
 
 def parts(operation: Operation) -> Iterator[tuple[str, KeyAction]]:
-    """Yield each action of an operation with its key, in order.
-
-    Raises UsageError for an acknowledged transaction whose answer lacks its parts.
-    """
+    """Yield each action of an operation with its key, in order. A transaction without answers has no reads."""
     known = operation.outcome is Outcome.OK
     if operation.f == "txn":
-        asked = operation.args[0]
-        answers = _answers(operation, len(asked)) if known else [None] * len(asked)
-        for (f, key, *args), answer in zip(asked, answers, strict=True):
-            yield key, _part(f, args, answer)
+        answers = answers_of(operation) if known else None
+        for place, (f, key, *args) in enumerate(operation.args[0]):
+            if answers or not known or f != "get":
+                yield key, _part(f, args, answers[place] if answers else None)
     elif operation.f in _MODEL_NAMES:
         key, *args = operation.args
         yield key, _part(operation.f, args, operation.value if known else None)
 
 
-def _answers(operation: Operation, count: int) -> list[Any]:
-    match operation.value:
-        case list() | tuple() as answered if len(answered) == count:
-            try:
-                return [answer for _, _, answer in answered]
-            except (TypeError, ValueError):
-                pass
-    raise UsageError(
-        f"operation {operation.id}, a transaction, was acknowledged with {operation.value!r:.200}; "
-        f"expected: its {count} parts, each [what, key, answer]"
-    )
+def answers_of(transaction: Operation) -> list[Any] | None:
+    """Return the answer to each step of a transaction, or None if its reply does not have that form."""
+    try:
+        answers = [answer for _, _, answer in transaction.value]
+    except (TypeError, ValueError):
+        return None
+    return answers if len(answers) == len(transaction.args[0]) else None
+
+
+def unanswered_transactions(run: RecordedRun) -> Iterator[Finding]:
+    """Yield an inconclusive finding for the first acknowledged transaction whose reply lacks its answers."""
+    for each in run.history.called("txn"):
+        if each.outcome is Outcome.OK and answers_of(each) is None:
+            yield doubt(
+                f"operation {each.id}, a transaction, was acknowledged with {each.value!r:.200}; "
+                f"expected: its {len(each.args[0])} parts, each [what, key, answer]"
+            )
+            return
 
 
 def _part(f: str, args: Sequence[Any], answer: Any) -> KeyAction:

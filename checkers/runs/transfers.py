@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.keys import increments
+from checkers.evidence.keys import answers_of, increments, unanswered_transactions
 from checkers.evidence.steps import last_fault, with_story
 from checkers.evidence.text import NO_FINAL_STATE, at
 from checkers.transactions import FORBIDDEN, ModelOptions
@@ -53,8 +53,10 @@ class Transfers(Checker):
         findings = (
             [*_wrong_totals(unbalanced, len(audits))] if audits else [doubt("no audit was acknowledged")]
         )
-        if unbalanced and not run.contract.snapshot_reads and "G-single" not in FORBIDDEN[model]:
+        allows_read_skew = not run.contract.snapshot_reads and "G-single" not in FORBIDDEN[model]
+        if unbalanced and allows_read_skew and None not in map(_total, unbalanced):
             summary, findings = f"{summary}, as {model} allows", []
+        findings += unanswered_transactions(run)
         balances = _final_balances(run, transactions)
         wrong = {key: (found, due) for key, (found, due) in balances.items() if found != due}
         if balances:
@@ -70,14 +72,14 @@ class Transfers(Checker):
 
 
 def _is_audit(run: RecordedRun, transaction: Operation) -> bool:
-    return transaction.outcome is Outcome.OK and not run.workload.writes(transaction)
+    is_answered = transaction.outcome is Outcome.OK and answers_of(transaction) is not None
+    return is_answered and not run.workload.writes(transaction)
 
 
 def _total(audit: Operation) -> int | None:
-    """Return the sum of the balances that an audit read, or None if one is missing or is not an integer."""
-    balances = [balance or 0 for _, _, balance in audit.value]
-    complete = len(balances) == len(audit.args[0]) and all(type(each) is int for each in balances)
-    return sum(balances) if complete else None
+    """Return the sum of the balances that an audit read, or None if one is not an integer."""
+    balances = [balance for _, _, balance in audit.value if balance is not None]
+    return sum(balances) if all(type(each) is int for each in balances) else None
 
 
 def _wrong_totals(wrong: Sequence[Operation], audits: int) -> Iterator[Finding]:
@@ -98,7 +100,7 @@ def _wrong_totals(wrong: Sequence[Operation], audits: int) -> Iterator[Finding]:
 
 def _describe_audit(audit: Operation) -> str:
     total = _total(audit)
-    problem = "are incomplete or not all integers" if total is None else f"add up to {total}"
+    problem = "are not all integers" if total is None else f"add up to {total}"
     return (
         f"operation {audit.id} read the balances {[each[2] for each in audit.value]!r:.200}, which {problem}"
     )

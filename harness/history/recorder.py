@@ -84,11 +84,11 @@ class Recorder:
         file.append(self._encode(Header(format=FORMAT, version=VERSION, origin=origin)))
 
     def call(self, invocation: Invocation, *, process: int, call_ns: int) -> int:
-        """Record a call and return its id; ids count from 0."""
+        """Record a call and return its id; ids count from 0, without gaps."""
         id_ = self._next_id
-        self._next_id += 1
         f, args, node = invocation.f, invocation.args, invocation.node
         self._write(CallLine(id=id_, process=process, f=f, args=args, node=node, call=call_ns))
+        self._next_id += 1
         return id_
 
     def ok(self, id_: int, *, return_ns: int, reply: Reply, error: str | None = None) -> None:

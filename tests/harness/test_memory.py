@@ -32,8 +32,9 @@ def test_a_run_whose_history_does_not_fit_is_inconclusive(tmp_path, monkeypatch)
     scenario.write_text("name: small\nmachines: sim\nmode: quorum\ntime_limit_s: 1\n")
     assert command_line.main(["run", str(scenario)]) == 0
     folder = tmp_path / "runs" / "latest"
+    calls = (folder / "history.jsonl").read_text().count('"call":')
     with (folder / "history.jsonl").open("a") as file:
-        for id_ in range(10**6, 10**6 + 2000):  # 20 million elements of 40 bytes
+        for id_ in range(calls, calls + 2000):  # 20 million elements of 40 bytes
             file.write(f'{{"id":{id_},"process":0,"f":"get","args":[[{"999," * 10_000}1]],"call":1}}\n')
     argv = [sys.executable, "-m", "harness", "check", str(folder), "--memory-limit", "250"]
     ended = subprocess.run(argv, capture_output=True, text=True, check=False)

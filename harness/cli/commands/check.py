@@ -73,8 +73,11 @@ def command(
     if patterns:
         check = log_patterns.search(log_patterns.logs_of_run(run.folder), patterns, run.mask)
         result = runs.with_checks(result, [check])
-    result = _with_warning(result, _compare_with_recorded(result, run.folder))
-    if any(check.checker == runs.READING for check in result.checks):  # the page needs the history, too
+    difference = _compare_with_recorded(result, run.folder)
+    result = _with_warning(result, difference)
+    if difference and not run.has_history:  # the existing files are the only evidence, or belong to the user
+        result = _with_warning(result, "the reports were not rewritten, because there is no history")
+    elif any(check.checker == runs.READING for check in result.checks):  # the page needs the history, too
         result = _with_warning(result, "the reports were not rewritten, because the run does not fit")
     elif not os.access(run.folder, os.W_OK):
         result = _with_warning(result, _READ_ONLY)

@@ -25,10 +25,10 @@ def command(*, path: Path, target: str, out: Path | None, as_json: bool) -> int:
     file = out or source.with_suffix(f".{target}")
     if not run.has_history:
         raise UsageError(f"{path}: there is no {source.name}; name the directory of a run that has started")
-    if file.exists() and out is None:
-        raise UsageError(f"{file}: already exists; name another file with --out")
     if file.exists() and file.samefile(source):
         raise UsageError(f"{file}: is the history itself; name another file with --out")
+    if file.exists() and run.folder in file.resolve().parents:
+        raise UsageError(f"{file}: already exists; name another file with --out")
     history = run.history
     export(history, file, target)
     notes = ["the last line of the history is incomplete and was left out"] if history.truncated else []

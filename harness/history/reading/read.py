@@ -62,10 +62,10 @@ def _read_operations(lines: Iterable[bytes], path: Path) -> tuple[list[Operation
             line = decode(text)
             if line.call_ns is None and line.id in pending:
                 returned[line.id] = _complete(pending.pop(line.id), line, mask)
-            elif line.call_ns is not None and line.id not in pending and line.id not in returned:
+            elif line.call_ns is not None and line.id == len(pending) + len(returned):
                 pending[line.id] = _begin(line, line.call_ns)
             else:
-                raise ValueError("neither a new call nor the return of an open one")
+                raise ValueError("neither the next call nor the return of an open one")
         except (*DAMAGE, ValueError) as error:
             raise DamagedError(f"{path}:{number}: damaged line: {error}") from error
     return [*returned.values(), *pending.values()], truncated

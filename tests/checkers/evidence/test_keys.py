@@ -5,8 +5,7 @@ from typing import Any
 import pytest
 from recorded_runs import mixed_script
 
-from checkers.evidence.keys import parts
-from harness.errors import UsageError
+from checkers.evidence.keys import parts, unanswered_transactions
 from harness.history.operation import Outcome
 
 ASKED = [("get", "list-0", None), ("append", "list-1", 5)]
@@ -31,11 +30,12 @@ def test_parts_of_an_unacknowledged_transaction_have_no_answers(outcome: Outcome
     "value",
     [None, 5, "ok", [], [["get", "list-0", None]], [["get", "list-0"], ["append", "list-1", 5]], [1, 2]],
 )
-def test_an_acknowledged_transaction_without_answers_is_a_usage_error(value: Any) -> None:
-    operation = mixed_script().op("txn", ASKED, at=1, value=value)
-    with pytest.raises(UsageError) as caught:
-        list(parts(operation))
-    assert str(caught.value) == (
+def test_an_acknowledged_transaction_without_answers_keeps_only_its_writes(value: Any) -> None:
+    made = mixed_script()
+    operation = made.op("txn", ASKED, at=1, value=value)
+    assert [(key, part.f) for key, part in parts(operation)] == [("list-1", "append")]
+    (finding,) = unanswered_transactions(made.run())
+    assert finding.title == (
         f"operation 0, a transaction, was acknowledged with {value!r}; "
         "expected: its 2 parts, each [what, key, answer]"
     )

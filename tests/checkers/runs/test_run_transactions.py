@@ -173,9 +173,11 @@ def test_keys_that_are_not_lists_are_left_out():
     assert result.summary == "checked for strict-serializable: 3 transactions: G-single-realtime (1)"
 
 
-def banked(*, audit=(-5, 5), final=(-5, 5, [1]), second=Outcome.OK, isolation="serializable") -> Script:
+def banked(
+    *, audit=(-5, 5), final=(-5, 5, [1]), second=Outcome.OK, isolation="serializable", mode=Mode.ASYNC
+) -> Script:
     """Two transfers, of 5 and of 2, and an audit in between."""
-    made = script(bank, isolation=isolation)
+    made = script(bank, mode, isolation=isolation)
     a, b, ids = "counter-0-0", "counter-0-1", "transfers-0-0"
     txn(made, ("increment", a, -5), ("increment", b, 5), ("append", ids, 1), at=1)
     txn(
@@ -227,6 +229,30 @@ def test_an_audit_with_a_wrong_total_is_a_violation_if_reads_see_one_snapshot():
     run = banked(audit=(None, 5), isolation="read-committed").run()
     run = replace(run, contract=replace(run.contract, snapshot_reads=True))
     assert Transfers().check(run).verdict is Verdict.VIOLATED
+
+
+@pytest.mark.parametrize("audit", [(-5, "5"), ([], 5)])
+def test_no_level_allows_a_balance_that_is_not_an_integer(audit):
+    assert (
+        Transfers().check(banked(audit=audit, isolation="read-committed").run()).verdict is Verdict.VIOLATED
+    )
+
+
+@pytest.mark.parametrize("checker", [Linearizable, RunTransactions, Transfers])
+def test_a_transaction_that_was_acknowledged_without_answers_is_inconclusive(checker):
+    made = banked(mode=Mode.QUORUM, final=(-7, 7, [1, 2]), isolation="strict-serializable")
+    made.op("txn", (("get", "counter-0-0", None), ("get", "counter-0-1", None)), at=7, value=None)
+    result = checker().check(made.run())
+    assert result.outcome == Verdict.INCONCLUSIVE and "was acknowledged with None" in result_text(result)
+
+
+@pytest.mark.parametrize("checker", [Linearizable, RunTransactions])
+def test_the_writes_of_a_transaction_without_answers_must_be_visible(checker):
+    made = script(mode=Mode.QUORUM, isolation="strict-serializable")
+    made.op("txn", (("append", "x", 1), ("get", "x", None)), at=1, value=None)
+    made.op("get", "x", at=5, value=None)
+    made.final("n1", {"x": [1]})
+    assert checker().check(made.run()).verdict is Verdict.VIOLATED
 
 
 def test_a_bank_without_an_audit_or_without_a_final_state_proves_nothing():

@@ -55,6 +55,7 @@ def test_the_store_is_refused_if_its_timers_are_called_timeouts(build: Build) ->
     ("line", "said"),
     [
         ("pined = True", "mean `pinned`"),
+        ("database_process = ()", "mean `database_processes`"),
         ("disk_gb = 1", "mean `disk_mb`"),
         ("async def promtoe(self, node): ...", "mean `promote`"),
         ("async def raport(self, node): ...", "mean `report`"),

@@ -98,6 +98,30 @@ def test_a_run_without_a_readable_result_gets_a_report(acked, run, content, warn
     assert records(run) == before
 
 
+@pytest.mark.parametrize("missing", [("history.jsonl",), ("history.jsonl", "results.json", "course.json")])
+def test_check_preserves_the_reports_if_there_is_no_history(acked, run, missing):
+    for name in missing:
+        (run / name).unlink()
+    before = [(run / name).read_bytes() for name in REPORTS]
+    code, out, _ = acked("check", str(run))
+    assert code == 2 and "the reports were not rewritten, because there is no history" in out
+    assert [(run / name).read_bytes() for name in REPORTS] == before
+
+
+def test_a_history_that_lacks_an_operation_is_damaged_and_proves_no_violation(acked, run):
+    lines = (run / "history.jsonl").read_text().splitlines(keepends=True)
+    (run / "history.jsonl").write_text("".join(line for line in lines if not line.startswith('{"id":2,')))
+    code, _, err = acked("check", str(run))
+    assert code == 3 and "damaged line: neither the next call" in err
+
+
+def test_export_refuses_to_overwrite_a_record_of_the_run(acked, run):
+    before = records(run)
+    code, _, err = acked("export", str(run), "--out", str(run / "results.json"))
+    assert code == 64 and "already exists" in err
+    assert records(run) == before
+
+
 def test_a_log_pattern_adds_a_check_to_a_run_and_is_refused_for_a_batch(acked, batch, run):
     (run / "logs").mkdir(exist_ok=True)
     (run / "logs" / "n1.log").write_text("panic: oh\n")

@@ -18,14 +18,15 @@ _CONTENTS = "/*"
 _PART = re.compile(r"(?<![^/])\.([^/]+)\.part$")
 """The temporary name under which `harness.files` writes a file."""
 
-_recording: dict[Path, Path] = {}
-"""The folders in which this process records what it creates, each with its manifest."""
+_recording: set[Path] = set()
+"""The folders in which this process records what it creates."""
 
 
 def begin(folder: Path) -> None:
     """Record from now on what this process creates in a folder that Acked made. Raises OSError."""
     folder = folder.resolve()
-    manifest = _recording[folder] = folder / FILE
+    _recording.add(folder)
+    manifest = folder / FILE
     if not manifest.exists() or not manifest.stat().st_size:
         try:
             _append(manifest, f"{_line(folder.name)}\n{_line(manifest.name)}")
@@ -38,8 +39,8 @@ def resume(path: Path) -> None:
     """Record from now on in the manifest that covers the folder `path`, if there is one."""
     path = path.resolve()
     for folder in (path, *path.parents):
-        if (manifests := _manifests(folder)) and path in Manifest(folder):
-            _recording[folder] = manifests[0]
+        if _read(folder) and path in Manifest(folder):
+            _recording.add(folder)
             return
 
 
@@ -52,7 +53,7 @@ def claim(path: Path, *, contents: bool = False) -> Path:
     if _recording and not os.path.lexists(path):
         real = path.resolve()
         if folder := next((each for each in real.parents if each in _recording), None):
-            _append(_recording[folder], "\n" + _line(real.relative_to(folder)) + _CONTENTS * contents)
+            _append(folder / FILE, "\n" + _line(real.relative_to(folder)) + _CONTENTS * contents)
     return path
 
 
@@ -64,13 +65,9 @@ class Manifest:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        names, self._lines = set[str](), set[str]()
-        for manifest in _manifests(folder):
-            with contextlib.suppress(OSError):
-                name, *lines = manifest.read_text("ascii", "replace").split("\n")
-                names.add(name)
-                self._lines.update(lines)
-        self.original = names == {_line(folder.name)} and not folder.is_symlink()
+        name, *lines = _read(folder).split("\n")
+        self._lines = set(lines)
+        self.original = bool(name) and name == _line(folder.name) and not folder.is_symlink()
         folders = {line.rpartition("/")[0] for line in self._lines}
         self._lines.update(str(each) for folder in map(Path, folders) for each in (folder, *folder.parents))
 
@@ -101,17 +98,18 @@ class Manifest:
             own = own or _line(path.relative_to(self.folder)) + _CONTENTS in self._lines
             manifest = inner if not own and (inner := Manifest(path)).original else self
             with contextlib.suppress(FileNotFoundError):
-                for child in sorted(path.iterdir(), key=lambda each: each.name.endswith(FILE)):
+                for child in sorted(path.iterdir(), key=lambda each: each.name == FILE):
                     yield from manifest._walk(child, own=own)
         yield path, True
 
 
-def _manifests(folder: Path) -> list[Path]:
-    """Return the manifests of a directory. In the nightly runs of release 0.3, their names have a prefix."""
-    try:
-        return sorted(path for path in folder.glob(f"*{FILE}") if path.is_file() and not path.is_symlink())
-    except OSError:
-        return []
+def _read(folder: Path) -> str:
+    """Return the text of a directory's manifest, or "" if it has none that is a readable, regular file."""
+    path = folder / FILE
+    with contextlib.suppress(OSError):
+        if path.is_file() and not path.is_symlink():
+            return path.read_text("ascii", "replace")
+    return ""
 
 
 def _line(path: Path | str) -> str:

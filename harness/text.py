@@ -3,11 +3,8 @@
 import difflib
 import json
 import re
-from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    import jinja2
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 LONGEST_WORD: Final = 48
 """`brief` shortens longer words."""
@@ -39,19 +36,9 @@ def lost_of(lost: int, acknowledged: int) -> str:
     return f"{share_of(lost, acknowledged, 'acknowledged write')} {'was' if lost == 1 else 'were'} lost"
 
 
-def format_counts(counts: Mapping[str, int]) -> str:
-    """Return names with their counts: "read (2), write (1,000)"."""
-    return ", ".join(f"{name} ({count:,})" for name, count in counts.items())
-
-
 def first_few(texts: Sequence[object], most: int) -> str:
     """Return the first texts, and the number of the others: "a, b and 3 more"."""
     return ", ".join(map(str, texts[:most])) + (f" and {len(texts) - most} more" if len(texts) > most else "")
-
-
-def shorten(text: str, most: int) -> str:
-    """Return a text of at most `most` characters. An ellipsis replaces the end of a longer one."""
-    return text if len(text) <= most else f"{text[: most - 1]}…"
 
 
 def suggest(wrong: str, allowed: Iterable[str]) -> str:
@@ -79,20 +66,6 @@ def escape_json(text: str) -> str:
 def visible(value: object) -> object:
     """Escape a plain string for a template. Markup and other values pass unchanged."""
     return escape_invisible(value) if type(value) is str else value
-
-
-def template_engine(package: str) -> "jinja2.Environment":
-    """Return an engine for a package's folder `templates`. It escapes every value, and refuses undefined names."""
-    import jinja2
-
-    return jinja2.Environment(
-        loader=jinja2.PackageLoader(package),
-        autoescape=True,
-        undefined=jinja2.StrictUndefined,
-        trim_blocks=True,
-        lstrip_blocks=True,
-        finalize=visible,
-    )
 
 
 def brief(text: str) -> str:

@@ -1,15 +1,12 @@
 """Checks that all nodes hold the same data at the end of a run.
 
-After recovery the harness reads every data node in full. Lists must be equal in order, and sets in any order. The
-first pass keeps only fingerprints, and a second pass looks at the keys that differ. A write with an unknown
-outcome may still be on its way to some nodes, so a difference in such writes alone proves nothing. Nor does
-it prove anything that a node which still catches up lacks the latest writes.
+After recovery the harness reads every data node in full. Lists must be equal in order, and sets in any order. A
+write with an unknown outcome may still be on its way to some nodes, so a difference in such writes alone proves
+nothing. Nor does it prove anything that a node which still catches up lacks the latest writes.
 """
 
-from array import array
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from hashlib import blake2b
 from typing import Any
 
 import msgspec
@@ -26,7 +23,6 @@ from harness.api import (
     CheckResult,
     Diagnosis,
     Finding,
-    Operation,
     Outcome,
     RecordedRun,
     Verdict,
@@ -40,7 +36,6 @@ from harness.text import first_few, plural
 STORIES = 10
 """The number of differing keys that get a finding of their own."""
 
-_UNREAD = 0
 _NOTHING = {"keys": 0, "differing": 0}
 
 _encode = msgspec.json.Encoder().encode
@@ -55,64 +50,40 @@ class Convergence(Checker):
     def check(self, run: RecordedRun) -> CheckResult:
         if run.left_down:
             return result_of(self.name, f"not compared: {NO_RECOVERY}", figures=_NOTHING, applies=False)
-        prints = _Fingerprints(run)
-        if not prints.keys:
+        views = _final_views(run)
+        if not views:
             return replace(undecided(self.name, "no node was read in the end"), figures=_NOTHING)
-        unread = {node: count for node in run.contract.nodes if (count := prints.unread(node))}
-        differing = prints.differing()
+        unread = Counter(node for node in run.contract.nodes for shown in views.values() if node not in shown)
+        lists = {key for operation in run.history for key in appended_keys(operation)}
+        differing = {
+            key: shown
+            for key, shown in views.items()
+            if len({_canonical(view, ordered=key in lists) for view in shown.values()}) > 1
+        }
         findings = [
             doubt(f"{node} was not read in full: {plural(unread[node], 'key')} missing") for node in unread
         ]
         findings += _differences(run, differing)
         if differing:
-            summary = f"the nodes differ in {len(differing)} of {plural(len(prints.keys), 'key')}"
+            summary = f"the nodes differ in {len(differing)} of {plural(len(views), 'key')}"
         elif unread:
             summary = f"{names(unread)} could not be read in full"
         elif len(run.contract.nodes) == 1:
             summary = f"{names(run.contract.nodes)} is the only node with data: nothing to compare"
         else:
-            summary = f"{names(run.contract.nodes)} agree on {plural(len(prints.keys), 'key')}"
-        figures = {"keys": len(prints.keys), "differing": len(differing)}
+            summary = f"{names(run.contract.nodes)} agree on {plural(len(views), 'key')}"
+        figures = {"keys": len(views), "differing": len(differing)}
         return result_of(self.name, summary, findings, figures=figures)
 
 
-class _Fingerprints:
-    """A 64-bit fingerprint of each key on each node. The last answered read of a key counts."""
-
-    def __init__(self, run: RecordedRun) -> None:
-        self.keys: dict[str, int] = {}
-        self._prints = {node: array("Q") for node in run.contract.nodes}
-        lists: set[str] = set()
-        for operation in run.history:
-            lists.update(appended_keys(operation))
-            if operation.node in self._prints and is_final_read(
-                operation, node=operation.node, stopped_ns=run.stopped_ns
-            ):
-                for key, value in _answers(operation):
-                    self._add(operation.node, key, _canonical(value, ordered=key in lists))
-
-    def unread(self, node: str) -> int:
-        """Return the number of keys that were read on some node, but not on this one."""
-        seen = self._prints[node]
-        return len(self.keys) - len(seen) + seen.count(_UNREAD)
-
-    def differing(self) -> list[str]:
-        """Return the keys that two nodes showed differently."""
-        found = []
-        for key, code in self.keys.items():
-            shown = {seen[code] for seen in self._prints.values() if code < len(seen)}
-            if len(shown - {_UNREAD}) > 1:
-                found.append(key)
-        return found
-
-    def _add(self, node: str, key: str, canonical: bytes) -> None:
-        code, seen = self.keys.setdefault(key, len(self.keys)), self._prints[node]
-        seen.extend([_UNREAD] * (code + 1 - len(seen)))
-        seen[code] = int.from_bytes(blake2b(canonical, digest_size=8).digest(), "big") | 1
-
-
-def _answers(read: Operation) -> Iterator[tuple[str, Any]]:
-    return zip(read.args[0], read.value or (), strict=False)
+def _final_views(run: RecordedRun) -> dict[str, dict[str, Any]]:
+    """Return the final value of each key on each node. The last answered read of a key counts."""
+    views: dict[str, dict[str, Any]] = {}
+    for read in run.history:
+        if read.node in run.contract.nodes and is_final_read(read, node=read.node, stopped_ns=run.stopped_ns):
+            for key, value in zip(read.args[0], read.value or (), strict=False):
+                views.setdefault(key, {})[read.node] = value
+    return views
 
 
 def _canonical(value: Any, *, ordered: bool) -> bytes:
@@ -125,11 +96,10 @@ def _canonical(value: Any, *, ordered: bool) -> bytes:
     return _encode(value)
 
 
-def _differences(run: RecordedRun, keys: Sequence[str]) -> Iterator[Finding]:
-    """Read the history again for the keys that differ, and yield what was different."""
-    if not keys:
+def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> Iterator[Finding]:
+    """Yield what was different. `views` has the value on each node of the keys that differ."""
+    if not views:
         return
-    views: dict[str, dict[str, Any]] = {key: {} for key in keys}
     unknown: dict[str, set[int]] = defaultdict(set)
     open_sums: set[str] = set()
     for operation in run.history:
@@ -137,13 +107,7 @@ def _differences(run: RecordedRun, keys: Sequence[str]) -> Iterator[Finding]:
             for key, value in run.workload.writes(operation):
                 unknown[key].add(value)
             open_sums.update(key for key, _ in increments(operation))
-        elif operation.node in run.contract.nodes and is_final_read(
-            operation, node=operation.node, stopped_ns=run.stopped_ns
-        ):
-            for key, value in _answers(operation):
-                if key in views:
-                    views[key][operation.node] = value
-    certain = [key for key in keys if key not in open_sums and not _only_unknown(views[key], unknown[key])]
+    certain = [key for key in views if key not in open_sums and not _only_unknown(views[key], unknown[key])]
     certain_set = set(certain)
     groups: list[tuple[list[str], Diagnosis | UnsetType]] = [(certain, UNSET)]
     if run.recovered and (run.settled or (run.catching_up and run.survivor)):
@@ -151,7 +115,7 @@ def _differences(run: RecordedRun, keys: Sequence[str]) -> Iterator[Finding]:
         shown = {key: _not_merely_behind(facts, key, views[key]) for key in certain}
         wrong = {key: found for key, found in shown.items() if _differ(facts, key, found, unknown[key])}
         groups = [*diagnoses(facts, wrong), ([key for key in certain if key not in wrong], UNSET)]
-    for group, diagnosis in (*groups, ([key for key in keys if key not in certain_set], UNSET)):
+    for group, diagnosis in (*groups, ([key for key in views if key not in certain_set], UNSET)):
         verdict = Verdict.INCONCLUSIVE if diagnosis is UNSET else Verdict.VIOLATED
         for key in group[:STORIES]:
             title = f"{key} differs between nodes"

@@ -1,7 +1,7 @@
 """Reads and writes the folder of a batch.
 
-shard-1-of-1.json               a Shard: what the batch tests, and its progress
-shard-1-of-1.jsonl              the journal: a JournalEntry on each line
+progress.json                   a BatchRecord: what the batch tests, and its progress
+journal.jsonl                   the journal: a JournalEntry on each line
 acked-files.txt                 the files that the batch made
 cells/RUN/, cells/RUN.yaml      the folder and the scenario of a run, until they are pruned
 shortest/*.json, *.yaml, *-run/ a Shortest, its scenario as a file, and a run of that
@@ -26,17 +26,17 @@ from msgspec.structs import replace
 from harness import files, ownership
 from harness.batch import guards
 from harness.batch.fingerprint import Fingerprints
-from harness.batch.records import Batch, JournalEntry, Shard, Shortest
+from harness.batch.records import Batch, BatchRecord, JournalEntry, Shortest
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
 from harness.record import commits
-from harness.record.run_folder import SHARD_FILE
+from harness.record.run_folder import PROGRESS_FILE
 from harness.scenario.scenario import Scenario
 from harness.text import escape_invisible, plural
 
 T = TypeVar("T", bound=Struct)
 
-JOURNAL = "shard-1-of-1.jsonl"
+JOURNAL = "journal.jsonl"
 SHORTEST = "shortest"
 FAILED = "failed"
 
@@ -59,12 +59,12 @@ def lock(root: Path) -> Iterator[bool]:
         os.close(descriptor)
 
 
-def new_shard(
+def new_record(
     command: str, scenarios: Sequence[Scenario], identity: object, *, budget_s: float | None, now: datetime
-) -> Shard:
+) -> BatchRecord:
     """Return the record of a batch that begins. To resume it, the `identity` of its suite must be the same."""
     harness = metadata.version("acked") + (f" at {commit}" if (commit := commits.of_acked()) else "")
-    return Shard(
+    return BatchRecord(
         command=command,
         digest=hashlib.sha256(msgspec.json.encode((command, identity, harness))).hexdigest()[:16],
         tested=Fingerprints().of(*scenarios),
@@ -75,7 +75,7 @@ def new_shard(
     )
 
 
-def resume_shard(folder: Path, old: Shard, new: Shard, advice: str) -> Shard:
+def resume_record(folder: Path, old: BatchRecord, new: BatchRecord, advice: str) -> BatchRecord:
     """Return the `old` record with the limits of the `new` one. Raises UsageError if they test something else."""
     if (old.tested, old.digest) != (new.tested, new.digest):
         raise UsageError(
@@ -93,39 +93,48 @@ def resume_shard(folder: Path, old: Shard, new: Shard, advice: str) -> Shard:
     )
 
 
-def shard_in(folder: Path) -> Shard | None:
+def record_in(folder: Path) -> BatchRecord | None:
     """Return the record of a batch, or None if the directory has no readable one."""
-    return next(_records(folder, SHARD_FILE, Shard, []), None)
+    return next(_records(folder, PROGRESS_FILE, BatchRecord, []), None)
+
+
+def refuse_old_format(folder: Path) -> None:
+    """Raise UsageError if Acked 0.3 recorded a batch in this directory."""
+    if any(folder.glob("shard-*-of-*.json")):
+        raise UsageError(
+            f"{folder}: Acked 0.3 recorded this batch, and this release cannot read its journal. "
+            "Move the directory away, or use another one."
+        )
 
 
 def read(folder: Path) -> Batch:
     """Read a batch, which may still be running. Raises DamagedError only if its record is not readable."""
     damaged: list[str] = []
-    if (shard := next(_records(folder, SHARD_FILE, Shard, damaged), None)) is None:
+    if (record := next(_records(folder, PROGRESS_FILE, BatchRecord, damaged), None)) is None:
         raise DamagedError(damaged[0] if damaged else f"{folder}: not the folder of a batch")
     path, runs = folder / JOURNAL, list(_runs(folder, damaged))
-    if (found := _count(runs, shard)) < shard.runs:
-        damaged.append(f"{path}: holds only {found} of {plural(shard.runs, 'run')}")
-    elif shard.missing:
-        damaged.append(f"{path}: had lost {plural(shard.missing, 'run')} when it resumed")
-    elif shard.finished and _regular(folder, JOURNAL) and json_lines.is_torn(path):
+    if (found := _count(runs, record)) < record.runs:
+        damaged.append(f"{path}: holds only {found} of {plural(record.runs, 'run')}")
+    elif record.missing:
+        damaged.append(f"{path}: had lost {plural(record.missing, 'run')} when it resumed")
+    elif record.finished and _regular(folder, JOURNAL) and json_lines.is_torn(path):
         damaged.append(f"{path}: its last line is incomplete")
     batch = Batch(
         name=escape_invisible(folder.name),
         folder=folder,
-        shard=shard,
+        record=record,
         runs=tuple(sorted(runs, key=lambda run: run.started)),
         shortest=tuple(_records(folder, f"{SHORTEST}/*.json", Shortest, damaged)),
         damaged=tuple(damaged),
     )
     return guards.heed(
-        batch, {cell.name: (cell.scenario, cell.system, cell.machines) for cell in shard.cells}
+        batch, {cell.name: (cell.scenario, cell.system, cell.machines) for cell in record.cells}
     )
 
 
-def save_shard(folder: Path, shard: Shard) -> None:
+def save_record(folder: Path, record: BatchRecord) -> None:
     """Replace the record of a batch."""
-    files.write_json(folder / SHARD_FILE, shard)
+    files.write_json(folder / PROGRESS_FILE, record)
 
 
 def add_run(folder: Path, run: JournalEntry) -> None:
@@ -167,9 +176,9 @@ def save_shortest(folder: Path, shortest: Shortest, scenario: str) -> None:
     files.write_json(path.with_suffix(".json"), shortest)
 
 
-def _count(runs: Iterable[JournalEntry], shard: Shard) -> int:
+def _count(runs: Iterable[JournalEntry], record: BatchRecord) -> int:
     """Count the different runs of planned cells. A damaged line can still be well-formed."""
-    planned = {cell.name for cell in shard.cells}
+    planned = {cell.name for cell in record.cells}
     counted = (run for run in runs if not planned or run.cell in planned)
     return len({(run.cell, run.summary.seed, run.summary.name) for run in counted})
 

@@ -5,17 +5,19 @@ import math
 import time
 from collections.abc import Callable, Iterator
 
-from harness.batch.records import Shard
+from harness.batch.records import BatchRecord
 
 
 class Budget:
     """The time of a batch over all its starts. Shrinking may take the share `shrink` of it."""
 
-    def __init__(self, shard: Shard, shrink: float, clock: Callable[[], float] = time.monotonic) -> None:
-        self._clock, self._origin_s = clock, clock() - shard.spent_s
-        self._total_s = shard.budget_s or math.inf
+    def __init__(
+        self, record: BatchRecord, shrink: float, clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._clock, self._origin_s = clock, clock() - record.spent_s
+        self._total_s = record.budget_s or math.inf
         self._share_s = shrink and shrink * self._total_s
-        self.shrinking_s = shard.shrinking_s
+        self.shrinking_s = record.shrinking_s
 
     @property
     def spent_s(self) -> float:

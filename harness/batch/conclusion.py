@@ -25,21 +25,21 @@ MOST_SEEDS = 10
 
 def conclude_batch(batch: Batch, cells: Sequence[CellResult], *, gaps: Sequence[str] = ()) -> BatchResult:
     """Return the result of a batch. The verdict is that of the cells and the gaps."""
-    shard, gaps = batch.shard, (*_gaps(batch), *gaps)
-    left_out = CellState.SKIPPED if shard.allow_skipped else None
+    record, gaps = batch.record, (*_gaps(batch), *gaps)
+    left_out = CellState.SKIPPED if record.allow_skipped else None
     verdicts = [cell.state.verdict for cell in cells if cell.state.counts and cell.state is not left_out]
     verdicts += [Verdict.INCONCLUSIVE] * bool(gaps) + [Verdict.ERROR] * bool(batch.failure)
-    seconds, budget_s, resumed = shard.spent_s, shard.budget_s, shard.starts - 1
+    seconds, budget_s, resumed = record.spent_s, record.budget_s, record.starts - 1
     about = f"{plural(len(batch.runs), 'run')} in {clock(seconds)}"
     about += f" of {clock(budget_s)}" if budget_s else ""
     about += f", resumed {plural(resumed, 'time')}" if resumed else ""
     return BatchResult(
-        command=shard.command,
+        command=record.command,
         verdict=merge(verdicts),
         headline="; ".join((overview.kept(cells), *overview.troubles(cells), *gaps[:1])),
-        about=f"{about}, Acked {shard.harness}",
+        about=f"{about}, Acked {record.harness}",
         interrupted=batch.interrupted,
-        allow_skipped=shard.allow_skipped,
+        allow_skipped=record.allow_skipped,
         runs=len(batch.runs),
         seconds=round(seconds, 1),
         cells=tuple(cells),
@@ -141,8 +141,8 @@ def _findings(batch: Batch) -> Iterator[BatchFinding]:
 def _gaps(batch: Batch) -> Iterator[str]:
     if batch.failure:
         yield f"no further runs: {batch.failure}"
-    if not batch.shard.finished:
-        yield f"the {'night' if batch.shard.command == NIGHTLY else 'batch'} has not finished"
+    if not batch.record.finished:
+        yield f"the {'night' if batch.record.command == NIGHTLY else 'batch'} has not finished"
     yield from batch.damaged
     yield from _mixed_builds(batch)
 
@@ -155,7 +155,7 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
             builds[f"{server.program} on {run.summary.machines} machines"].add(server.sha256)
         if run.summary.version:
             builds[f"the server of {run.cell}"].add(run.summary.version)
-    if batch.shard.starts > 1:
+    if batch.record.starts > 1:
         yield from (f"{name} changed between the starts" for name, seen in builds.items() if len(seen) > 1)
 
 

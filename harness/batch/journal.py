@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from harness.batch import attempts, batch_folder, retention
 from harness.batch.budget import Budget
 from harness.batch.known import KnownFinding
-from harness.batch.records import Batch, JournalEntry, Shard
+from harness.batch.records import Batch, BatchRecord, JournalEntry
 from harness.batch.states import state_of
 from harness.batch.suite import PlannedRun
 from harness.errors import AckedError
@@ -20,8 +20,8 @@ from harness.verdict import Verdict
 class Journal:
     """The runs of a batch. `before` has the records of its earlier starts."""
 
-    def __init__(self, before: Batch, shard: Shard, budget: Budget) -> None:
-        self._folder, self._shard, self._budget = before.folder, shard, budget
+    def __init__(self, before: Batch, record: BatchRecord, budget: Budget) -> None:
+        self._folder, self._record, self._budget = before.folder, record, budget
         self._earlier = {entry.summary.name: entry for entry in before.runs}
         self._runs, self.saved_s = 0, budget.spent_s
         self.unsaved: list[JournalEntry] = []
@@ -48,11 +48,11 @@ class Journal:
 
     def save(self, *, finished: bool = False) -> None:
         """Save how far the batch has come."""
-        runs, self.saved_s = max(self._shard.runs, self._runs), self._budget.spent_s
-        shard = replace(self._shard, runs=runs, spent_s=self.saved_s, shrinking_s=self._budget.shrinking_s)
+        runs, self.saved_s = max(self._record.runs, self._runs), self._budget.spent_s
+        record = replace(self._record, runs=runs, spent_s=self.saved_s, shrinking_s=self._budget.shrinking_s)
         try:
-            batch_folder.save_shard(
-                self._folder, replace(shard, updated=datetime.now(UTC), finished=finished)
+            batch_folder.save_record(
+                self._folder, replace(record, updated=datetime.now(UTC), finished=finished)
             )
         except AckedError as error:
             self.failure = self.failure or str(error)

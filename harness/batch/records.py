@@ -57,7 +57,7 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     summary: RunSummary
 
 
-class Shard(Struct, frozen=True, kw_only=True):
+class BatchRecord(Struct, frozen=True, kw_only=True):
     """What a batch tests, and its progress.
 
     In a nightly run, `cells` lists the planned test cases. `harness` is the version of Acked, with the commit if
@@ -117,7 +117,7 @@ class Batch(Struct, frozen=True, kw_only=True):
 
     name: str
     folder: Path = Path()
-    shard: Shard
+    record: BatchRecord
     runs: tuple[JournalEntry, ...] = ()
     shortest: tuple[Shortest, ...] = ()
     damaged: tuple[str, ...] = ()

@@ -59,7 +59,7 @@ class Pruner:
                 run_folder.remove_leftovers(folder / CELLS)
                 for path in (folder / CELLS).iterdir():
                     if self._name(path) not in self.kept and path in manifest and path.is_dir():
-                        self._add(path, batch.shard.started)
+                        self._add(path, batch.record.started)
 
     def add_and_prune(self, folder: Path, run: JournalEntry, now: datetime) -> None:
         """Take in a run that has just ended, and make room for it."""

@@ -19,7 +19,7 @@ from harness.batch.attempts import Attempts
 from harness.batch.budget import Budget
 from harness.batch.counterexamples import ShrinkOrder, ShrinkQueue
 from harness.batch.journal import Journal, is_violation, recover_violation
-from harness.batch.records import Batch, JournalEntry, Shard
+from harness.batch.records import Batch, BatchRecord, JournalEntry
 from harness.batch.retention import Pruner
 from harness.batch.second_try import SecondTries
 from harness.batch.suite import PlannedRun, Suite
@@ -64,17 +64,17 @@ class Runner:
         self,
         suite: Suite,
         folder: Path,
-        shard: Shard,
+        record: BatchRecord,
         *,
         settings: RunnerSettings,
         maker: Attempts,
         watcher: Watcher,
     ) -> None:
-        self._suite, self._folder, self._shard = suite, folder, shard
+        self._suite, self._folder, self._record = suite, folder, record
         self._settings, self._maker, self._watcher = settings, maker, watcher
         before = batch_folder.read(folder)
-        self._budget = Budget(shard, settings.shrink)
-        self._journal = Journal(before, shard, self._budget)
+        self._budget = Budget(record, settings.shrink)
+        self._journal = Journal(before, record, self._budget)
         self._tries = SecondTries(maker, self._budget, watcher.note)
         self._findings = ShrinkQueue(before, settings.shrunk)
         self._next: PlannedRun | None = None
@@ -126,13 +126,13 @@ class Runner:
 
     def _resume(self, busy: Collection[str]) -> PlannedRun | None:
         """Answer the suite with the runs of earlier starts, and return its first other request."""
-        left_s, shard = self._budget.left_s, self._shard
+        left_s, record = self._budget.left_s, self._record
         while (planned := self._suite.next(left_s, busy)) is not None:
             if entry := self._journal.replay(planned):
                 self._suite.take(planned, entry)
                 self._findings.add(planned, entry)
-            elif shard.starts > 1 and (entry := recover_violation(self._folder, planned, shard.known)):
-                self._record(planned, entry)
+            elif record.starts > 1 and (entry := recover_violation(self._folder, planned, record.known)):
+                self._take_result(planned, entry)
             else:
                 break
         return planned
@@ -141,8 +141,8 @@ class Runner:
         retention.discard_tries(self._folder, planned.name)  # what a killed batch left of this run
         self._watcher.started(planned)
         entry = await self._make(planned, self._folder / CELLS / planned.name)
-        if not entry.summary.interrupted or is_violation(entry, self._shard.known):
-            self._record(planned, entry)
+        if not entry.summary.interrupted or is_violation(entry, self._record.known):
+            self._take_result(planned, entry)
         elif self._maker.interrupts.stop.is_set() and entry.summary.checks:
             self._journal.unsaved.append(entry)
             self._watcher.ended(planned, entry, self._budget.spent_s)
@@ -162,7 +162,7 @@ class Runner:
             entry = replace(entry, summary=replace(entry.summary, folder=shown.summary.folder))
         return entry
 
-    def _record(self, planned: PlannedRun, entry: JournalEntry) -> None:
+    def _take_result(self, planned: PlannedRun, entry: JournalEntry) -> None:
         entry = self._suite.take(planned, entry)
         if not planned.counts:
             return

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from harness.api.episode import Episode
 from harness.api.planted_bug import BUG
-from harness.history.recorder import CallLine
+from harness.history.recorder import Line
 from harness.record import episode_log, run_state
 from harness.record.run_folder import EPISODES_FILE, HISTORY_FILE
 from harness.scenario import assembly
@@ -168,11 +168,7 @@ def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
     state = run_state.read(recording)
     if state is None or state.started_ns is None or state.stopped_ns is None:
         return ()
-    calls = [
-        _entry(call, state.started_ns, scenario.clients)
-        for call in _read_calls(recording / HISTORY_FILE)
-        if call.process >= 0
-    ]
+    calls = list(_read_calls(recording / HISTORY_FILE, state.started_ns, scenario.clients))
     episodes = {episode.id: episode for episode in episode_log.read(recording / EPISODES_FILE)}
     waits = any(step.longest_wait_s for step in scenario.faults)
     until_s = round((state.stopped_ns - state.started_ns) / 1e9, 6) if waits else scenario.time_limit_s
@@ -222,19 +218,15 @@ def _without_waits(
     )
 
 
-def _read_calls(path: Path) -> Iterator[CallLine]:
-    """Yield the calls of a history as the workload requested them, before a client chose a node."""
-    decode = msgspec.json.Decoder(CallLine).decode
+def _read_calls(path: Path, started_ns: int, clients: int) -> Iterator[dict[str, Any]]:
+    """Yield the script's entry for each call as the workload requested it, before a client chose a node."""
+    decode = msgspec.json.Decoder(Line).decode
     with path.open("rb") as file:
-        for line in file:
-            if b'"call":' in line:
-                yield decode(line)
-
-
-def _entry(call: CallLine, started_ns: int, clients: int) -> dict[str, Any]:
-    at = round((call.call - started_ns) / 1e9, 6)
-    entry = {"at": at, "by": call.process % clients, "f": call.f, "args": list(call.args)}
-    return entry | ({"node": call.node} if call.node else {})
+        for call in (decode(line) for line in file if b'"call":' in line):
+            if call.call_ns is not None and call.process is not None and call.process >= 0:
+                at = round((call.call_ns - started_ns) / 1e9, 6)
+                entry = {"at": at, "by": call.process % clients, "f": call.f, "args": list(call.args)}
+                yield entry | ({"node": call.node} if call.node else {})
 
 
 def _calls(scenario: Scenario) -> tuple[Mapping[str, Any], ...]:

@@ -17,7 +17,7 @@ from harness.api import sharing
 from harness.batch import batch_folder, failed_suite, processes
 from harness.batch.attempts import Attempts
 from harness.batch.host_checks import require_host, trial_folder
-from harness.batch.records import NIGHTLY, Batch, Shard
+from harness.batch.records import NIGHTLY, Batch, BatchRecord
 from harness.batch.retention import KeepPolicy, Pruner
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.suite import Suite
@@ -68,28 +68,28 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
     usual = remote.count if remote else defaults.jobs or options.cpus()
     jobs = _count_jobs({each.machines for each in suite.scenarios}, chosen, usual)
     command = click.get_current_context().info_name or ""
-    shard = batch_folder.new_shard(
+    record = batch_folder.new_record(
         command, suite.scenarios, defaults.identity, budget_s=chosen.budget_s, now=datetime.now(UTC)
     )
     display = Display(stderr=chosen.as_json)
     size = f"{plural(defaults.runs, 'run')}, " if defaults.runs else ""
     for line in (f"{size}{jobs} at a time, seed {defaults.seed}", *defaults.outline):
         display.say(line)
-    shard = replace(shard, allow_skipped=chosen.allow_skipped)
-    resumed = _resume(chosen.resume, shard) if chosen.resume else None
+    record = replace(record, allow_skipped=chosen.allow_skipped)
+    resumed = _resume(chosen.resume, record) if chosen.resume else None
     steps.provision((each.machines, each.nodes) for each in suite.scenarios)
     if resumed:
-        folder, shard = resumed
+        folder, record = resumed
     else:
         folder = steps.new_folder(chosen.results, defaults.name, defaults.seed, exactly=exactly)
-    batch_folder.save_shard(folder, replace(shard, finished=False))
+    batch_folder.save_record(folder, replace(record, finished=False))
     pruner = None
     if chosen.max_size is not None:
         pruner = Pruner(folder, KeepPolicy(size_bytes=chosen.max_size))
         pruner.add_batch(batch_folder.read(folder))
     shrink = defaults.shrink if chosen.shrink is None else chosen.shrink
     settings = RunnerSettings(jobs=jobs, shrink=math.inf if shrink else 0.0, pruner=pruner)
-    progress = BatchProgress(display, folder, shard, total=defaults.runs, jobs=jobs)
+    progress = BatchProgress(display, folder, record, total=defaults.runs, jobs=jobs)
     result = save(suite.conclude(work(suite, progress, settings, chosen, remote)))
     show(result, display, chosen)
     return exit_code_of(result, chosen)
@@ -163,7 +163,7 @@ def work(
     )
     with progress.show(), sharing.share():
         runner = Runner(
-            suite, progress.folder, progress.shard, settings=settings, maker=maker, watcher=progress
+            suite, progress.folder, progress.record, settings=settings, maker=maker, watcher=progress
         )
         return asyncio.run(runner.work())
 
@@ -230,9 +230,10 @@ def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
     )
 
 
-def _resume(path: Path, shard: Shard) -> tuple[Path, Shard] | None:
+def _resume(path: Path, record: BatchRecord) -> tuple[Path, BatchRecord] | None:
     """Take over the batch in the folder of `--resume`, if it holds one. Raises UsageError."""
-    if not any(path.glob(run_folder.SHARD_FILE)):
+    batch_folder.refuse_old_format(path)
+    if not (path / run_folder.PROGRESS_FILE).exists():
         return None
     folder = run_folder.find(path)
     if run_folder.in_progress(folder):
@@ -240,12 +241,12 @@ def _resume(path: Path, shard: Shard) -> tuple[Path, Shard] | None:
     hold(folder)
     info = run_folder.info_of(folder)
     advice = f"that was `{shlex.join(info.command)}`" if info else "name another folder"
-    shard = batch_folder.resume_shard(folder, batch_folder.read(folder).shard, shard, advice)
+    record = batch_folder.resume_record(folder, batch_folder.read(folder).record, record, advice)
     ownership.resume(folder)
     with files.explain_write_errors(folder):  # if this start is killed, the old reports would hide its runs
         for name in (BATCH_FILE, REPORT_FILE, junit.FILE, markdown.FILE):
             (folder / name).unlink(missing_ok=True)
-    return folder, shard
+    return folder, record
 
 
 def _show_section(section: Section, display: Display) -> None:

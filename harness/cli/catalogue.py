@@ -207,7 +207,7 @@ def _describe_textbook_case(name: str, text: str) -> _Draft:
 def _describe_database_case(path: Path, known: calibration.KnownBehaviour) -> _Draft:
     name = path.stem
     try:
-        scenario = calibration.load(path, known).scenario
+        scenario = calibration.load(path, known)
     except AckedError as error:  # a driver may be missing
         return CatalogueEntry(name=name, description=[f"Does not work here: {error}"]), None
     description = [f"{known.setting}; {known.fault}", scenario.description if scenario else ""]

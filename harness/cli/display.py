@@ -6,7 +6,6 @@ only tables and terminals load it.
 
 import contextlib
 import functools
-import math
 import re
 import sys
 import threading
@@ -84,13 +83,11 @@ class Display:
     A terminal gets the progress below the lines, and any other stream gets it as plain lines. `quiet` shows none.
     """
 
-    def __init__(self, *, stderr: bool, quiet: bool = False, log_every_s: float = math.inf) -> None:
+    def __init__(self, *, stderr: bool, quiet: bool = False) -> None:
         self._stderr, self._quiet = stderr, quiet
         stream: TextIO | GuardedText = sys.stderr if stderr else sys.stdout
         self._stream = stream.inner if isinstance(stream, GuardedText) else stream
         self.is_terminal = self._stream.isatty()
-        self._log_every_s = log_every_s
-        self._began_s = self._logged_s = time.monotonic()
         self._screen: Callable[[], Sequence[str]] = tuple
         self._animated = False
         self._exit = contextlib.ExitStack()
@@ -124,13 +121,6 @@ class Display:
     def width(self) -> int:
         """The number of columns that a line may take."""
         return self._console.width if self.is_terminal else _WIDTH
-
-    def status(self, text: str) -> None:
-        """Show what the command is doing now. Without a terminal, print it at most every `log_every_s` seconds."""
-        self._screen = lambda: [f"{time.monotonic() - self._began_s:.0f} s  {text}"]
-        if not self._animated and time.monotonic() - self._logged_s >= self._log_every_s:
-            self._logged_s = time.monotonic()
-            self.say(text)
 
     def follow(self, view: Callable[[], LiveView]) -> None:
         """Keep a view up to date until the `with` block ends. Plain lines go to standard error."""

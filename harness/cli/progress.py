@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from harness.batch import conclusion
-from harness.batch.records import JournalEntry, Shard
+from harness.batch.records import BatchRecord, JournalEntry
 from harness.batch.states import state_of
 from harness.batch.suite import PlannedRun
 from harness.batch.units import clock
@@ -24,10 +24,12 @@ from harness.verdict import Verdict
 class BatchProgress:
     """Shows the progress of a batch in `folder`, which makes `total` runs if that is known."""
 
-    def __init__(self, display: Display, folder: Path, shard: Shard, *, total: int | None, jobs: int) -> None:
-        self.folder, self.shard = folder, shard
+    def __init__(
+        self, display: Display, folder: Path, record: BatchRecord, *, total: int | None, jobs: int
+    ) -> None:
+        self.folder, self.record = folder, record
         self._display, self._total, self._jobs = display, total, jobs
-        self._origin_s = time.monotonic() - shard.spent_s
+        self._origin_s = time.monotonic() - record.spent_s
         self._running: dict[str, None] = {}
         self._verdicts = Counter[Verdict]()
         self._seconds: list[float] = []
@@ -56,7 +58,7 @@ class BatchProgress:
             self._seconds.append(entry.seconds)
         if entry.summary.folder or planned.keep or not self._display.is_terminal:
             place = f"[{self._done()}/{self._total}]" if self._total else f"[{clock(spent_s)}]"
-            state = state_of([entry], self.shard.known)
+            state = state_of([entry], self.record.known)
             outcome = entry.summary.outcome if entry.provoked else state.outcome
             line = f"{place} {_title(planned)}: {outcome}{self._details(entry, place)}{self._time_left()}"
             self._display.say(Coloured(line, state.verdict))
@@ -66,11 +68,11 @@ class BatchProgress:
         self._display.say(text)
 
     def _done(self) -> int:
-        return self.shard.runs + self._verdicts.total()
+        return self.record.runs + self._verdicts.total()
 
     def _details(self, entry: JournalEntry, place: str) -> str:
         """Only the first run with a certain error, or reason to skip, spells it out."""
-        run = conclusion.hide_known(entry, self.shard.known)
+        run = conclusion.hide_known(entry, self.record.known)
         if (why := run.skipped or run.error) and run.verdict is not Verdict.VIOLATED:
             first = self._first_places.setdefault(why, place)
             return f": {why}" if first == place else f": see {first}"
@@ -89,7 +91,7 @@ class BatchProgress:
         return f"; about {left_s / 60:.0f} min left" if left_s > 60 else ""
 
     def _view(self) -> LiveView:
-        spent_s, budget_s = time.monotonic() - self._origin_s, self.shard.budget_s
+        spent_s, budget_s = time.monotonic() - self._origin_s, self.record.budget_s
         verdicts = ", ".join(f"{count} {verdict}" for verdict, count in sorted(self._verdicts.copy().items()))
         head = f"{plural(self._done(), 'run')} done after {live.duration(spent_s)}" + (
             verdicts and f": {verdicts}"

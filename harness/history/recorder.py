@@ -14,7 +14,7 @@ from msgspec import Struct
 from harness.errors import DamagedError, HarnessError
 from harness.history.clock import Origin
 from harness.history.json_lines import DAMAGE
-from harness.history.operation import Invocation, Outcome, Reply
+from harness.history.operation import Invocation, Outcome, Reply, Whole
 from harness.history.spool import LineFile
 
 FORMAT = "acked-history"
@@ -45,28 +45,27 @@ def read_header(first: bytes, path: str) -> Header:
     return header
 
 
-class CallLine(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The line of a call. `call` is its time in nanoseconds since the origin."""
+class Line(
+    Struct, frozen=True, kw_only=True, omit_defaults=True, rename={"call_ns": "call", "return_ns": "return"}
+):
+    """A call, or the outcome of the call with the same id. Times are nanoseconds since the origin.
 
-    id: int
-    process: int
-    f: str
+    A call has `process`, `f` and `call_ns`. An outcome has `return_ns` and `outcome`, and its `node` is the node
+    that answered.
+    """
+
+    id: Whole
+    process: Whole | None = None
+    f: str | None = None
     args: tuple[Any, ...] = ()
-    node: str | None = None
-    call: int
-
-
-class ReturnLine(Struct, frozen=True, kw_only=True, omit_defaults=True, rename={"returned": "return"}):
-    """The outcome of the call with the same id. `node` is the node that answered."""
-
-    id: int
-    returned: int
-    outcome: Outcome
+    return_ns: Whole | None = None
+    outcome: Outcome | None = None
     value: Any = None
-    epoch: int | None = None
-    offset: int | None = None
+    epoch: Whole | None = None
+    offset: Whole | None = None
     degraded: bool = False
     node: str | None = None
+    call_ns: Whole | None = None
     error: str | None = None
 
 
@@ -87,16 +86,16 @@ class Recorder:
         """Record a call and return its id; ids count from 0, without gaps."""
         id_ = self._next_id
         f, args, node = invocation.f, invocation.args, invocation.node
-        self._write(CallLine(id=id_, process=process, f=f, args=args, node=node, call=call_ns))
+        self._write(Line(id=id_, process=process, f=f, args=args, node=node, call_ns=call_ns))
         self._next_id += 1
         return id_
 
     def ok(self, id_: int, *, return_ns: int, reply: Reply, error: str | None = None) -> None:
         """Record a successful operation. For a read that found nothing, `error` is the system's message."""
         self._write(
-            ReturnLine(
+            Line(
                 id=id_,
-                returned=return_ns,
+                return_ns=return_ns,
                 outcome=Outcome.OK,
                 value=reply.value,
                 epoch=reply.epoch,
@@ -109,9 +108,9 @@ class Recorder:
 
     def failed(self, id_: int, *, return_ns: int, outcome: Outcome, error: str) -> None:
         """Record an operation whose outcome is FAIL or INFO, with the reason."""
-        self._write(ReturnLine(id=id_, returned=return_ns, outcome=outcome, error=_text(error)))
+        self._write(Line(id=id_, return_ns=return_ns, outcome=outcome, error=_text(error)))
 
-    def _write(self, line: CallLine | ReturnLine) -> None:
+    def _write(self, line: Line) -> None:
         try:
             encoded = self._encode(line)
         except (TypeError, ValueError, OverflowError) as error:

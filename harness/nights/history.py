@@ -100,15 +100,15 @@ def history_of(night: Batch) -> NightHistory:
     """Return the history of one night alone."""
     facts = NightHistory(
         nights=(night.name,),
-        harness=night.shard.harness,
-        planned={cell.name: cell.system for cell in night.shard.cells},
-        known=night.shard.known,
+        harness=night.record.harness,
+        planned={cell.name: cell.system for cell in night.record.cells},
+        known=night.record.known,
         damaged=night.damaged,
         shortest=tuple((night.name, each) for each in night.shortest),
     )
     for cell, runs in by_cell(night.runs).items():
         facts.tested_at[cell] = runs[0].started.timestamp()
-        facts.states[cell] = state_of(runs, night.shard.known)
+        facts.states[cell] = state_of(runs, night.record.known)
         facts.builds.update((cell, build_of(run)) for run in runs if judged(run) or violations(run))
         if losing := [run.summary for run in runs if lost_in(run)]:
             facts.lost[cell] = all((each.lost or 0) == (each.permitted or 0) for each in losing)

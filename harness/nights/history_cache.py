@@ -48,7 +48,7 @@ def recall_and_prune(nights: Sequence[Path], plan: NightPlan, now: datetime) -> 
         night_folders.remove_if_old(folder, plan, now)
         entries[stamp] = replace(entry, kept=tuple(run for run in entry.kept if (root / run.folder).is_dir()))
     pruner = Pruner(root, plan.keep, plan.known, (run for each in entries.values() for run in each.kept))
-    if plan.made((night := batch_folder.read(tonight)).shard):
+    if plan.made((night := batch_folder.read(tonight)).record):
         pruner.add_batch(night)
     pruner.prune(now)
     with contextlib.suppress(AckedError):  # on a full disk, the next start reads the nights again
@@ -79,7 +79,7 @@ def _load(path: Path) -> dict[str, _Entry]:
 
 def _read(folder: Path, plan: NightPlan, earlier: NightHistory) -> _Entry:
     night, pruner = batch_folder.read(folder), Pruner(folder.parent, plan.keep, plan.known)
-    if plan.made(night.shard):
+    if plan.made(night.record):
         pruner.add_batch(night)
     column = history_page.column_of(night, earlier)
     return _Entry(history=history_of(night), column=column, kept=tuple(pruner.kept.values()))
@@ -89,5 +89,5 @@ def _stamp(night: Path, plan: NightPlan) -> str:
     """Return a text that changes when a night goes on or a file changes its size, but not when it is restored."""
     records = sorted((*night.glob(batch_folder.JOURNAL), *night.glob(f"{batch_folder.SHORTEST}/*.json")))
     sizes = [(path.name, path.lstat().st_size) for path in records]
-    state = night.name, batch_folder.shard_in(night), sizes, plan.name, plan.known
+    state = night.name, batch_folder.record_in(night), sizes, plan.name, plan.known
     return hashlib.sha256(ascii(state).encode()).hexdigest()[:16]

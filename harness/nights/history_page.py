@@ -74,7 +74,7 @@ def column_of(night: Batch, earlier: NightHistory) -> NightColumn:
     """Return the column of a nightly run, which need not have finished."""
     result, runs, cases = outcome.conclude(night, earlier), by_cell(night.runs), {}
     for cell in result.cells:
-        alike = [run for run in runs[cell.name] if state_of([run], night.shard.known) is cell.state]
+        alike = [run for run in runs[cell.name] if state_of([run], night.record.known) is cell.state]
         cases[cell.name] = CaseResult(
             state=cell.state,
             headline="" if cell.state is CellState.PASSING else cell.headline,

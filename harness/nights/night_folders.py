@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from harness import files, ownership
 from harness.batch import batch_folder, retention
-from harness.batch.records import NIGHTLY, Shard
+from harness.batch.records import NIGHTLY, BatchRecord
 from harness.errors import FolderError, UsageError
 from harness.nights.plan import NightPlan
 from harness.ownership import Manifest
 from harness.record import run_folder
-from harness.record.run_folder import CELLS, LATEST, SHARD_FILE
+from harness.record.run_folder import CELLS, LATEST, PROGRESS_FILE
 from harness.scratch import lock_if_unused
 
 RESUME_WITHIN = timedelta(hours=12)
@@ -26,10 +26,10 @@ def nights_in(root: Path) -> list[Path]:
     `latest` never counts, although `scp -r` and artifact stores turn that link into a copy of the newest night.
     """
     found = [
-        (shard.started, folder)
+        (record.started, folder)
         for folder in root.glob("*")
-        if folder.name != LATEST and not folder.is_symlink() and (shard := batch_folder.shard_in(folder))
-        if shard.command == NIGHTLY
+        if folder.name != LATEST and not folder.is_symlink() and (record := batch_folder.record_in(folder))
+        if record.command == NIGHTLY
     ]
     return [folder for _, folder in sorted(found)]
 
@@ -38,16 +38,16 @@ def unreadable_in(root: Path) -> list[Path]:
     """Return the records in `root` that are damaged. Their nightly runs are neither compared nor deleted."""
     return [
         path
-        for path in sorted(root.glob(f"*/{SHARD_FILE}"))
-        if path.parent.name != LATEST and not batch_folder.shard_in(path.parent)
+        for path in sorted(root.glob(f"*/{PROGRESS_FILE}"))
+        if path.parent.name != LATEST and not batch_folder.record_in(path.parent)
     ]
 
 
-def open_shard(root: Path, plan: NightPlan, name: str | None, now: datetime) -> tuple[Path, Shard]:
+def open_night(root: Path, plan: NightPlan, name: str | None, now: datetime) -> tuple[Path, BatchRecord]:
     """Begin or resume a nightly run, and return its directory and its record. The caller has locked `root`."""
     scenarios = [each.scenario for each in plan.cells]
-    shard = replace(
-        batch_folder.new_shard(NIGHTLY, scenarios, plan.cells, budget_s=plan.budget_s, now=now),
+    record = replace(
+        batch_folder.new_record(NIGHTLY, scenarios, plan.cells, budget_s=plan.budget_s, now=now),
         plan=plan.name,
         cells=tuple(each.cell for each in plan.cells),
         fixed_seeds={each.name: each.fixed_seeds for each in plan.cells},
@@ -55,27 +55,27 @@ def open_shard(root: Path, plan: NightPlan, name: str | None, now: datetime) -> 
         allow_skipped=plan.allow_skipped,
     )
     with files.explain_write_errors(root):
-        folder = root / (name or _unfinished(root, shard) or _new_name(root, now))
+        folder = root / (name or _unfinished(root, record) or _new_name(root, now))
         if old := _make_room(folder):
-            shard = batch_folder.resume_shard(folder, old, shard, "name another --night")
+            record = batch_folder.resume_record(folder, old, record, "name another --night")
             if old.finished:
-                shard = replace(old, known=plan.known, allow_skipped=plan.allow_skipped, updated=now)
+                record = replace(old, known=plan.known, allow_skipped=plan.allow_skipped, updated=now)
         try:
             with files.explain_write_errors(folder):
                 ownership.begin(folder)
-            batch_folder.save_shard(folder, shard)
+            batch_folder.save_record(folder, record)
         except FolderError:
             if not old:
                 Manifest(folder).remove(folder)
             raise
         run_folder.point_latest(root, nights_in(root)[-1])
-    return folder, shard
+    return folder, record
 
 
 def remove_if_old(folder: Path, plan: NightPlan, now: datetime) -> None:
     """Remove a night of the plan if it is too old and not in use. Files that Acked did not make stay."""
-    shard = batch_folder.shard_in(folder)
-    if not shard or not plan.made(shard) or (now - shard.updated).total_seconds() < plan.keep.nights_s:
+    record = batch_folder.record_in(folder)
+    if not record or not plan.made(record) or (now - record.updated).total_seconds() < plan.keep.nights_s:
         return
     with files.explain_write_errors(folder), lock_if_unused(folder) as over:
         if not over or not (manifest := Manifest(folder)).original:
@@ -84,7 +84,7 @@ def remove_if_old(folder: Path, plan: NightPlan, now: datetime) -> None:
             retention.discard(manifest, path if path.is_dir() else path.with_suffix(""))
         # The record is removed late, because without it no later start would continue the removal.
         for path in sorted(
-            folder.iterdir(), key=lambda path: (path.name.endswith(ownership.FILE), path.name == SHARD_FILE)
+            folder.iterdir(), key=lambda path: (path.name == ownership.FILE, path.name == PROGRESS_FILE)
         ):
             if path.name != CELLS or not any(path.glob("*")):
                 manifest.remove(path)
@@ -92,20 +92,20 @@ def remove_if_old(folder: Path, plan: NightPlan, now: datetime) -> None:
             folder.rmdir()
 
 
-def _make_room(folder: Path) -> Shard | None:
+def _make_room(folder: Path) -> BatchRecord | None:
     """Create a night's folder if needed, and return its record. Raises UsageError if it holds something else."""
-    shard = batch_folder.shard_in(folder)
-    of_night = shard is not None and shard.command == NIGHTLY
+    record = batch_folder.record_in(folder)
+    of_night = record is not None and record.command == NIGHTLY
     filled = any(path.name != ownership.FILE for path in folder.glob("[!.]*"))
     if folder.name == LATEST or folder.is_symlink() or (filled and not of_night):
         raise UsageError(f"{folder}: not the folder of a night, or damaged; name another --night")
     folder.mkdir(exist_ok=True)
-    return shard
+    return record
 
 
-def _unfinished(root: Path, new: Shard) -> str | None:
+def _unfinished(root: Path, new: BatchRecord) -> str | None:
     for folder in [each for each in nights_in(root) if Manifest(each).original][-1:]:
-        if (old := batch_folder.shard_in(folder)) and not old.finished:
+        if (old := batch_folder.record_in(folder)) and not old.finished:
             same = (old.digest, old.tested) == (new.digest, new.tested)
             if same and new.started - old.updated < RESUME_WITHIN:
                 return folder.name

@@ -96,7 +96,7 @@ def conclude(night: Batch, before: NightHistory) -> NightResult:
     """Return the result of a nightly run, compared with the history `before` it."""
     after = before.then(history_of(night))
     runs = by_cell(night.runs)
-    cells = [_cell(cell, runs[cell.name], night, after) for cell in night.shard.cells]
+    cells = [_cell(cell, runs[cell.name], night, after) for cell in night.record.cells]
     cells = list(_with_waiting(cells, before))
     gaps = (
         *_not_repeated(cells, after),
@@ -115,15 +115,15 @@ def conclude(night: Batch, before: NightHistory) -> NightResult:
     result = NightResult(
         **asdict(replace(common, findings=tuple(findings), certainty=sure, damaged=damaged)),
         night=night.name,
-        plan=night.shard.plan,
-        harness=night.shard.harness,
-        started=night.shard.started,
+        plan=night.record.plan,
+        harness=night.record.harness,
+        started=night.record.started,
         writes=sum(each.writes for each in sure.values()),
         lost=sum(each.lost for each in sure.values()),
         failovers=sum(each.failovers for each in sure.values()),
         previous=before.nights[-1] if before.nights else None,
         changes=changes if before.nights else (),
-        known=tuple(_known(entry, night, after) for entry in night.shard.known),
+        known=tuple(_known(entry, night, after) for entry in night.record.known),
     )
     about = f"Night {night.name}: {result.about}; {result.tally}"
     return replace(result, about=about, sections=tuple(_sections(result)))
@@ -131,9 +131,9 @@ def conclude(night: Batch, before: NightHistory) -> NightResult:
 
 def _cell(cell: NightCell, runs: Sequence[JournalEntry], night: Batch, after: NightHistory) -> CellOutcome:
     seeds = {run.summary.seed for run in runs}
-    fixed = () if any(run.provoked for run in runs) else night.shard.fixed_seeds.get(cell.name, ())
+    fixed = () if any(run.provoked for run in runs) else night.record.fixed_seeds.get(cell.name, ())
     return CellOutcome(
-        **asdict(conclusion.conclude_cell(cell.name, runs, night.shard.known, group=cell.system)),
+        **asdict(conclusion.conclude_cell(cell.name, runs, night.record.known, group=cell.system)),
         rotation=cell.rotation,
         last_run=datetime.fromtimestamp(at, UTC) if (at := after.tested_at.get(cell.name)) else None,
         missed_seeds=tuple(seed for seed in fixed if seed not in seeds),
@@ -160,7 +160,7 @@ def _not_repeated(cells: Sequence[CellOutcome], after: NightHistory) -> Iterator
 
 def _nothing_asked(night: Batch, cells: Sequence[CellOutcome]) -> Iterator[str]:
     """Name the systems that would pass without a question."""
-    scenarios = {cell.name: cell.scenario for cell in night.shard.cells}
+    scenarios = {cell.name: cell.scenario for cell in night.record.cells}
     for system in dict.fromkeys(cell.group for cell in cells):
         for gap in answer.nothing_asked(scenarios, [cell for cell in cells if cell.group == system]):
             yield f"{system}: {gap}"
@@ -171,7 +171,7 @@ def _findings(night: Batch, after: NightHistory) -> Iterator[NightFinding]:
     groups = defaultdict(list)
     for run in night.runs:
         for cause in violations(run):
-            entry = excuse(run, cause.key, night.shard.known)
+            entry = excuse(run, cause.key, night.record.known)
             groups[after.planned[run.cell], cause.key, entry].append((run, cause))
     for (system, key, entry), found in groups.items():
         home, saved = scenarios.get((system, key), ("", None))

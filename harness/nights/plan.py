@@ -4,7 +4,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.batch.known import KnownFinding
-from harness.batch.records import NightCell, Shard
+from harness.batch.records import BatchRecord, NightCell
 from harness.batch.retention import KeepPolicy
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
@@ -75,9 +75,9 @@ class NightPlan(Struct, frozen=True, kw_only=True):
     known: tuple[KnownFinding, ...] = ()
     cells: tuple[PlannedCell, ...]
 
-    def made(self, shard: Shard) -> bool:
+    def made(self, record: BatchRecord) -> bool:
         """Return whether a plan of this name ran the night. Only then may this plan's policy prune it."""
-        return shard.plan == self.name
+        return record.plan == self.name
 
     def fit_to_host(self) -> "NightPlan":
         """Return the plan that generates only the faults that this host can inject. Raises UsageError."""

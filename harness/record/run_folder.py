@@ -43,7 +43,7 @@ RESULTS_FILE = "results.json"
 LOGS = "logs"
 """The subfolder that holds one folder of logs for each machine."""
 
-SHARD_FILE = "shard-1-of-1.json"
+PROGRESS_FILE = "progress.json"
 """The file that records what a batch tests and its progress. Only the directory of a batch has it."""
 
 CELLS = "cells"

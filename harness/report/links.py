@@ -12,7 +12,7 @@ from harness import plugins
 from harness.api import MachineKind
 from harness.record import run_folder
 from harness.record.recording import check_command
-from harness.record.run_folder import SHARD_FILE
+from harness.record.run_folder import PROGRESS_FILE
 from harness.scenario.scenario import Scenario
 
 _MAIN_FILES = {
@@ -55,7 +55,7 @@ def files_of(folder: Path) -> RunFiles:
 
 def to_batch(folder: Path) -> PageLink | None:
     """Return the link to the page of the batch, if the run is a part of one."""
-    in_batch = (folder.parent.parent / SHARD_FILE).exists()
+    in_batch = (folder.parent.parent / PROGRESS_FILE).exists()
     return PageLink("../../report.html", "all cells") if in_batch else None
 
 

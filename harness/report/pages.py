@@ -19,7 +19,7 @@ from harness.api.checker import CheckResult, Finding
 from harness.judge.meanings import meaning
 from harness.record.causes import RootCause
 from harness.report import summary_text
-from harness.text import brief, plural, template_engine
+from harness.text import brief, plural, visible
 from harness.verdict import Verdict
 
 SYMBOLS: Mapping[Verdict, str] = {
@@ -53,8 +53,16 @@ class _SharedTemplates(jinja2.BytecodeCache):
 
 @functools.cache
 def _engine() -> jinja2.Environment:
-    engine = template_engine("harness.report")
-    engine.bytecode_cache = _SharedTemplates()
+    """Return the template engine. It escapes every value, and refuses undefined names."""
+    engine = jinja2.Environment(
+        loader=jinja2.PackageLoader("harness.report"),
+        autoescape=True,
+        undefined=jinja2.StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        finalize=visible,
+        bytecode_cache=_SharedTemplates(),
+    )
     engine.globals.update(scripts=(), script=_script, timeline_scripts=_TIMELINE_SCRIPTS)
     engine.globals.update(meaning=meaning, findings_of=_findings_of, without_cause=_without_cause)
     engine.globals.update(symbols=SYMBOLS, Verdict=Verdict)

@@ -35,14 +35,6 @@ class KnownBehaviour(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     soak: bool = False
 
 
-class CalibrationCase(Struct, frozen=True, kw_only=True):
-    """A row of the track record. Only an open case may lack a scenario."""
-
-    name: str
-    known: KnownBehaviour
-    scenario: Scenario | None = None
-
-
 def catalogue() -> Iterator[tuple[Path, KnownBehaviour]]:
     """Yield the scenario file and the entry of each case."""
     for file in Path(plugins.import_builtin("cases").__file__).parent.rglob("cases.yaml"):
@@ -56,8 +48,6 @@ def catalogue() -> Iterator[tuple[Path, KnownBehaviour]]:
         yield from ((file.with_name(f"{case}.yaml"), known) for case, known in entries.items())
 
 
-def load(path: Path, known: KnownBehaviour, changes: Sequence[Override] = ()) -> CalibrationCase:
-    """Load a case of the `catalogue`; raises UsageError."""
-    if known.open and not path.exists():
-        return CalibrationCase(name=path.stem, known=known)
-    return CalibrationCase(name=path.stem, known=known, scenario=scenario_file.load(path, changes))
+def load(path: Path, known: KnownBehaviour, changes: Sequence[Override] = ()) -> Scenario | None:
+    """Load the scenario of a case of the `catalogue`; raises UsageError. Only an open case may lack one."""
+    return None if known.open and not path.exists() else scenario_file.load(path, changes)

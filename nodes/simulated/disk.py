@@ -4,7 +4,6 @@ Each process uses the disk through its own `DiskView`. Random choices decide wha
 `disk_file` for contents and `disk_names` for names.
 """
 
-import enum
 import errno
 import os
 from collections import Counter
@@ -14,6 +13,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from harness.api.disks import DiskFault
 from nodes.simulated.disk_file import Choices, File, Ranges
 from nodes.simulated.disk_names import Folder, Names, failure
 
@@ -25,17 +25,6 @@ when its name becomes durable. No ranges mean that the name was durably removed.
 Step = Callable[[str, Path | None], None]
 """Called with the method's name and the path before each call that changes the disk. An exception aborts the
 call, as if the process had died there."""
-
-
-class Malfunction(enum.Enum):
-    """The ways in which a simulated disk can fail. `DiskFaultState` describes each."""
-
-    LYING_FLUSH = enum.auto()
-    FLUSH_ERROR = enum.auto()
-    FULL = enum.auto()
-    SLOW = enum.auto()
-    VOLATILE = enum.auto()
-    """Changes nothing, because no write bypasses the page cache."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -53,7 +42,7 @@ class DiskFaultState:
     stall_ns: int = 0
     capacity_bytes: int | None = None
     """The limit for the total size of all files. A call that exceeds it raises ENOSPC and changes nothing."""
-    bites: Counter[Malfunction] = field(default_factory=Counter)
+    bites: Counter[DiskFault] = field(default_factory=Counter)
     """How often each kind of fault has made a difference."""
     writes: int = 0
     flushes: int = 0
@@ -169,7 +158,7 @@ class SimulatedDisk:
         """Claim space. Raises OSError (ENOSPC) if the disk is full."""
         capacity = self.faults.capacity_bytes
         if capacity is not None and self.used_bytes + size > capacity:
-            self.faults.bites[Malfunction.FULL] += 1
+            self.faults.bites[DiskFault.FULL] += 1
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self.used_bytes += size
 
@@ -179,11 +168,11 @@ class SimulatedDisk:
         faults.flushes += 1
         if faults.sync_error:
             faults.sync_error = False
-            faults.bites[Malfunction.FLUSH_ERROR] += 1
+            faults.bites[DiskFault.FLUSH_ERROR] += 1
             file.drop(count)
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         if faults.lying:
-            faults.bites[Malfunction.LYING_FLUSH] += 1
+            faults.bites[DiskFault.LYING_FLUSH] += 1
             return
         path = file.durable_path
         if self.watcher and path is not None:
@@ -198,7 +187,7 @@ class SimulatedDisk:
         if not self.names.journal:
             return
         if self.faults.lying:
-            self.faults.bites[Malfunction.LYING_FLUSH] += 1
+            self.faults.bites[DiskFault.LYING_FLUSH] += 1
             return
         edits = self.names.commit(len(self.names.journal))
         if self.watcher:
@@ -210,7 +199,7 @@ class SimulatedDisk:
     def stalled_ns(self) -> int:
         """Return the extra duration of a flush that begins now. Call once for each flush."""
         if self.faults.stall_ns:
-            self.faults.bites[Malfunction.SLOW] += 1
+            self.faults.bites[DiskFault.SLOW] += 1
         return self.faults.stall_ns
 
     def _all_files(self) -> list[File]:

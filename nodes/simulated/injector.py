@@ -9,7 +9,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from harness.api.disks import DiskFault, DiskProbe
-from nodes.simulated.disk import Malfunction, SimulatedDisk
+from nodes.simulated.disk import SimulatedDisk
 from nodes.simulated.disk_file import File
 from nodes.simulated.tape import Tape
 
@@ -57,7 +57,7 @@ class DiskFaultInjector:
 
     def bites(self) -> Mapping[DiskFault, int]:
         """Return how often each fault has made a difference."""
-        return {fault: self._disk.faults.bites[Malfunction[fault.name]] for fault in DiskFault}
+        return {fault: self._disk.faults.bites[fault] for fault in DiskFault}
 
     def use(self, fault: DiskFault) -> int:
         """Return how many flushes or writes `fault` could have affected."""

@@ -39,23 +39,6 @@ _NODES_FILE_HEAD = """\
 """
 
 
-class ConsoleLog:
-    """The console output of a machine. It is empty if the provider keeps no log."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-
-    def tail(self) -> list[str]:
-        """Return the last few non-blank lines."""
-        try:
-            text = self._path.read_bytes().decode(errors="replace")
-        except FileNotFoundError:
-            return []
-        except OSError as error:
-            return [f"(the console can't be read: {error})"]
-        return [line for line in text.splitlines() if line.strip()][-_TAIL_LINES:]
-
-
 class VirtualMachines:
     """A cluster of virtual machines, with all its files in `folder`."""
 
@@ -97,9 +80,15 @@ class VirtualMachines:
         }
         return _NODES_FILE_HEAD + yaml.safe_dump(content, sort_keys=False)
 
-    def console(self, name: str) -> ConsoleLog:
-        """Return the console of a machine."""
-        return ConsoleLog(self.folder / settings.CONSOLES / f"{name}.log")
+    def console(self, name: str) -> list[str]:
+        """Return the last few non-blank lines of a machine's console, or none if the provider keeps no log."""
+        try:
+            text = (self.folder / settings.CONSOLES / f"{name}.log").read_bytes().decode(errors="replace")
+        except FileNotFoundError:
+            return []
+        except OSError as error:
+            return [f"(the console can't be read: {error})"]
+        return [line for line in text.splitlines() if line.strip()][-_TAIL_LINES:]
 
     async def up(self, on_progress: OnProgress) -> None:
         """Create or start all machines, write their SSH configuration, and take snapshots; raises NodeError."""
@@ -171,7 +160,7 @@ class VirtualMachines:
         """Return an error that also shows the end of each console."""
         lines = [message]
         for name in self.settings.names:
-            if tail := self.console(name).tail():
+            if tail := self.console(name):
                 lines += [f"the console of {name} ends:", *(f"  {line}" for line in tail)]
         return NodeError("\n".join(lines))
 

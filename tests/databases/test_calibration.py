@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from harness.api import Mode, UsageError, Verdict
 from harness.batch import attempts
-from harness.batch.records import Batch, Shard
+from harness.batch.records import Batch, BatchRecord
 from harness.batch.simulation import unjudged
 from harness.record.batch_result import CellState
 from harness.record.summary import CheckLine, summarise
 from harness.scenario.scenario import Scenario
-from harness.verify.calibration import CalibrationCase, KnownBehaviour
-from tests.databases.track_record import Calibration, TrackRecord, cases
+from harness.verify.calibration import KnownBehaviour
+from tests.databases.track_record import Calibration, CalibrationCase, TrackRecord, cases
 
 HOLDS, INCONCLUSIVE, ERROR, VIOLATED = Verdict
 LOSS, SAFE = {"verdict": VIOLATED, "loses": True}, {"verdict": HOLDS, "loses": False}
@@ -42,8 +42,8 @@ def answer_requests(suite: Calibration, results: Results, **fields: Any) -> Batc
         summary = summarise(unjudged(planned.scenario), folder=None)
         summary = replace(summary, verdict=verdict, lost=lost, checks=checks, version="1|<b>", **fields)
         runs.append(suite.take(planned, attempts.entry_of(planned, summary, Path("absent"), 10)))
-    shard = Shard(harness="test", started=now, updated=now, budget_s=None, finished=True)
-    return Batch(name="batch", shard=shard, runs=tuple(runs))
+    record = BatchRecord(harness="test", started=now, updated=now, budget_s=None, finished=True)
+    return Batch(name="batch", record=record, runs=tuple(runs))
 
 
 def calibrate(results: Results, repeat: int = 1, **known: Any) -> TrackRecord:

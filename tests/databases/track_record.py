@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import click
+from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from harness.api.contract import Promise
@@ -31,9 +32,10 @@ from harness.record.summary import RunSummary
 from harness.scenario import overrides
 from harness.scenario.overrides import Override
 from harness.scenario.problems import hint
+from harness.scenario.scenario import Scenario
 from harness.text import plural
 from harness.verdict import Verdict, merge
-from harness.verify.calibration import CalibrationCase, KnownBehaviour, catalogue, load
+from harness.verify.calibration import KnownBehaviour, catalogue, load
 from nodes.systems import installing
 from tests.support import suite_command
 
@@ -49,6 +51,14 @@ COLUMNS = (
 )
 
 _PROMISES = {None: "contract", Promise.NO_LOSS: "no loss", Promise.READS_LAST: "reads last"}
+
+
+class CalibrationCase(Struct, frozen=True, kw_only=True):
+    """A row of the track record. Only an open case may lack a scenario."""
+
+    name: str
+    known: KnownBehaviour
+    scenario: Scenario | None = None
 
 
 class CaseOutcome(CellResult, frozen=True, kw_only=True):
@@ -211,7 +221,9 @@ def cases(
             raise UsageError(f"no case matches {word!r} (`acked list cases` lists all){hint(word, systems)}")
     soak = [overrides.of_set(f"time_limit_s={soak_s:g}")] if soak_s else []
     return tuple(
-        load(path, known, [*(soak if known.soak else ()), *changes])
+        CalibrationCase(
+            name=path.stem, known=known, scenario=load(path, known, [*(soak if known.soak else ()), *changes])
+        )
         for path, known in index.items()
         if (known.ci or not short) and any(_matches(path, word) for word in wanted or ("*",))
     )

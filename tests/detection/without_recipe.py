@@ -16,8 +16,8 @@ import msgspec
 
 from harness import interpreter
 from harness.record.batch_result import BATCH_FILE, BatchResult
-from harness.verify.calibration import CalibrationCase
 from tests.databases import track_record
+from tests.databases.track_record import CalibrationCase
 
 LOSING = ("05a", "06a", "08c", "10a", "12a", "13b", "14b", "16a", "17a", "24a")
 """These were named before the first measurement."""

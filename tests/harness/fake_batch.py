@@ -14,8 +14,8 @@ from typing import Any
 from harness import ownership
 from harness.api.contract import Mode
 from harness.batch.attempts import Attempts
-from harness.batch.batch_folder import save_shard
-from harness.batch.records import Batch, JournalEntry, Shard
+from harness.batch.batch_folder import save_record
+from harness.batch.records import Batch, BatchRecord, JournalEntry
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.record.batch_result import BatchResult
@@ -47,8 +47,8 @@ class Watched:
         pass
 
 
-def shard(**fields: Any) -> Shard:
-    return Shard(command="run", harness="0.1", started=NOW, updated=NOW, **{"budget_s": None, **fields})
+def record(**fields: Any) -> BatchRecord:
+    return BatchRecord(command="run", harness="0.1", started=NOW, updated=NOW, **{"budget_s": None, **fields})
 
 
 def planned(name: str, machines: str = "local", **fields: Any) -> PlannedRun:
@@ -63,8 +63,8 @@ def entry(name: str, verdict: Verdict = Verdict.HOLDS, **fields: Any) -> Journal
 
 
 def batch(*runs: JournalEntry, **fields: Any) -> Batch:
-    """Return a finished batch. `fields` are those of its shard."""
-    return Batch(name="x", shard=shard(**{"finished": True, **fields}), runs=runs)
+    """Return a finished batch. `fields` are those of its record."""
+    return Batch(name="x", record=record(**{"finished": True, **fields}), runs=runs)
 
 
 EMPTY = ListedRuns(()).conclude(batch())
@@ -82,14 +82,14 @@ def work(
     maker: Attempts | None = None,
     **fields: Any,
 ) -> BatchResult:
-    """Run a batch, or go on with it. `fields` are those of its shard."""
+    """Run a batch, or go on with it. `fields` are those of its record."""
     ownership.begin(folder)
-    save_shard(folder, shard(**fields))
+    save_record(folder, record(**fields))
     suite = ListedRuns(planned(each) if isinstance(each, str) else each for each in runs)
     runner = Runner(
         suite,
         folder,
-        shard(**fields),
+        record(**fields),
         settings=RunnerSettings(jobs=jobs),
         maker=maker or Attempts(Interrupts(), command=command),
         watcher=watcher or Watched(),

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from harness.batch import attempts, batch_folder
 from harness.batch.attempts import Attempts
-from harness.batch.records import JournalEntry, Shard
+from harness.batch.records import BatchRecord, JournalEntry
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.simulation import unjudged
 from harness.batch.suite import PlannedRun, Suite
@@ -91,10 +91,10 @@ def run_suite(suite: Suite, folder: Path, maker: Attempts, *, jobs: int = 1, shr
     """Run a suite in `folder`, or resume it there, and return its result."""
     folder.mkdir(exist_ok=True)
     now = datetime.now(UTC)
-    shard = Shard(command="fuzz", harness="test", started=now, updated=now, budget_s=None)
-    if earlier := batch_folder.shard_in(folder):
-        shard = batch_folder.resume_shard(folder, earlier, shard, "")
-    batch_folder.save_shard(folder, shard)
+    record = BatchRecord(command="fuzz", harness="test", started=now, updated=now, budget_s=None)
+    if earlier := batch_folder.record_in(folder):
+        record = batch_folder.resume_record(folder, earlier, record, "")
+    batch_folder.save_record(folder, record)
     settings = RunnerSettings(jobs=jobs, shrink=shrink)
-    runner = Runner(suite, folder, shard, settings=settings, maker=maker, watcher=_Nobody())
+    runner = Runner(suite, folder, record, settings=settings, maker=maker, watcher=_Nobody())
     return suite.conclude(asyncio.run(runner.work()))

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from harness import ownership
 from harness.api.checker import Limits
+from harness.batch import batch_folder
 from harness.cli import options, steps
 from harness.cli.display import print_result
 from harness.errors import DamagedError, UsageError
@@ -22,7 +23,7 @@ from harness.history import json_lines
 from harness.judge import log_patterns, runs
 from harness.record.batch_result import BATCH_FILE, BatchResult
 from harness.record.result import RunResult
-from harness.record.run_folder import CELLS, RESULTS_FILE, SHARD_FILE
+from harness.record.run_folder import CELLS, PROGRESS_FILE, RESULTS_FILE
 from harness.report import batch_reports, html
 from harness.verdict import Verdict, exit_code, merge
 
@@ -63,7 +64,8 @@ def command(
                 f"the runs of this batch are in {run.folder / CELLS}"
             )
         return _check_batch(run.folder, as_json=as_json)
-    if (run.folder / SHARD_FILE).is_file():
+    batch_folder.refuse_old_format(run.folder)
+    if (run.folder / PROGRESS_FILE).is_file():
         raise UsageError(
             f"{path}: this batch has not finished. If it was killed, repeat its command to get the reports; "
             f"unless that is `acked nightly`, add --resume {run.folder}"

@@ -13,7 +13,7 @@ import click
 from msgspec.structs import replace
 
 from harness.batch import batch_folder
-from harness.batch.records import Shard
+from harness.batch.records import BatchRecord
 from harness.batch.retention import Pruner
 from harness.batch.runner import RunnerSettings
 from harness.batch.units import clock
@@ -61,11 +61,14 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
     if batch.resume and name:
         raise UsageError("--resume names the night's folder, so leave out --night")
     if batch.resume:
+        batch_folder.refuse_old_format(batch.resume)
         if batch.resume.resolve() not in night_folders.nights_in(batch.resume.resolve().parent):
             raise UsageError(
                 f"--resume {batch.resume}: not a night; to begin one there, use --results and --night"
             )
         root, name = batch.resume.resolve().parent, batch.resume.resolve().name
+    for each in sorted(root.glob("*")):  # skipping an old nightly run would hide its failing seeds
+        batch_folder.refuse_old_format(each)
     with batch_folder.lock(root) as mine:
         if not mine:
             error = f"a night is already running in {root}, so this start does nothing"
@@ -76,8 +79,8 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
         remote = batches.check([cell.scenario for cell in plan.cells], batch, root)
         plan, display = plan.fit_to_host(), Display(stderr=batch.as_json)
         try:
-            folder, shard = _open(root, plan, name)
-            result = _run(plan, folder, shard, batch=batch, remote=remote, display=display)
+            folder, record = _open(root, plan, name)
+            result = _run(plan, folder, record, batch=batch, remote=remote, display=display)
         finally:
             failure = _write_history(root, plan, link_runs=True)
     if failure:
@@ -109,20 +112,20 @@ def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightPlan:
     )
 
 
-def _open(root: Path, plan: NightPlan, name: str | None) -> tuple[Path, Shard]:
+def _open(root: Path, plan: NightPlan, name: str | None) -> tuple[Path, BatchRecord]:
     now = datetime.now(UTC)
     try:
-        return night_folders.open_shard(root, plan, name, now)
+        return night_folders.open_night(root, plan, name, now)
     except FolderError:  # the disk is full, perhaps with runs that the plan no longer keeps
         if nights := night_folders.nights_in(root):
             history_cache.recall_and_prune(nights, plan, now)
-        return night_folders.open_shard(root, plan, name, now)
+        return night_folders.open_night(root, plan, name, now)
 
 
 def _run(
     plan: NightPlan,
     folder: Path,
-    shard: Shard,
+    record: BatchRecord,
     *,
     batch: BatchOptions,
     remote: DaskWorkers | None,
@@ -133,12 +136,12 @@ def _run(
     earlier, pruner = _recall(folder, plan, display)
     night = batch_folder.read(folder)
     suite = NightSuite(plan, night, earlier)
-    if not shard.finished:
+    if not record.finished:
         # This page stays if the process is killed. It has no links to runs, which may be deleted at any time.
         _write_history(folder.parent, plan, link_runs=False)
         _provision(suite)
         jobs = batch.jobs or (remote.count if remote else plan.jobs)
-        verb, left = "resumes" if shard.starts > 1 else "begins", clock(plan.budget_s - shard.spent_s)
+        verb, left = "resumes" if record.starts > 1 else "begins", clock(plan.budget_s - record.spent_s)
         display.say(
             f"Night {folder.name} {verb}: {plural(len(plan.cells), 'cell')}, {jobs} at a time, {left} left"
         )
@@ -147,7 +150,7 @@ def _run(
         settings = RunnerSettings(
             jobs=jobs, shrink=plan.shrink, shrunk=suite.shrunk_findings(), pruner=pruner
         )
-        progress = BatchProgress(display, folder, shard, total=None, jobs=jobs)
+        progress = BatchProgress(display, folder, record, total=None, jobs=jobs)
         night = batches.work(suite, progress, settings, batch, remote)
     return batches.save(suite.conclude(night))
 

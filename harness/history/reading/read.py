@@ -4,17 +4,15 @@ import functools
 import sys
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any
 
 import msgspec
-from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.errors import DamagedError
 from harness.history.history import History
 from harness.history.json_lines import DAMAGE
-from harness.history.operation import Operation, Outcome, Whole
-from harness.history.recorder import read_header
+from harness.history.operation import Operation
+from harness.history.recorder import Line, read_header
 from harness.masking import Mask
 
 
@@ -33,27 +31,9 @@ def read_recorded(path: Path) -> History:
     return History.of(operations, origin=origin, truncated=truncated)
 
 
-class _Line(Struct, rename={"call_ns": "call", "return_ns": "return"}):
-    """The fields of the recorder's `CallLine` and `ReturnLine` together, because a line may be either."""
-
-    id: Whole
-    node: str | None = None
-    call_ns: Whole | None = None
-    process: Whole | None = None
-    f: str | None = None
-    args: tuple[Any, ...] = ()
-    return_ns: Whole | None = None
-    outcome: Outcome | None = None
-    value: Any = None
-    epoch: Whole | None = None
-    offset: Whole | None = None
-    degraded: bool = False
-    error: str | None = None
-
-
 def _read_operations(lines: Iterable[bytes], path: Path) -> tuple[list[Operation], bool]:
     """Join each return with its call. Also return whether the last line was incomplete."""
-    decode, mask = msgspec.json.Decoder(_Line).decode, functools.cache(Mask().text)
+    decode, mask = msgspec.json.Decoder(Line).decode, functools.cache(Mask().text)
     pending, returned, truncated = dict[int, Operation](), dict[int, Operation](), False
     for number, text in enumerate(lines, 2):
         if truncated := not text.endswith(b"\n"):
@@ -71,7 +51,7 @@ def _read_operations(lines: Iterable[bytes], path: Path) -> tuple[list[Operation
     return [*returned.values(), *pending.values()], truncated
 
 
-def _begin(line: _Line, call_ns: int) -> Operation:
+def _begin(line: Line, call_ns: int) -> Operation:
     """Return an operation that has not returned yet. Raises ValueError if the line is not a valid call."""
     if line.process is None or line.f is None:
         raise ValueError("a call needs the fields `process` and `f`")
@@ -87,7 +67,7 @@ def _begin(line: _Line, call_ns: int) -> Operation:
     )
 
 
-def _complete(call: Operation, line: _Line, mask: Callable[[str], str]) -> Operation:
+def _complete(call: Operation, line: Line, mask: Callable[[str], str]) -> Operation:
     """Return the operation with its outcome. Raises ValueError if the line is not a valid return."""
     if line.return_ns is None or line.outcome is None:
         raise ValueError("a return needs the fields `return` and `outcome`")

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from harness.api.episode import Episode
-from harness.text import escape_invisible, shorten
+from harness.text import escape_invisible
 
 MOST_KINDS = 8
 """The most frequent kinds of fault get rows of their own. The others share the row "other"."""
@@ -35,7 +35,7 @@ class Track(Struct, frozen=True, kw_only=True):
 
 def shown(text: str, most: int = 200) -> str:
     """Return outside text as one short line without invisible characters."""
-    return escape_invisible(shorten(text, most))
+    return escape_invisible(text if len(text) <= most else f"{text[: most - 1]}…")
 
 
 def of_faults(episodes: Sequence[Episode], end_ns: int) -> list[Track]:

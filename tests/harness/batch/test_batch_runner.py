@@ -133,13 +133,13 @@ def test_a_resume_does_not_repeat_a_violated_run_that_is_missing_from_the_journa
     tmp_path: Path, name: str, made_again: bool
 ) -> None:
     watcher, first = Watched(), work(tmp_path, name)
-    (tmp_path / "shard-1-of-1.jsonl").write_text('{"cell": "vio')
+    (tmp_path / "journal.jsonl").write_text('{"cell": "vio')
     result = work(tmp_path, name, watcher=watcher, starts=2)
     assert (result.verdict, result.gaps, bool(watcher.begun)) == (first.verdict, (), made_again)
 
 
 @pytest.mark.parametrize(("name", "verdict"), [("holds", Verdict.ERROR), ("violated", Verdict.VIOLATED)])
-@pytest.mark.parametrize("writer", ["add_run", "save_shard"])
+@pytest.mark.parametrize("writer", ["add_run", "save_record"])
 def test_a_full_disk_ends_the_batch_and_loses_no_violation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, writer: str, name: str, verdict: Verdict
 ) -> None:

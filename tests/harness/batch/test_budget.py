@@ -3,7 +3,7 @@
 import math
 
 import pytest
-from fake_batch import shard
+from fake_batch import record
 
 from harness.batch.budget import Budget
 
@@ -20,12 +20,12 @@ from harness.batch.budget import Budget
     ],
 )
 def test_shrinking_keeps_to_its_share_and_waits_for_due_runs_while_it_can(fields, shrink, due, slice_s):
-    budget = Budget(shard(**fields), shrink, lambda: 0)
+    budget = Budget(record(**fields), shrink, lambda: 0)
     assert budget.slice_s(1, jobs=2, run_is_due=due, more_runs=True) == slice_s
 
 
 def test_shrinking_gives_back_the_time_that_it_did_not_need():
-    budget = Budget(shard(budget_s=100), 0.2, iter((0, 1, 4)).__next__)
+    budget = Budget(record(budget_s=100), 0.2, iter((0, 1, 4)).__next__)
     with budget.reserve(10):
         assert budget.shrinking_s == 10
     assert budget.shrinking_s == 3

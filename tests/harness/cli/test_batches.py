@@ -69,7 +69,7 @@ def test_repeating_with_new_seeds_ends_at_the_first_violation(home: Path) -> Non
 
 
 def test_a_batch_continues_only_with_resume_and_the_same_command(home: Path) -> None:
-    journal = (home / "both/shard-1-of-1.jsonl").read_bytes()
+    journal = (home / "both/journal.jsonl").read_bytes()
     for line, message in (
         ("run calm.yaml lossy.yaml --folder both", "not empty"),
         ("run calm.yaml --resume .", "not empty"),
@@ -82,19 +82,19 @@ def test_a_batch_continues_only_with_resume_and_the_same_command(home: Path) -> 
         assert code == 64 and message in result["error"]
     code, result = acked(home, "run calm.yaml lossy.yaml --resume both")
     assert (code, result["runs"], result["failed"]) == (1, 2, "failed")
-    assert (home / "both/shard-1-of-1.jsonl").read_bytes() == journal
+    assert (home / "both/journal.jsonl").read_bytes() == journal
 
 
 def test_a_journal_that_lost_its_violation_never_passes(home: Path, tmp_path: Path) -> None:
     copy = shutil.copytree(home / "both", tmp_path / "both")
-    (copy / "shard-1-of-1.jsonl").write_text("")
+    (copy / "journal.jsonl").write_text("")
     shutil.rmtree(copy / "cells")
     _, result = acked(home, f"run calm.yaml lossy.yaml --resume {copy}")
     assert result["damaged"] and "had lost 2 runs" in result["gaps"][0]
 
 
 def test_a_journal_entry_with_a_damaged_cell_name_is_an_error(home: Path, tmp_path: Path) -> None:
-    journal = shutil.copytree(home / "both", tmp_path / "both") / "shard-1-of-1.jsonl"
+    journal = shutil.copytree(home / "both", tmp_path / "both") / "journal.jsonl"
     journal.write_text(journal.read_text().replace('"cell":"lossy"', '"cell":"lousy"'))
     code, result = acked(home, f"run calm.yaml lossy.yaml --resume {journal.parent} --fail-on violated")
     assert code == 3 and "lossy has the wrong cell" in result["gaps"][0]
@@ -104,7 +104,7 @@ def test_a_resumed_batch_that_is_killed_leaves_no_old_report(tmp_path: Path) -> 
     line = "fuzz --set time_limit_s=3 --jobs 1 --resume here --seeds"
     assert acked(tmp_path, f"{line} 1")[1]["runs"] == 1 and (tmp_path / "here/junit.xml").exists()
     with subprocess.Popen([sys.executable, "-m", "harness", *line.split(), "9999"], cwd=tmp_path) as process:
-        journal = tmp_path / "here/shard-1-of-1.jsonl"
+        journal = tmp_path / "here/journal.jsonl"
         wait_until(lambda: journal.read_text().count("\n") > 1, "a second seed has ended")
         process.kill()
     assert not {"batch.json", "report.html", "junit.xml", "summary.md"} & {

@@ -451,8 +451,8 @@ def test_a_verification_reports_every_cell(
     assert result["failovers"] == 0 and list(result["without_failover"]) == ["async"]
     folder = tmp_path / "runs" / "latest"
     assert sorted(path.name for path in folder.iterdir()) == [
-        "acked-files.txt", "batch.json", "cells", "junit.xml", "report.html", "run.json",
-        "shard-1-of-1.json", "shard-1-of-1.jsonl", "summary.md"
+        "acked-files.txt", "batch.json", "cells", "journal.jsonl", "junit.xml", "progress.json",
+        "report.html", "run.json", "summary.md"
     ]  # fmt: skip
     assert json.loads((folder / "batch.json").read_text()) == result
 

@@ -5,17 +5,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fake_batch import entry, planned, shard
+from fake_batch import entry, planned, record
 from msgspec.structs import replace
 
-from harness.cli.display import Display
+from harness.cli.display import Display, LiveView
 from harness.cli.progress import BatchProgress
 from harness.record.result import FaultTally
 from harness.verdict import Verdict
 
 
 def progress(total: int, jobs: int = 1, **fields: Any) -> BatchProgress:
-    return BatchProgress(Display(stderr=False), Path("x"), shard(**fields), total=total, jobs=jobs)
+    return BatchProgress(Display(stderr=False), Path("x"), record(**fields), total=total, jobs=jobs)
 
 
 def end(
@@ -91,6 +91,6 @@ def test_a_terminal_shows_lines_tables_and_the_status_literally(monkeypatch: pyt
         end(shown, Verdict.ERROR, error=f"line {nasty}")
     with Display(stderr=False) as display:
         display.table("title", ["column"], [[f"cell {nasty}"]])
-        display.status(f"status {nasty}")
+        display.follow(lambda: LiveView(screen=[f"status {nasty}"]))
     for place in ("line", "cell", "status"):
         assert f"{place} [bold]not markup[/bold] [/] {{x}}\\x1b[2J" in screen.getvalue()

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.batch import batch_folder
-from harness.batch.records import Batch, JournalEntry, NightCell, Shard
+from harness.batch.records import Batch, BatchRecord, JournalEntry, NightCell
 from harness.nights.history import NightHistory, history_of
 from harness.record.batch_result import BATCH_FILE
 from harness.record.causes import RootCause
@@ -50,14 +50,14 @@ def night(name, *runs, cells="", rotation=None, **more):
         cell(each, rotation=rotation) for each in cells or dict.fromkeys(each.cell for each in runs)
     )
     usual = {"plan": "plan", "harness": "1.0", "started": day(0), "updated": day(0), "finished": True}
-    return Batch(name=name, shard=Shard(cells=planned, budget_s=60, **usual | more), runs=runs)
+    return Batch(name=name, record=BatchRecord(cells=planned, budget_s=60, **usual | more), runs=runs)
 
 
 def save(root, number, *runs, commit="", **more):
     """Save the records of the nightly run `nNUMBER`, without the directories of its runs."""
     folder = root / f"n{number}"
     folder.mkdir(parents=True, exist_ok=True)
-    batch_folder.save_shard(folder, night(folder.name, *runs, started=day(number), **more).shard)
+    batch_folder.save_record(folder, night(folder.name, *runs, started=day(number), **more).record)
     lines = msgspec.json.Encoder().encode_lines(replace(run, commit=commit) for run in runs)
     (folder / batch_folder.JOURNAL).write_bytes(lines)
     return folder

@@ -45,7 +45,7 @@ def remove_a_later_one(root):
 
 
 def cut_a_journal(root):
-    (root / "n0/shard-1-of-1.jsonl").write_text("{\n")
+    (root / "n0/journal.jsonl").write_text("{\n")
 
 
 def change_the_cache(root):

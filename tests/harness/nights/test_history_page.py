@@ -127,7 +127,7 @@ def test_a_planted_bug_that_was_found_is_not_a_failure(tmp_path):
 def test_a_damaged_run_is_named_and_a_copy_of_latest_is_ignored(tmp_path):
     save_nights(tmp_path, "X.")
     shutil.copytree(tmp_path / "n1", tmp_path / "latest")
-    (tmp_path / "n0/shard-1-of-1.json").write_text("{")
+    (tmp_path / "n0/progress.json").write_text("{")
     page = page_of(tmp_path)
     assert results(page) == ["passed"]
     assert "nightly run n0 cannot be read" in page

@@ -25,7 +25,7 @@ RUNS = (
 @pytest.fixture
 def folder(tmp_path):
     """A night with four runs of a little over 100 kB."""
-    shard, folder = night("1", *RUNS).shard, tmp_path / "1"
+    record, folder = night("1", *RUNS).record, tmp_path / "1"
     folder.mkdir()
     ownership.begin(folder)
     for each in RUNS:
@@ -36,7 +36,7 @@ def folder(tmp_path):
         files.write_json(home / "results.json", each.summary)
         files.write(home / "history.jsonl", os.urandom(100_000))
         batch_folder.add_run(folder, each)
-    batch_folder.save_shard(folder, shard)
+    batch_folder.save_record(folder, record)
     return folder
 
 
@@ -93,21 +93,14 @@ def test_pruning_keeps_user_files_and_copies_that_are_named_like_ours(folder, tm
     assert night_folders.nights_in(tmp_path) == [tmp_path / "1.saved"]
 
 
-def test_a_nightly_run_with_the_manifest_of_an_earlier_release_is_removed(folder):
-    manifest = (folder / ownership.FILE).rename(folder / f"shard-1-of-1.{ownership.FILE}")
-    manifest.write_text(manifest.read_text().replace(ownership.FILE, manifest.name))
-    night_folders.remove_if_old(folder, PLAN, day(999))
-    assert not folder.exists()
-
-
 def test_a_copy_of_an_unfinished_night_is_not_resumed(tmp_path):
-    first, _ = night_folders.open_shard(tmp_path, PLAN, None, day(0))
+    first, _ = night_folders.open_night(tmp_path, PLAN, None, day(0))
     shutil.copytree(first, f"{first}.saved")
-    assert night_folders.open_shard(tmp_path, PLAN, None, day(0))[0] == first
+    assert night_folders.open_night(tmp_path, PLAN, None, day(0))[0] == first
 
 
 def test_a_damaged_journal_line_is_skipped_and_reported_and_a_torn_end_is_ignored(folder):
-    journal = folder / "shard-1-of-1.jsonl"
+    journal = folder / "journal.jsonl"
     journal.write_bytes(journal.read_bytes().replace(b'"cell":"a"', b'"cell":"../a"', 1) + b'{"cell":')
     batch_folder.add_run(folder, added := run("a", seed=5, on=2))
     read = batch_folder.read(folder)
@@ -120,10 +113,10 @@ def test_a_damaged_journal_line_is_skipped_and_reported_and_a_torn_end_is_ignore
     [({}, 0.1, True), ({}, 1, False), ({"finished": True}, 0, False), ({"digest": "other"}, 0.1, False)],
 )
 def test_only_a_recent_unfinished_night_of_the_same_plan_resumes(tmp_path, change, today, resumes):
-    first, shard = night_folders.open_shard(tmp_path, PLAN, None, day(0))
-    batch_folder.save_shard(first, replace(shard, spent_s=40, **change))
-    second, shard = night_folders.open_shard(tmp_path, PLAN, None, day(today))
-    assert (second == first, shard.spent_s) == (resumes, 40 * resumes)
+    first, record = night_folders.open_night(tmp_path, PLAN, None, day(0))
+    batch_folder.save_record(first, replace(record, spent_s=40, **change))
+    second, record = night_folders.open_night(tmp_path, PLAN, None, day(today))
+    assert (second == first, record.spent_s) == (resumes, 40 * resumes)
     assert (tmp_path / "latest").resolve() == second
 
 
@@ -131,13 +124,13 @@ def test_only_a_recent_unfinished_night_of_the_same_plan_resumes(tmp_path, chang
 def test_a_named_directory_must_hold_a_nightly_run_of_the_same_plan(folder, tmp_path, name, message):
     (tmp_path / "mine/photos").mkdir(parents=True)
     with pytest.raises(UsageError, match=message):
-        night_folders.open_shard(tmp_path, PLAN, name, day(0))
+        night_folders.open_night(tmp_path, PLAN, name, day(0))
 
 
 def test_a_journal_that_lost_its_end_is_damaged(folder):
-    batch_folder.save_shard(folder, replace(batch_folder.read(folder).shard, runs=4))
+    batch_folder.save_record(folder, replace(batch_folder.read(folder).record, runs=4))
     assert not batch_folder.read(folder).damaged
-    journal = folder / "shard-1-of-1.jsonl"
+    journal = folder / "journal.jsonl"
     journal.write_bytes(journal.read_bytes()[:-9])
     assert batch_folder.read(folder).damaged == (f"{journal}: holds only 3 of 4 runs",)
 
@@ -152,8 +145,8 @@ def test_a_journal_that_lost_its_end_is_damaged(folder):
     ids=["another-cell", "overwritten", "torn-after-the-end"],
 )
 def test_damage_shows_even_if_all_whole_lines_are_well_formed(folder, damage):
-    batch_folder.save_shard(folder, replace(batch_folder.read(folder).shard, runs=4))
-    journal = folder / "shard-1-of-1.jsonl"
+    batch_folder.save_record(folder, replace(batch_folder.read(folder).record, runs=4))
+    journal = folder / "journal.jsonl"
     journal.write_bytes(b"".join(damage(journal.read_bytes().splitlines(keepends=True))))
     assert batch_folder.read(folder).damaged
 
@@ -164,9 +157,9 @@ def plan_of(**fields):
 
 
 def test_running_a_lost_seed_again_does_not_mend_the_journal(tmp_path):
-    folder, shard = night_folders.open_shard(tmp_path, plan_of(), None, day(0))
-    batch_folder.save_shard(folder, replace(shard, runs=1))
-    night_folders.open_shard(tmp_path, plan_of(), None, day(0))
+    folder, record = night_folders.open_night(tmp_path, plan_of(), None, day(0))
+    batch_folder.save_record(folder, replace(record, runs=1))
+    night_folders.open_night(tmp_path, plan_of(), None, day(0))
     batch_folder.add_run(folder, run("a"))
     assert "had lost 1 run" in batch_folder.read(folder).damaged[0]
 
@@ -174,18 +167,18 @@ def test_running_a_lost_seed_again_does_not_mend_the_journal(tmp_path):
 def test_a_night_does_not_go_on_after_its_adapter_was_edited(tmp_path):
     plan, root = plan_of(system=f"{tmp_path}/mine.py:Mine"), tmp_path / "nights"
     root.mkdir()
-    first, _ = night_folders.open_shard(root, plan, None, day(0))
-    assert night_folders.open_shard(root, plan, None, day(0))[0] == first
+    first, _ = night_folders.open_night(root, plan, None, day(0))
+    assert night_folders.open_night(root, plan, None, day(0))[0] == first
     (tmp_path / "mine.py").write_text("BROKEN = True")
-    assert night_folders.open_shard(root, plan, None, day(0))[0] != first
+    assert night_folders.open_night(root, plan, None, day(0))[0] != first
     with pytest.raises(UsageError, match="have changed"):
-        night_folders.open_shard(root, plan, first.name, day(0))
+        night_folders.open_night(root, plan, first.name, day(0))
 
 
 def test_a_linked_journal_is_not_written_through(folder, tmp_path):
     (theirs := tmp_path / "theirs").write_text("precious")
-    (folder / "shard-1-of-1.jsonl").unlink()
-    (folder / "shard-1-of-1.jsonl").symlink_to(theirs)
+    (folder / "journal.jsonl").unlink()
+    (folder / "journal.jsonl").symlink_to(theirs)
     with pytest.raises(UsageError, match="can't be written"):
         batch_folder.add_run(folder, RUNS[0])
     assert theirs.read_text() == "precious"
@@ -203,7 +196,7 @@ def test_pruning_for_one_plan_keeps_the_runs_of_another(folder):
 
 
 def test_a_later_night_prunes_a_run_that_was_spared_before(folder, tmp_path):
-    night_folders.open_shard(tmp_path, PLAN, "2", day(40))
+    night_folders.open_night(tmp_path, PLAN, "2", day(40))
     (theirs := folder / "cells/a-s1/KEEP").touch()
     prune(tmp_path, PLAN, day(40))
     assert [path.name for path in folder.glob("cells/*/")] == ["a-s1"]
@@ -213,7 +206,7 @@ def test_a_later_night_prunes_a_run_that_was_spared_before(folder, tmp_path):
 
 
 def test_the_runs_of_earlier_nights_are_pruned_by_the_plan_as_it_is_now(folder, tmp_path):
-    night_folders.open_shard(tmp_path, PLAN, "2", day(2))
+    night_folders.open_night(tmp_path, PLAN, "2", day(2))
     prune(tmp_path, PLAN, day(2))
     prune(tmp_path, replace(PLAN, name="other", keep=NightsPolicy(size_bytes=0)), day(2))
     prune(tmp_path, PLAN, day(2))

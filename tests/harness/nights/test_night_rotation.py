@@ -93,5 +93,5 @@ def test_a_cell_never_waits_while_its_failing_seed_has_not_run_again():
 def test_a_night_in_which_no_cell_of_an_entry_ran_is_inconclusive(runs):
     tonight = night("1", run("other"), *runs, allow_skipped=True)
     cells = (cell("a", rotation=1), cell("b", rotation=1), cell("other", rotation=2))
-    result = conclude(replace(tonight, shard=replace(tonight.shard, cells=cells)), past())
+    result = conclude(replace(tonight, record=replace(tonight.record, cells=cells)), past())
     assert (result.verdict, states(result)["b"]) == ("inconclusive", "not reached")

@@ -131,7 +131,7 @@ def test_a_cell_that_can_never_fit_is_named_and_strange_nights_do_no_harm():
     for name, on in (("\udcff", -9_000), ("future", 90_000)):
         (home := Path("nights", name, "cells/a-s1")).mkdir(parents=True)
         os.mkfifo(home / "run.json")
-        batch_folder.save_shard(home.parents[1], night(name, started=day(on)).shard)
+        batch_folder.save_record(home.parents[1], night(name, started=day(on)).record)
     plan("reference", budget="1s")
     done = subprocess.run(NIGHTLY, capture_output=True, text=True, timeout=600, check=False)
     assert done.returncode == 2 and "s.reference.semi_sync.sim can't run" in done.stderr
@@ -141,17 +141,17 @@ def test_a_cell_that_can_never_fit_is_named_and_strange_nights_do_no_harm():
 def test_a_violation_outlives_a_crash_and_a_full_disk_is_pruned(monkeypatch):
     plan({"settings": {"bug": "ack-before-replica-flush"}}, shrink=0)
     folder = Path("nights", nightly(code=1)["night"])
-    (history,), shard = folder.glob("cells/*/history.jsonl"), batch_folder.read(folder).shard
+    (history,), record = folder.glob("cells/*/history.jsonl"), batch_folder.read(folder).record
     written = history.stat().st_mtime_ns
-    (folder / "shard-1-of-1.jsonl").unlink()  # the night died before it could note the run
-    batch_folder.save_shard(folder, replace(shard, finished=False, runs=0))
+    (folder / "journal.jsonl").unlink()  # the night died before it could note the run
+    batch_folder.save_record(folder, replace(record, finished=False, runs=0))
     assert nightly(code=1)["runs"] == 1
     assert history.stat().st_mtime_ns == written
 
     def full(*_):
         raise FolderError("No space left on device")
 
-    monkeypatch.setattr(batch_folder, "save_shard", full)
+    monkeypatch.setattr(batch_folder, "save_record", full)
     plan("reference", keep={"size": "0M"})
     assert main(["nightly", "plan.yaml"]) == 3
     assert not history.exists()
@@ -184,10 +184,30 @@ def test_a_night_in_which_nothing_held_never_passes():
     nightly("--fail-on", "violated", code=3)
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        "nightly plan.yaml",
+        "nightly plan.yaml --night old",
+        "nightly plan.yaml --resume nights/old",
+        "verify --machines sim --mode async --resume nights/old",
+        "check nights/old",
+    ],
+)
+def test_a_batch_of_release_0_3_is_refused_and_left_unchanged(line, capsys):
+    plan("reference", keep={"passed": "0s", "nights": "0s"})
+    old = Path("nights/old/shard-2-of-3.json")
+    old.parent.mkdir(parents=True)
+    old.write_text("{}")
+    assert main(line.split()) == 64
+    assert "Acked 0.3 recorded this batch" in capsys.readouterr().err
+    assert sorted(Path("nights").rglob("*")) == [old.parent, old]
+
+
 def test_a_night_with_a_damaged_journal_line_never_passes():
     plan("reference", seeds={"fixed": [1, 2], "new": 0})
     nightly("--night", "7", code=0)
-    journal = Path("nights/7/shard-1-of-1.jsonl")
+    journal = Path("nights/7/journal.jsonl")
     journal.write_bytes(b"#" + journal.read_bytes())
     nightly("--night", "7", "--fail-on", "violated", code=2)
 

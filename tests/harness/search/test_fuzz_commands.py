@@ -202,7 +202,7 @@ def test_a_recorded_violation_is_shrunk_to_a_scenario_that_runs_again(acked: Ack
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_signal_stops_a_search_cleanly(tmp_path: Path, number: signal.Signals) -> None:
     command = [sys.executable, "-m", "harness", "fuzz", "--budget", "10m", "--fault", "kill", "--json"]
-    journal = tmp_path / "runs/latest/shard-1-of-1.jsonl"
+    journal = tmp_path / "runs/latest/journal.jsonl"
     with subprocess.Popen(
         command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True
     ) as process:

@@ -151,8 +151,8 @@ def test_a_night_tries_a_missed_control_again_and_heeds_it(
     cells = "{failures: primary-lost, modes: [async, sync], machines: local, seeds: {fixed: [0, 1], new: 0}}"
     (tmp_path / "plan.yaml").write_text(f"budget: 1m\nmatrix: [{cells}]")
     plan = plan_file.load(tmp_path / "plan.yaml")
-    shard = replace(batch().shard, cells=tuple(each.cell for each in plan.cells))
-    batch_folder.save_shard(tmp_path, shard)
+    record = replace(batch().record, cells=tuple(each.cell for each in plan.cells))
+    batch_folder.save_record(tmp_path, record)
     suite = NightSuite(plan, batch_folder.read(tmp_path), NightHistory())
     while run := suite.next(1000, ()):
         assert (run.limit_s or 0) > sum(step.longest_wait_s for step in run.scenario.faults)

@@ -15,9 +15,10 @@ from disk_crash import clone, crash_states
 from effort import sample, size
 from store_lives import BLANK, HOME, SETTINGS, Life, Moment, Promise
 
+from harness.api.disks import DiskFault
 from nodes.reference.files import CorruptDiskError
 from nodes.reference.storage import FatalError, Storage
-from nodes.simulated.disk import Malfunction, SimulatedDisk
+from nodes.simulated.disk import SimulatedDisk
 from nodes.simulated.disk_file import File
 
 pytestmark = pytest.mark.slow
@@ -243,7 +244,7 @@ def after_failed_flushes(work: Work) -> Iterator[tuple[str, SimulatedDisk, Promi
 @pytest.mark.parametrize("work", sample(WORKS, [group_commit, rotation, meta]))
 def test_the_store_does_not_rely_on_the_page_cache_after_a_failed_flush(work: Work) -> None:
     for failed, disk, promise in after_failed_flushes(work):
-        assert disk.faults.bites[Malfunction.FLUSH_ERROR] == 1
+        assert disk.faults.bites[DiskFault.FLUSH_ERROR] == 1
         live_on(disk, promise, f"{failed} failed, then")
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from harness.errors import DamagedError
 from nodes.vagrant import settings
-from nodes.vagrant.lifecycle import ConsoleLog, VirtualMachines
+from nodes.vagrant.lifecycle import VirtualMachines
 from nodes.vagrant.settings import Provider, VagrantSettings
 
 PLAIN = VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box")
@@ -41,7 +41,7 @@ def test_the_settings_are_passed_to_vagrant_in_its_environment(tmp_path: Path) -
     assert environment["VAGRANT_DEFAULT_PROVIDER"] == "virtualbox"
 
 
-def console(folder: Path, name: str) -> ConsoleLog:
+def console(folder: Path, name: str) -> list[str]:
     return VirtualMachines(VagrantSettings(nodes=2, provider=Provider.LIBVIRT, box="a/box"), folder).console(
         name
     )
@@ -51,13 +51,13 @@ def test_the_console_tail_has_the_last_lines_without_blank_ones(tmp_path: Path) 
     settings.save(PLAIN, tmp_path)
     lines = [f"line {number}\n\n" for number in range(100)]
     (tmp_path / settings.CONSOLES / "n1.log").write_text("".join(lines))
-    tail = console(tmp_path, "n1").tail()
+    tail = console(tmp_path, "n1")
     assert tail[-1] == "line 99"
     assert 5 < len(tail) < 50
-    assert console(tmp_path, "n2").tail() == []
+    assert console(tmp_path, "n2") == []
 
 
 def test_a_console_that_can_not_be_read_says_so(tmp_path: Path) -> None:
     settings.save(PLAIN, tmp_path)
     (tmp_path / settings.CONSOLES / "n1.log").mkdir()
-    assert "can't be read" in console(tmp_path, "n1").tail()[0]
+    assert "can't be read" in console(tmp_path, "n1")[0]

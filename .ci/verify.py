@@ -6,8 +6,8 @@
 import os
 import sys
 
-from harness.scratch import Scratch
-from nodes.local import LocalMachines
+from harness.files import Scratch
+from nodes.backends.local import LocalMachines
 
 
 def choose(given: set[str]) -> tuple[list[str], str]:

@@ -3,8 +3,7 @@
 import contextlib
 from collections.abc import Collection
 
-from faults.base import able
-from faults.downtime import Downtime
+from faults.base import Downtime, able
 from harness.api import (
     Ability,
     Effect,

@@ -1,26 +1,40 @@
-"""Faults of a whole disk: it is destroyed, or its bits flip."""
+"""Faults of a whole disk: it is destroyed, or its bits flip.
 
-from collections.abc import Mapping
+Faults of single writes and flushes: errors, lies, delays and a full disk.
+
+The disk counts how often the fault hit the system. Where possible, a probe also writes and flushes a small file.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Annotated, Any
 
 from msgspec import Meta
 
-from faults.base import NodeFault, able, is_off
-from faults.downtime import revive
-from faults.faulty_disk import revive_or_replace
+from faults.base import NodeFault, T, able, is_off, revive
 from harness.api import (
     Ability,
+    CountsUse,
+    DiskFault,
+    DiskProbe,
     Draws,
     Effect,
+    FaultyDisk,
+    HoldsFlushes,
     NodeError,
     Options,
+    OwnTime,
     Proof,
+    RepairableDisk,
     RottingDisk,
     WipeableDisk,
     World,
+    database_pids,
     idle,
+    status_of,
+    together,
 )
-from harness.api.planning import ONE, Column, Drawn, Strike
+from harness.api.planning import MANY, ONE, Column, Drawn, Strike
 from harness.text import plural
 
 
@@ -109,3 +123,310 @@ class BitRot(NodeFault):
 
     async def _heal_on(self, world: World, name: str) -> Proof:
         return await (revive_or_replace if name in self._touched else revive)(world, name)
+
+
+_MS = 1_000_000
+_REFUSES_S = 3.0
+"""A node that refuses its disk has exited by then."""
+_ASK_EVERY_S = 0.05
+_MORE_PROBES = 4
+"""How often a heal may repeat its probe. A busy host delays some flushes, but a slow disk delays all."""
+_MET_S = 2.0
+"""How long a fault waits until the system has met it."""
+
+
+class BrokenDisk(NodeFault):
+    """Breaks the disks of all targets in one way, until the heal.
+
+    The injection returns once the fault has hit the system, or after `_within_s`. `_shown_by` says whether a probe
+    shows the fault; it is None if no probe can.
+    """
+
+    needs: tuple[Ability, ...] = (FaultyDisk,)
+    fault: DiskFault
+    effects: tuple[Effect, ...]
+    in_matrix = Column()
+    _amount = 0
+    _within_s = _MET_S
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        super().__init__(options)
+        self._shown_by: Callable[[DiskProbe], bool] | None = None
+        self._before: dict[str, int] = {}
+        self._use: dict[str, int] = {}
+        self._seen: set[str] = set()
+        self._alone: dict[str, bool] = {}
+        self._repairing: set[str] = set()
+        self.spared: set[str] = set()
+        """The nodes on which the fault surely made no difference."""
+
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        proofs = await super().inject(world, targets)
+        await together(self._met(world, name) for name in targets)
+        return proofs
+
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        return await together(self._proof(world, name) for name in targets)
+
+    async def restart(self, world: World, name: str) -> tuple[Proof, ...]:
+        """Start the system, where the fault may have ended it."""
+        if Effect.DISK_FAILED not in self.effects:
+            return ()
+        if name not in self.spared and not isinstance(world.cluster, OwnTime):
+            await _stays(world, name)  # a real server may still be on its way out after the error
+        return (await revive(world, name),)
+
+    async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
+        disk = able(world.machine(name), FaultyDisk)
+        self._before[name] = (await disk.disk_bites())[self.fault]
+        if isinstance(disk, CountsUse):
+            self._use[name] = await disk.disk_use(self.fault)
+        await disk.break_disk(self.key, self.fault, amount=self._amount)
+        if self._shown_by is None or (probe := await _probe(world, name)) is None:
+            return ()
+        if self._shows(probe):
+            self._seen.add(name)
+        return (Proof(what=f"{name}: {_describe(probe)}", shown=name in self._seen),)
+
+    def _shows(self, probe: DiskProbe) -> bool:
+        return self._shown_by is not None and self._shown_by(probe)
+
+    async def _met(self, world: World, name: str) -> None:
+        loop = asyncio.get_running_loop()
+        end = loop.time() + self._within_s
+        while loop.time() < end:
+            if await self._bites(world, name):
+                return
+            await asyncio.sleep(_ASK_EVERY_S)
+
+    async def _bites(self, world: World, name: str) -> int:
+        """Return how often the fault has hit the system on a node."""
+        return (await able(world.machine(name), FaultyDisk).disk_bites())[self.fault] - self._before[name]
+
+    async def _proof(self, world: World, name: str) -> Proof:
+        if not await self._bites(world, name):
+            await self._withdraw(world, name)  # before counting, or a late hit would go unseen
+        bites = await self._bites(world, name)
+        what = f"{name}: {self.fault}, {plural(bites, 'time')}"
+        if not bites and (name in self._seen or await self._unused(world, name)):
+            self.spared.add(name)
+            return idle(what, name)
+        return Proof(what=what, shown=bites > 0)
+
+    async def _unused(self, world: World, name: str) -> bool:
+        """Return whether the system surely did nothing that the fault could strike."""
+        disk = able(world.machine(name), FaultyDisk)
+        return isinstance(disk, CountsUse) and await disk.disk_use(self.fault) == self._use[name]
+
+    async def _heal_on(self, world: World, name: str) -> tuple[Proof, ...]:
+        alone = await self._withdraw(world, name)
+        unseen = Proof(what=f"{name} has no power; its disk was not looked at", shown=True)
+        if await is_off(world, name) and name not in self._repairing:
+            return (unseen,)
+        repairs = await self._repair(world, name) if alone else ()
+        probe = await _probe(world, name)
+        for _ in range(_MORE_PROBES if alone else 0):
+            if probe is not None and self._shows(probe):
+                probe = await _probe(world, name)
+        if probe is None:
+            return (*repairs, unseen)
+        proof = Proof(what=f"{name}: {_describe(probe)}", shown=not probe.error and not self._shows(probe))
+        if not alone:
+            proof = Proof(what=f"{name}: healed; another fault still affects its disk", shown=True)
+        return (*repairs, proof, *await self.restart(world, name))
+
+    async def _repair(self, world: World, name: str) -> tuple[Proof, ...]:
+        """After a disk error, do what an operator does if the file system may be unusable."""
+        machine = world.machine(name)
+        if Effect.DISK_FAILED not in self.effects or not isinstance(machine, RepairableDisk):
+            return ()
+        if name not in self._repairing and not await _unless_off(world, name, machine.disk_needs_repair):
+            return ()
+        self._repairing.add(name)
+        await self._downtime.begin(world, name)
+        said = await machine.repair_disk()
+        self._downtime.confirm(name)
+        started = await self._downtime.end(world, name)
+        self._repairing.discard(name)
+        what = f"{name}: its file system was checked and mounted again: {said}"
+        return Proof(what=what, shown=True), started
+
+    async def _withdraw(self, world: World, name: str) -> bool:
+        """End the fault on a node, once; return False if another fault still breaks the disk."""
+        if name not in self._alone:
+            self._alone[name] = await able(world.machine(name), FaultyDisk).mend_disk(self.key)
+        return self._alone[name]
+
+
+class FlushError(BrokenDisk):
+    """Fails the next flush of a file with EIO, once. A node may stop; the heal repairs and restarts it."""
+
+    fault = DiskFault.FLUSH_ERROR
+    effects = (Effect.DISK_FAILED,)
+    in_search = Drawn(place=11)
+
+
+def _strike_long(draws: Draws, nodes: int) -> Strike:
+    """Draw a full or nearly full disk, for long enough that a new file is needed."""
+    free_kb = draws.choice((0, 0, 2, 6, 12, 24))
+    return Strike(target=draws.choice(ONE), options={"free_kb": free_kb}, for_s=6.0)
+
+
+class _FullOptions(Options, frozen=True):
+    free_kb: Annotated[int, Meta(ge=0, description="how much room is left")] = 0
+    within_s: Annotated[
+        float, Meta(gt=0, lt=30, description="how long to wait until the system needs room")
+    ] = _MET_S
+
+
+class DiskFull(BrokenDisk):
+    """Leaves no more room on the disks of the targets, or only a little."""
+
+    fault = DiskFault.FULL
+    effects = (Effect.DISK_FAILED,)
+    in_search = Drawn(strike=_strike_long, place=12)
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        full = _FullOptions.read(options)
+        super().__init__({})
+        self._amount, self._within_s = full.free_kb * 1024, full.within_s
+        self._shown_by = None if full.free_kb else lambda probe: probe.full
+
+    async def _unused(self, world: World, name: str) -> bool:
+        """Count the room that was left as enough, because the disk has refused nothing."""
+        return self._amount > 0 or await super()._unused(world, name)
+
+
+def _strike_slowly(draws: Draws, nodes: int) -> Strike:
+    """Draw disks that are a little slow, or so much that a flush outlives leases and connections."""
+    return Strike(target=draws.choice(ONE + MANY), options={"delay_ms": draws.choice((20, 100, 1000))})
+
+
+class _SlowOptions(Options, frozen=True):
+    delay_ms: Annotated[float, Meta(gt=0, lt=10_000, description="the extra time of each flush")] = 100
+
+
+class SlowDisk(BrokenDisk):
+    """Makes each flush take longer. A power cut meanwhile destroys what the flush covers."""
+
+    fault = DiskFault.SLOW
+    effects = (Effect.SLOWED,)
+    in_search = Drawn(strike=_strike_slowly, place=10)
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        self._amount = round(_SlowOptions.read(options).delay_ms * _MS)
+        super().__init__({})
+        self._shown_by = lambda probe: probe.took_ns >= self._amount
+
+
+def _draw_hold(draws: Draws, nodes: int) -> Strike:
+    """Draw mostly the disks without which no write should be acknowledged."""
+    return Strike(target=draws.choice((*ONE, "replicas", "replicas", "all") if nodes > 1 else ("primary",)))
+
+
+class FlushHold(NodeFault):
+    """Lets no flush finish until the heal. A write called and acknowledged meanwhile was not flushed there.
+
+    The fault strikes even if the system never flushes. Another fault of the same node may end the hold early, so
+    the evidence says how long it lasted.
+    """
+
+    needs = (HoldsFlushes,)
+    effects = (Effect.SLOWED, Effect.FLUSHES_HELD)
+    in_search = Drawn(strike=_draw_hold, place=21)
+    in_matrix = Column()
+
+    async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
+        await able(world.machine(name), HoldsFlushes).hold_flushes(self.key)
+        return ()
+
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        return await together(self._proof(world, name) for name in targets)
+
+    async def _proof(self, world: World, name: str) -> Proof:
+        hold = await able(world.machine(name), HoldsFlushes).flushes_held(self.key)
+        if not hold.for_ns:
+            return idle(f"{name}: another fault kept its disk from holding flushes", name)
+        what = f"{name}: no flush could finish for {hold.for_ns / _MS:,.0f} ms"
+        return Proof(what=". ".join(filter(None, (what, hold.caveat))), shown=True, node=name, hold=hold)
+
+    async def _heal_on(self, world: World, name: str) -> Proof:
+        alone = await able(world.machine(name), HoldsFlushes).release_flushes(self.key)
+        state = "flushes finish again" if alone else "healed; another fault still holds its flushes"
+        return Proof(what=f"{name}: {state}", shown=True)
+
+
+class LyingFlush(BrokenDisk):
+    """Lets flushes succeed without making anything durable.
+
+    A node may refuse to start on the damaged disk. The heal then gives it a blank one, as an operator would.
+    """
+
+    fault = DiskFault.LYING_FLUSH
+    effects = (Effect.FLUSHES_LIED,)
+    in_search = Drawn(place=16, covered=False)
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        super().__init__(options)
+        self._shown_by = lambda probe: not probe.durable
+
+    async def restart(self, world: World, name: str) -> tuple[Proof, ...]:
+        """Start the system again; replace the disk only if the fault hit it."""
+        return (await (revive if name in self.spared else revive_or_replace)(world, name),)
+
+
+async def revive_or_replace(world: World, name: str) -> Proof:
+    """Start the system on a disk that may be damaged. If the system refuses, start it on a blank disk."""
+    if await _stays(world, name):
+        return Proof(what=f"{name} runs", shown=True)
+    await world.hold(name)
+    if not await world.release(name):
+        return Proof(what=f"{name} is kept down by another fault", shown=True)
+    if await _stays(world, name):
+        return Proof(what=f"{name} runs again", shown=True)
+    target = world.machine(name)
+    if not isinstance(target, WipeableDisk):
+        return Proof(what=f"{name} does not start on this disk", shown=False)
+    await target.wipe()
+    return await revive(world, name, on="a blank disk")
+
+
+async def _stays(world: World, name: str) -> bool:
+    """Return whether the system keeps running on a node: just after its start it may still refuse its disk."""
+    loop = asyncio.get_running_loop()
+    end = loop.time() + _REFUSES_S
+    while await database_pids(world.system, world.machine(name)):
+        try:
+            await status_of(world.system, name)
+        except NodeError:
+            if loop.time() > end:
+                return True
+            await asyncio.sleep(_ASK_EVERY_S)
+        else:
+            return True
+    return False
+
+
+async def _probe(world: World, name: str) -> DiskProbe | None:
+    """Probe a node's disk. Return None without power."""
+    return await _unless_off(world, name, able(world.machine(name), FaultyDisk).probe_disk)
+
+
+async def _unless_off(world: World, name: str, ask: Callable[[], Awaitable[T]]) -> T | None:
+    """Return the answer of a machine, or None if it has no power, or loses it meanwhile."""
+    if await is_off(world, name):
+        return None
+    try:
+        return await ask()
+    except NodeError:
+        if await is_off(world, name):
+            return None
+        raise
+
+
+def _describe(probe: DiskProbe) -> str:
+    if probe.error:
+        return f"a test of the disk failed: {probe.error}"
+    room = " found no room; a write that needs none" if probe.full else ""
+    kept = "is durable" if probe.durable else "is not durable"
+    return f"a test of the disk{room} was flushed in {probe.took_ns / 1e6:.1f} ms and {kept}"

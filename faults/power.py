@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from faults import crash_point
+from faults import base
 from faults.base import NodeFault, able
 from harness.api import (
     CLIENTS,
@@ -27,7 +27,7 @@ from harness.api import (
 from harness.api.planning import Column, Drawn, aimed_at
 
 
-class _PowerOptions(crash_point.CrashOptions, frozen=True):
+class _PowerOptions(base.CrashOptions, frozen=True):
     volatile_cache: Annotated[
         bool, Meta(description="also lose the direct writes (O_DIRECT) that no flush has followed")
     ] = False
@@ -37,12 +37,12 @@ class PowerCut(NodeFault):
     """Cuts the power of all targets at the same time, and restores it at the heal."""
 
     effects = (Effect.KILLED, Effect.MEMORY_LOST)
-    in_search = Drawn(strike=crash_point.strike, place=3, crash=True)
+    in_search = Drawn(strike=base.strike, place=3, crash=True)
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=3)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         checked = _PowerOptions.read(options)
-        self._point = crash_point.read(options, checked)
+        self._point = base.read(options, checked)
         self.needs: tuple[Ability, ...] = (PowerControl, CrashPoints) if self._point else (PowerControl,)
         if checked.volatile_cache:
             if self._point:

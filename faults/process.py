@@ -6,9 +6,8 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from faults import crash_point
-from faults.base import NodeFault, able
-from faults.downtime import listing
+from faults import base
+from faults.base import NodeFault, able, listing
 from harness.api import (
     Ability,
     CrashPoints,
@@ -54,7 +53,7 @@ class _ProcessFault(Fault):
         )
 
 
-class _KillOptions(crash_point.CrashOptions, frozen=True):
+class _KillOptions(base.CrashOptions, frozen=True):
     process: Annotated[str, Meta(description="kill only the processes of this name")] = ""
     keep_coordinator: Annotated[bool, Meta(description="spare a coordinator, such as Patroni's etcd")] = False
 
@@ -68,12 +67,12 @@ class Kill(_ProcessFault, NodeFault):
 
     effects: tuple[Effect, ...] = (Effect.KILLED,)
     untold = (*Fault.untold, "keep_coordinator")
-    in_search = Drawn(strike=crash_point.strike, place=0, crash=True)
+    in_search = Drawn(strike=base.strike, place=0, crash=True)
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=1)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _KillOptions.read(options)
-        self._point, self._process = crash_point.read(options, read), read.process
+        self._point, self._process = base.read(options, read), read.process
         self._keep_coordinator = read.keep_coordinator
         if self._keep_coordinator and (self._process or self._point):
             raise SettingError("keep_coordinator", "this goes with neither process nor at")

@@ -1,14 +1,32 @@
-"""Atomic file writes with one-line error messages."""
+"""Atomic file writes with one-line error messages.
+
+Records which files Acked made in a folder of results, so that pruning removes no others.
+
+The folder has a manifest, `acked-files.txt`. Its first line is the folder's name, so a copy under another name is
+the user's. Each further line names a file *before* Acked creates it, so the manifest of a killed run is complete.
+A manifest holds only names, so it stays true when a cache or an archive restores the folder.
+
+Temporary folders that are removed even if their process is killed.
+
+A process holds a lock on each folder that it uses, and the kernel releases the lock when the process ends. An
+unlocked folder is therefore abandoned, and the next `Scratch` in the same place removes it. On a file system
+without locks, no folder ever counts as abandoned. A file inside has the folder's name, so a copy is never removed.
+"""
 
 import contextlib
 import errno
+import fcntl
+import os
+import re
+import shutil
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.parse import quote
 
 import msgspec
 
-from harness import ownership
-from harness.errors import FolderError, UsageError
+from harness.errors import FolderError, MissingError, UsageError
 
 _FULL = {errno.ENOSPC, errno.EDQUOT}
 
@@ -31,7 +49,7 @@ def write(path: Path, data: bytes) -> None:
     with explain_write_errors(path):
         part = path.with_name(f".{path.name}.part")
         try:
-            ownership.claim(path)
+            claim(path)
             part.unlink(missing_ok=True)  # in an untrusted folder it may be a symbolic link
             part.write_bytes(data)
             part.replace(path)
@@ -45,3 +63,195 @@ def write(path: Path, data: bytes) -> None:
 def write_json(path: Path, value: object) -> None:
     """Write a record or plain values as indented JSON."""
     write(path, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
+
+
+FILE = "acked-files.txt"
+
+_CONTENTS = "/*"
+_PART = re.compile(r"(?<![^/])\.([^/]+)\.part$")
+"""The temporary name under which `harness.files` writes a file."""
+
+_recording: set[Path] = set()
+"""The folders in which this process records what it creates."""
+
+
+def begin(folder: Path) -> None:
+    """Record from now on what this process creates in a folder that Acked made. Raises OSError."""
+    folder = folder.resolve()
+    _recording.add(folder)
+    manifest = folder / FILE
+    if not manifest.exists() or not manifest.stat().st_size:
+        try:
+            _append(manifest, f"{_line(folder.name)}\n{_line(manifest.name)}")
+        except OSError:  # on a full disk, an empty manifest would keep the folder for ever
+            manifest.unlink(missing_ok=True)
+            raise
+
+
+def resume(path: Path) -> None:
+    """Record from now on in the manifest that covers the folder `path`, if there is one."""
+    path = path.resolve()
+    for folder in (path, *path.parents):
+        if _read(folder) and path in Manifest(folder):
+            _recording.add(folder)
+            return
+
+
+def claim(path: Path, *, contents: bool = False) -> Path:
+    """Enter a file or a folder that is about to be created, and return its path. Raises OSError.
+
+    With `contents`, everything that will be in the folder is Acked's too. A file that exists keeps its owner.
+    Nothing is entered outside the folders that this process has begun or resumed.
+    """
+    if _recording and not os.path.lexists(path):
+        real = path.resolve()
+        if folder := next((each for each in real.parents if each in _recording), None):
+            _append(folder / FILE, "\n" + _line(real.relative_to(folder)) + _CONTENTS * contents)
+    return path
+
+
+class Manifest:
+    """What Acked made in `folder`. `original` is false if the folder has no manifest, is a copy, or was renamed.
+
+    A manifest may come from elsewhere, so its lines are only compared with what the folder holds.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        name, *lines = _read(folder).split("\n")
+        self._lines = set(lines)
+        self.original = bool(name) and name == _line(folder.name) and not folder.is_symlink()
+        folders = {line.rpartition("/")[0] for line in self._lines}
+        self._lines.update(str(each) for folder in map(Path, folders) for each in (folder, *folder.parents))
+
+    def __contains__(self, path: Path) -> bool:
+        line = _line(path.relative_to(self.folder))
+        entered = line in self._lines or _PART.sub(r"\1", line) in self._lines
+        return (entered or path == self.folder) and not path.is_symlink()
+
+    def foreign(self, path: Path) -> list[Path]:
+        """Return what Acked did not make at or below `path`."""
+        return [each for each, own in self._walk(path) if not own]
+
+    def remove(self, path: Path) -> None:
+        """Remove what Acked made at or below `path`. A folder with foreign files stays. Raises OSError."""
+        for each in [each for each, own in self._walk(path) if own]:
+            with contextlib.suppress(FileNotFoundError):
+                if not each.is_dir() or each.is_symlink():
+                    each.unlink()
+                elif not any(each.iterdir()):
+                    each.rmdir()
+
+    def _walk(self, path: Path, *, own: bool = False) -> Iterator[tuple[Path, bool]]:
+        """Yield each path, and whether Acked made it. The order lets an interrupted removal be repeated."""
+        if not own and path not in self:
+            yield path, False
+            return
+        if path.is_dir() and not path.is_symlink():
+            own = own or _line(path.relative_to(self.folder)) + _CONTENTS in self._lines
+            manifest = inner if not own and (inner := Manifest(path)).original else self
+            with contextlib.suppress(FileNotFoundError):
+                for child in sorted(path.iterdir(), key=lambda each: each.name == FILE):
+                    yield from manifest._walk(child, own=own)
+        yield path, True
+
+
+def _read(folder: Path) -> str:
+    """Return the text of a directory's manifest, or "" if it has none that is a readable, regular file."""
+    path = folder / FILE
+    with contextlib.suppress(OSError):
+        if path.is_file() and not path.is_symlink():
+            return path.read_text("ascii", "replace")
+    return ""
+
+
+def _line(path: Path | str) -> str:
+    return quote(os.fsencode(path))
+
+
+def _append(manifest: Path, text: str) -> None:
+    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
+    with os.fdopen(os.open(manifest, flags, 0o666), "w") as file:
+        file.write(text)
+
+
+_PREFIX = "acked-scratch-"
+
+
+class Scratch:
+    """A new temporary folder `path`, inside `within` or the system's temporary folder."""
+
+    def __init__(self, within: Path | str | None = None) -> None:
+        home = Path(within or temporary_folder())
+        remove_abandoned(home)
+        self.path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=home))
+        self._lock = hold(self.path)
+        _marker(self.path).touch()  # after the lock, so that no other process sees the folder as abandoned
+
+    def __enter__(self) -> Path:
+        return self.path
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Remove the folder and its contents."""
+        shutil.rmtree(self.path, ignore_errors=True)
+        os.close(self._lock)
+
+
+def temporary_folder() -> str:
+    """Return the system's temporary folder. Raises MissingError if it can't be written."""
+    try:
+        return tempfile.gettempdir()
+    except FileNotFoundError as error:
+        raise MissingError("no temporary folder can be written: name one with TMPDIR") from error
+
+
+def in_memory() -> str | None:
+    """Return a folder that is backed by memory. Return None if there is none, or if TMPDIR is set."""
+    if "TMPDIR" in os.environ:
+        return None
+    return "/dev/shm" if os.access("/dev/shm", os.W_OK) else None  # noqa: S108 - a fresh folder is made in it
+
+
+def remove_abandoned(home: Path) -> None:
+    """Remove this user's abandoned temporary folders from `home`."""
+    try:
+        found = [path for path in home.iterdir() if path.name.startswith(_PREFIX)]
+    except OSError:
+        return
+    for path in found:
+        with contextlib.suppress(OSError):  # another process is removing it, or it is a file
+            if path.lstat().st_uid != os.geteuid() or not _marker(path).exists():
+                continue
+            with lock_if_unused(path) as free:
+                if free:
+                    shutil.rmtree(path, ignore_errors=True)
+
+
+def hold(folder: Path) -> int:
+    """Lock a folder until the returned descriptor is closed, in this process and in all its forks."""
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    with contextlib.suppress(OSError):
+        fcntl.flock(descriptor, fcntl.LOCK_SH)
+    return descriptor
+
+
+@contextlib.contextmanager
+def lock_if_unused(folder: Path) -> Iterator[bool]:
+    """Yield whether a folder is unused. If so, no process can take it until the context ends."""
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError:
+            yield False
+        else:
+            yield True
+    finally:
+        os.close(descriptor)
+
+
+def _marker(folder: Path) -> Path:
+    return folder / f".{folder.name}"

@@ -2,10 +2,18 @@
 
 A secret is recognized by its place: it is the value of a name such as `masterauth`, or the password in a URL. A
 `Mask` also remembers the secrets of a scenario and of the environment, and finds them where a server quotes them.
+
+Keeps the caller's environment from the clients.
+
+Drivers run in Acked's own process, and many obey variables: libpq takes `synchronous_commit` from PGOPTIONS, and
+HTTP libraries send their requests to `http_proxy`. No list of such variables would be complete. So a run removes
+all variables except the few that Acked itself needs.
 """
 
+import contextlib
 import functools
 import json
+import os
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar, cast
@@ -13,8 +21,6 @@ from urllib.parse import quote, unquote
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
-
-from harness import environment
 
 T = TypeVar("T")
 
@@ -98,7 +104,7 @@ class Mask:
     @functools.cached_property
     def _known(self) -> list[str]:
         """The secrets in each spelling, the longest first."""
-        secrets = {*_secrets_in(self._sources), *_inherited(tuple(environment.read_original().items()))}
+        secrets = {*_secrets_in(self._sources), *_inherited(tuple(read_original().items()))}
         spellings = {spelling for secret in secrets for spelling in _spellings(secret) if len(spelling) > 3}
         return sorted(spellings, key=lambda each: (-len(each), each))
 
@@ -182,3 +188,29 @@ def _in_text(text: str, hide: Callable[[str], str]) -> str:
 @functools.cache
 def _compiled(pattern: str) -> re.Pattern[str]:
     return re.compile(pattern, re.IGNORECASE | re.VERBOSE)
+
+
+_NEEDED = re.compile(
+    r"ACKED_\w+|PATH|TMPDIR|OPENBLAS_NUM_THREADS"
+    r"|HOME|XDG_(CACHE|CONFIG)_HOME|SSH_AUTH_SOCK|USER|LOGNAME"  # to find releases, and to log in again
+    r"|TERM|COLORTERM|COLUMNS|LINES|(NO|FORCE)_COLOR"
+)
+
+_withheld: dict[str, str] = {}
+
+
+@contextlib.contextmanager
+def withhold() -> Iterator[None]:
+    """Remove the caller's variables from this process until the block ends."""
+    removed = {name: os.environ.pop(name) for name in list(os.environ) if not _NEEDED.fullmatch(name)}
+    _withheld.update(removed)
+    try:
+        yield
+    finally:
+        os.environ.update(removed)
+        _withheld.clear()
+
+
+def read_original() -> Mapping[str, str]:
+    """Return the whole environment, for a program that acts for the user, such as a proxy for SSH."""
+    return {**_withheld, **os.environ}

@@ -38,11 +38,11 @@ GROUPS = {
 BUILTINS = {
     "cases": "nodes.systems",
     "client": "nodes.reference.commands:main",
-    "cluster-commands": "nodes.vagrant.commands:COMMANDS",
+    "cluster-commands": "nodes.backends.vagrant.commands:COMMANDS",
     "expectations": "checkers.expectations.table:EXPECTATIONS",
     "find-servers": "nodes.systems.releases:find_servers",
     "install": "nodes.systems.installing:install",
-    "simulated-store": "nodes.simulated.store:run",
+    "simulated-store": "nodes.backends.sim.reference_store:run",
 }
 """The dotted names of the parts of Acked that are imported on demand. Other packages cannot add to them."""
 

@@ -7,10 +7,10 @@ before the fork. This hides no loss, because `durability` and `dirty-read` judge
 
 from msgspec import Struct
 
+from checkers.evidence.epochs import ENDLESS
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import NODE_READS
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.lineage import ENDLESS
 from harness.api import Operation, Outcome, RecordedRun
 from harness.history.history import FAIL
 

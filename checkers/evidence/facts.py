@@ -7,11 +7,11 @@ from itertools import zip_longest
 import numpy as np
 from msgspec.structs import replace
 
-from checkers.arrays import Ints, Mask
-from checkers.evidence.incidents import FOREVER, active_episodes, destructions, lying_disks, perhaps_down
+from checkers.evidence.arrays import Ints, Mask
+from checkers.evidence.epochs import ENDLESS, Lineage
+from checkers.evidence.fault_effects import FOREVER, active_episodes, destructions, lying_disks, perhaps_down
 from checkers.evidence.ledger import Ledger, LedgerRow, read_ledger
-from checkers.evidence.lineage import ENDLESS, Lineage
-from checkers.evidence.reports import ReportIndex
+from checkers.evidence.node_events import ReportIndex
 from harness.api import Cause, Effect, Elected, Episode, Reads, RecordedRun
 from harness.api.system import MOST_ADVANCED
 

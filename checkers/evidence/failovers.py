@@ -18,7 +18,7 @@ import numpy as np
 from msgspec import Struct
 
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.incidents import FOREVER, active_episodes
+from checkers.evidence.fault_effects import FOREVER, active_episodes
 from checkers.evidence.text import at
 from harness.api import CLIENTS, Cause, Effect, Elected, Episode, RecordedRun, Role
 from harness.api.observer import StatusSample

@@ -1,17 +1,22 @@
 """Splits a run's operations by key, as input for the linearizability and isolation searches.
 
 The primary answers every `get` and performs every write. Reads of a named node may be stale, so they are left out.
+
+Connects operations with the writes that they wrongly show or lack, so that findings can be folded.
 """
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from msgspec import Struct
+import numpy as np
+from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.text import NO_RECOVERY, names
-from harness.api import Finding, Operation, Outcome, RecordedRun, doubt
+from harness.api import CheckResult, Finding, Operation, Outcome, RecordedRun, doubt
+from harness.history.history import FAIL, OK
 
 _MODEL_NAMES: Mapping[str, str] = {
     "get": "read", "put": "write", "cas": "cas", "append": "append", "add": "add", "increment": "increment",
@@ -136,3 +141,36 @@ def unknown_operations(run: RecordedRun) -> str:
     """Return which of the run's operations no model knows, as a sentence, or "" if there are none."""
     unknown = run.history.others(*_MODEL_NAMES, *NODE_READS, "txn")
     return f"no model knows {names(unknown)}" if unknown else ""
+
+
+_WRONG_DATA = ("durability", "convergence", "dirty-read", "recency", "sessions")
+"""The checkers that name a wrong write or read. No valid order of operations can contain one."""
+
+
+def connected(run: RecordedRun, result: CheckResult) -> CheckResult:
+    """Let the findings of a search for an order follow from the wrong writes and reads that they contain."""
+    shared = {id(each.diagnosis): each.diagnosis for each in result.findings if each.diagnosis is not UNSET}
+    for key, old in shared.items():
+        shared[key] = replace(old, follows=(*_WRONG_DATA, *old.follows), through=_involved(run, old.through))
+    findings = (replace(each, diagnosis=shared.get(id(each.diagnosis), UNSET)) for each in result.findings)
+    return replace(result, findings=tuple(findings))
+
+
+def _involved(run: RecordedRun, groups: Sequence[Sequence[int]]) -> list[tuple[int, ...]]:
+    """Extend each group of operation ids by the writes that its reads should not show, or should not lack."""
+    facts = RunFacts(run)
+    operations = run.history.with_ids(id_ for group in groups for id_ in group)
+    writes = {operation.id: tuple(_misread(facts, operation)) for operation in operations}
+    return [(*group, *(write for id_ in group for write in writes.get(id_, ()))) for group in groups]
+
+
+def _misread(facts: RunFacts, read: Operation) -> Iterator[int]:
+    if read.outcome is not Outcome.OK:
+        return
+    ledger, shown = facts.ledger, Counter(facts.run.workload.sees(read))
+    for key in {key for key, part in parts(read) if part.f == "read"}:
+        rows = facts.rows_of(key)
+        times = np.array([shown[key, value] for value in ledger.value[rows].tolist()], np.int64)
+        due = (ledger.outcome[rows] == OK) & (ledger.return_ns[rows] < read.call_ns)
+        wrong = (times > 1) | ~ledger.present[rows] | (ledger.outcome[rows] == FAIL)
+        yield from ledger.id[rows[np.where(times > 0, wrong, due)]].tolist()

@@ -12,7 +12,7 @@ import numpy as np
 from msgspec import Struct
 from numpy.typing import NDArray
 
-from checkers.arrays import Ints, Mask
+from checkers.evidence.arrays import Ints, Mask
 from harness.api import Element, Operation, RecordedRun, is_final_read
 from harness.history.history import OK, OUTCOMES
 

@@ -1,9 +1,18 @@
-"""Formats times, nodes and offsets for findings."""
+"""Formats times, nodes and offsets for findings.
 
-from collections import defaultdict
+Words the steps that the short stories of several checkers share.
+"""
+
+import textwrap
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 
-from harness.api import Finding, Verdict
+from msgspec.structs import replace
+
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.ledger import LedgerRow
+from harness.api import Cause, Diagnosis, Effect, Elected, Episode, Finding, Outcome, StoryStep, Verdict
+from harness.api.checker import in_order
 
 MAX_RANGES = 8
 """More ranges of offsets than this are abbreviated to the first offset, the last, and a count."""
@@ -59,3 +68,126 @@ def _joined(offsets: Iterable[int]) -> str:
         count = sum(last - first + 1 for first, last in spans)
         return f"{spans[0][0]}-{spans[-1][1]}, {count} of them"
     return ", ".join(str(first) if first == last else f"{first}-{last}" for first, last in spans)
+
+
+_EFFECTS = {
+    (Effect.KILLED, Effect.DISK_LOST): ("{} loses its disk", "{} lose their disks"),
+    (Effect.KILLED, Effect.MEMORY_LOST): ("{} loses power", "{} lose power"),
+    (Effect.DISK_LOST,): ("{} loses its data", "{} lose their data"),
+    (Effect.MEMORY_LOST,): ("{} loses its unflushed data", "{} lose their unflushed data"),
+    (Effect.BIT_FLIPPED,): ("a bit flips on the disk of {}", "bits flip on the disks of {}"),
+    (Effect.SHUT_DOWN,): ("{} shuts down cleanly", "{} shut down cleanly"),
+    (Effect.KILLED,): ("{} is killed", "{} are killed"),
+    (Effect.PARTLY_KILLED,): ("some processes of {} are killed",) * 2,
+    (Effect.PAUSED,): ("{} is paused", "{} are paused"),
+    (Effect.PINNED,): ("some clients stay with {}",) * 2,
+    (Effect.PROMOTED,): ("an operator promotes {}",) * 2,
+    (Effect.SWITCHED_OVER,): ("a switchover to {} begins",) * 2,
+}
+"""The words for the first combination of effects that a fault has."""
+
+_PLAIN = (
+    Effect.KILLED,
+    Effect.PINNED,
+    Effect.PARTLY_KILLED,
+    Effect.PAUSED,
+    Effect.PROMOTED,
+    Effect.SWITCHED_OVER,
+)
+"""A step need not name a fault with one of these effects, because its words do."""
+
+LINKS = 3
+"""A step lists at most this many groups of blocked links."""
+
+
+def with_story(diagnosis: Diagnosis, *story: Episode | StoryStep) -> Diagnosis:
+    """Return a diagnosis with the episodes and the steps of a story. The steps get sorted by time."""
+    steps = (fault_step(each) if isinstance(each, Episode) else each for each in story)
+    episodes = tuple(each.id for each in story if isinstance(each, Episode))
+    return replace(diagnosis, steps=in_order(steps), episodes=episodes)
+
+
+def fault_step(episode: Episode) -> StoryStep:
+    """Return the start of a fault. The step names an effect only if evidence shows that the fault acted."""
+    said = dict.fromkeys(proof.remark for proof in episode.injected)
+    remarks = ", ".join(filter(None, (*said, episode.detail)))
+    detail = f" ({textwrap.shorten(remarks, 90, placeholder=' …')})" if remarks else ""
+    if not episode.injection_proven:
+        seen = "has no effect" if episode.idle else "is tried, but no evidence shows that it acted"
+        return StoryStep(episode.from_ns, f"{fault_name(episode)}{detail} {seen}")
+    if what := _blocked(episode) or _struck(episode):
+        text = what + f": {episode.fault}" * (not episode.has_effect(*_PLAIN)) + detail
+    else:
+        text = f"{fault_name(episode)} begins{detail}"
+    if detail and episode.has_effect(Effect.KILLED) and episode.injected_ns is not None:
+        text += f", by {at(episode.injected_ns)}"  # a crash at a step waits for that step
+    return StoryStep(episode.from_ns, text)
+
+
+def _struck(episode: Episode) -> str:
+    """Say what a fault did to its targets, or return "" if its effects have no words."""
+    for effects, texts in _EFFECTS.items():
+        if episode.targets and all(map(episode.has_effect, effects)):
+            return texts[len(episode.targets) > 1].format(listed(episode.targets))
+    return ""
+
+
+def _blocked(episode: Episode) -> str:
+    """Say which links the evidence shows as blocked, or return "".
+
+    The targets don't tell. The target of a bridge, for instance, keeps all its links.
+    """
+    left = {link for proof in episode.injected for link in proof.cut}
+    parts = []
+    while left:
+        ends = Counter(end for link in sorted(left) for end in link)
+        node = max(ends, key=lambda end: (ends[end], end in episode.targets))
+        out, into = {b for a, b in left if a == node}, {a for a, b in left if b == node}
+        for text, others in (
+            ("between {node} and {others}", out & into),
+            ("from {node} to {others}", out - into),
+            ("from {others} to {node}", into - out),
+        ):
+            if others:
+                parts.append(text.format(node=node, others=names(others)))
+        left = {link for link in left if node not in link}
+    more = ["on further links"] * (len(parts) > LINKS)
+    return f"the network blocks traffic {'; '.join(parts[:LINKS] + more)}" if parts else ""
+
+
+def fault_name(episode: Episode) -> str:
+    """Name a fault within a sentence."""
+    if episode.has_effect(Effect.SWITCHED_OVER):
+        return f"the switchover to {listed(episode.targets)}"
+    if episode.has_effect(Effect.SHUT_DOWN):
+        return f"the clean shutdown of {listed(episode.targets)}"
+    return f"the fault '{episode.fault}'" + (f" on {listed(episode.targets)}" if episode.targets else "")
+
+
+def last_fault(episodes: Iterable[Episode], nodes: Collection[str | None], by_ns: int) -> list[Episode]:
+    """Return the last fault that had struck one of the nodes by a time, as a list that may be empty."""
+    struck = [
+        each
+        for each in episodes
+        if each.injection_proven and each.from_ns <= by_ns and any(n in nodes for n in each.targets)
+    ]
+    return sorted(struck, key=lambda each: each.from_ns)[-1:]
+
+
+def becomes_primary(election: Elected) -> str:
+    """Say how a node became primary."""
+    if election.cause is Cause.ELECTION:
+        return f"{election.node} becomes primary with the votes of {listed(election.heard)}"
+    return f"{election.node} becomes primary" + " by an operator's order" * (election.cause is Cause.OPERATOR)
+
+
+def write_steps(facts: RunFacts, write: LedgerRow) -> tuple[StoryStep, StoryStep]:
+    """Return the call of a write, and what its client learned."""
+    (operation, *_) = facts.run.history.with_ids([write.id])
+    error = f" ({operation.error})" if operation.error else ""
+    outcome = {
+        Outcome.OK: f"{facts.primary_of(write) or 'the system'} acknowledges the write",
+        Outcome.FAIL: f"the client reports that the write failed{error}",
+        Outcome.INFO: f"the client does not learn the outcome{error}",
+    }[operation.outcome]
+    return StoryStep(write.call_ns, f"a client writes {write.element}"), StoryStep(write.end_ns, outcome)

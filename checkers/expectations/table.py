@@ -13,10 +13,10 @@ from typing import Any, TypeVar
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from checkers.expectations import observations, windows
+from checkers.expectations import failovers, windows
 from checkers.expectations.windows import During, Ratio
 from harness.api import Answer, Expectation, RecordedRun, SettingError, broken, met, not_shown
-from harness.api.expectation import Results
+from harness.api.checker import Results
 from harness.text import lost_of, plural
 
 Value = TypeVar("Value", During, Ratio)
@@ -157,11 +157,11 @@ EXPECTATIONS = {
     ),
     "blocked": Expectation(read=_during, answer=partial(windows.writes_during, flow=False)),
     "flowing": Expectation(read=_during, answer=partial(windows.writes_during, flow=True)),
-    "refused": _observed(observations.refused),
+    "refused": _observed(failovers.refused),
     "failover": Expectation(read=_SHOWN_OR_NONE, answer=_failover),
-    "truncated": _observed(observations.truncated),
-    "unapplied": _observed(observations.unapplied),
-    "unflushed": _observed(observations.unflushed),
+    "truncated": _observed(failovers.truncated),
+    "unapplied": _observed(failovers.unapplied),
+    "unflushed": _observed(failovers.unflushed),
     "dirty_reads": Expectation(
         read=_SHOWN_OR_NONE,
         answer=partial(_counted, what="dirty read", checker="dirty-read", figure="dirty_reads"),

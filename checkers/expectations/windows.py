@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from checkers.evidence.text import at, seconds
 from harness.api import Answer, Operation, Options, Outcome, RecordedRun, broken, met, not_shown
-from harness.api.expectation import Results
+from harness.api.checker import Results
 from harness.text import plural
 
 SAMPLES = 5

@@ -7,24 +7,62 @@ limit and pace a generator are in `generators`, and the helpers for real servers
 `docs/reference/adapter-api.md` has the part that an adapter needs.
 """
 
-from harness.api import generators, servers, sharing
+from harness.api import generator, servers, sharing
+from harness.api.backend import Host, Hosts, MachineKind
+from harness.api.capabilities import (
+    ClockReading,
+    Clocks,
+    Cloggable,
+    CountsUse,
+    CrashPoints,
+    DiskFault,
+    DiskProbe,
+    FaultyDisk,
+    HoldsFlushes,
+    Killable,
+    NamedProcesses,
+    PacketCounts,
+    PacketFaults,
+    Pausable,
+    Point,
+    PowerControl,
+    RepairableDisk,
+    ResetsConnections,
+    RottingDisk,
+    SealedDisk,
+    Switch,
+    TrafficShaper,
+    WipeableDisk,
+    WriteCache,
+)
 from harness.api.checker import (
+    Answer,
     Checker,
     CheckResult,
+    Diagnosis,
+    Expectation,
     Finding,
     Limits,
     RecordedRun,
+    StoryStep,
+    broken,
+    decisive,
     doubt,
+    met,
     not_judged,
+    not_shown,
     result_of,
     undecided,
     violation,
 )
-from harness.api.client_program import ClientProgram
+from harness.api.clients import ClientProgram
 from harness.api.configuration import (
     ConfigLine,
     Configuration,
+    Copy,
     Deployment,
+    MeasuredCopy,
+    Measurement,
     Procedure,
     Remedy,
     Risk,
@@ -41,30 +79,6 @@ from harness.api.contract import (
     Visibility,
     contract_for,
 )
-from harness.api.controls import (
-    ClockReading,
-    Clocks,
-    CrashPoints,
-    Killable,
-    NamedProcesses,
-    Pausable,
-    Point,
-    PowerControl,
-)
-from harness.api.diagnosis import Diagnosis, StoryStep, decisive
-from harness.api.disks import (
-    CountsUse,
-    DiskFault,
-    DiskProbe,
-    FaultyDisk,
-    HoldsFlushes,
-    RepairableDisk,
-    RottingDisk,
-    SealedDisk,
-    WipeableDisk,
-    WriteCache,
-)
-from harness.api.episode import Effect, Episode, Hold, Proof, idle
 from harness.api.events import (
     Applied,
     Cause,
@@ -80,10 +94,9 @@ from harness.api.events import (
     Truncated,
     Waiting,
 )
-from harness.api.expectation import Answer, Expectation, broken, met, not_shown
 from harness.api.fault import Fault, Pin, World
 from harness.api.generator import Blocked, Context, Generator, Step, Wait, stateful
-from harness.api.hosts import Host, Hosts
+from harness.api.injection import Effect, Episode, Hold, Proof, idle
 from harness.api.machine import (
     CLIENTS,
     Ability,
@@ -102,31 +115,23 @@ from harness.api.machine import (
     UserFolders,
     Watched,
 )
-from harness.api.machine_kind import MachineKind
-from harness.api.measurement import Copy, MeasuredCopy, Measurement
-from harness.api.network import (
-    Cloggable,
-    PacketCounts,
-    PacketFaults,
-    ResetsConnections,
-    Switch,
-    TrafficShaper,
-)
 from harness.api.observer import StatusSample
 from harness.api.options import Options, PortOptions
 from harness.api.planning import (
+    Bug,
     Column,
     Control,
     DefaultMatrix,
     Drawn,
+    Edit,
     OwnFailure,
     Setup,
     Strike,
     Variant,
     Wanted,
+    Where,
     aimed_at,
 )
-from harness.api.planted_bug import Bug, Edit, Where
 from harness.api.replica_group import Demotable, ReplicaGroup, ReplicatedServer
 from harness.api.system import (
     Client,
@@ -143,7 +148,6 @@ from harness.api.system import (
     wait_for_roles,
 )
 from harness.api.workload import COUNTER, Element, Workload, is_final_read
-from harness.draws import Draws, derive
 from harness.errors import (
     AckedError,
     DoesNotExist,
@@ -154,9 +158,8 @@ from harness.errors import (
     SettingError,
     UsageError,
 )
-from harness.history.clock import Time
-from harness.history.history import History
-from harness.history.operation import Invocation, Operation, Outcome, Reply
-from harness.ownership import claim
+from harness.files import claim
+from harness.history.history import History, Invocation, Operation, Outcome, Reply, Time
+from harness.randomness import Draws, derive
 from harness.tasks import cancel_and_wait, together
 from harness.verdict import Verdict, merge

@@ -1,25 +1,87 @@
-"""The interface of checkers. A checker is a pure function from a recorded run to a verdict and its reasons."""
+"""The interface of checkers. A checker is a pure function from a recorded run to a verdict and its reasons.
+
+What a checker knows about the cause of its findings. The judge folds findings by their diagnoses.
+
+Expectations: what a scenario's `expect` requires beyond the usual checks.
+
+Judges a run in which a fault declares no effects.
+
+Such a fault may have done anything, so the run is judged twice: once as if the fault had no effect, and once as
+if it had every effect. A violation that appears both times stands. Any other violation becomes inconclusive.
+"""
 
 import math
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
 
 from harness.api.contract import Contract, Promise
-from harness.api.diagnosis import Diagnosis
-from harness.api.episode import Effect, Episode
 from harness.api.events import NodeEvent
+from harness.api.injection import Effect, Episode
 from harness.api.machine import Death
 from harness.api.observer import StatusSample
 from harness.api.system import Inspection
 from harness.api.workload import Workload
 from harness.errors import SettingError
-from harness.history.history import History
+from harness.history.history import History, Whole
 from harness.plugins import Plugin
 from harness.verdict import NOT_JUDGED, Verdict, merge
+
+
+class StoryStep(Struct, frozen=True):
+    """One step of a short story. `at_ns` is None if the step has no time, or if its text includes the time.
+
+    The promise broke at the `decisive` step. Only a step that tells one defect from another has a `kind`: a few
+    words joined by hyphens, without node names, keys or times. The kinds of a story are its *shape*.
+    """
+
+    at_ns: Whole | None
+    text: str
+    kind: str = ""
+    decisive: bool = False
+
+
+class Diagnosis(Struct, frozen=True, kw_only=True):
+    """What broke and why. All findings of a checker with the same clause and shape may share one diagnosis."""
+
+    clause: str
+    """The rule that was broken, in a few words joined by hyphens."""
+    title: str
+    """A headline for all these findings."""
+    sentence: str = ""
+    """The cause, as far as the evidence shows it."""
+    steps: tuple[StoryStep, ...] = ()
+    episodes: tuple[int, ...] = ()
+    operations: Sequence[int] = ()
+    """The ids of the operations that went wrong. The steps are about the first."""
+    lost: bool = False
+    """Whether the `operations` are acknowledged writes that were lost."""
+    lost_ns: int | None = None
+    """When the loss of the first write became certain. That may be long after the promise broke."""
+    follows: tuple[str, ...] = ()
+    """The causes that would explain these findings, each as "checker", "checker/clause" or a whole key."""
+    through: Sequence[Sequence[int]] = ()
+    """The evidence for `follows`: each group of ids must contain one of the `operations` of such a cause.
+
+    A checker that has proved the connection itself leaves this empty.
+    """
+    consequence: tuple[int, str, str] | None = None
+    """Replaces the title under another cause: a count, and what follows it in the singular and the plural."""
+
+
+def decisive(at_ns: int | None, text: str, kind: str = "") -> StoryStep:
+    """Return the step at which the promise broke."""
+    return StoryStep(at_ns, text, kind, decisive=True)
+
+
+def in_order(steps: Iterable[StoryStep]) -> tuple[StoryStep, ...]:
+    """Sort steps by time. Steps without a time come last."""
+    return tuple(sorted(steps, key=lambda step: (step.at_ns is None, step.at_ns or 0)))
+
 
 T = TypeVar("T")
 
@@ -202,3 +264,96 @@ class Checker(Plugin):
     def fits(self, run: RecordedRun, /) -> bool:
         """Return whether Acked may choose the checker for this workload. By default it may."""
         return True
+
+
+Results = Sequence[CheckResult]
+
+
+class Answer(Struct, frozen=True, kw_only=True):
+    """The verdict on one expectation, a one-line observation, and the evidence."""
+
+    verdict: Verdict
+    seen: str
+    lines: tuple[str, ...] = ()
+    figures: Mapping[str, float] = {}
+    diagnosis: Diagnosis | None = None
+    """The cause, if the expectation knows more than `seen` and `lines` say."""
+
+
+@runtime_checkable
+class OfEpisode(Protocol):
+    """A parsed value that refers to one episode."""
+
+    @property
+    def episode(self) -> str:
+        """The `as` name or the fault of the episode. The scenario parser refuses an unknown name."""
+
+
+class Expectation(Struct, frozen=True, kw_only=True):
+    """Parses and judges one entry of `expect`.
+
+    `read` takes the entry's name and value, and may raise SettingError. `answer` takes the result of `read`, the
+    run, and the results of the checkers.
+    """
+
+    read: Callable[[str, Any], Any]
+    answer: Callable[[Any, RecordedRun, Results], Answer]
+
+
+def met(seen: str, *lines: str, **figures: float) -> Answer:
+    """Return the answer for an expectation that was met."""
+    return Answer(verdict=Verdict.HOLDS, seen=seen, lines=lines, figures=figures)
+
+
+def not_shown(seen: str, *lines: str, **figures: float) -> Answer:
+    """Return the answer for a run that did not produce the expected situation, and so proves nothing."""
+    return Answer(verdict=Verdict.INCONCLUSIVE, seen=seen, lines=lines, figures=figures)
+
+
+def broken(seen: str, *lines: str, **figures: float) -> Answer:
+    """Return the answer for a broken promise."""
+    return Answer(verdict=Verdict.VIOLATED, seen=seen, lines=lines, figures=figures)
+
+
+def why(run: RecordedRun) -> str | None:
+    """Return a sentence that names the faults without declared effects, or None if there are none."""
+    names = [f"{episode.fault} (episode {episode.id})" for episode in _undeclared(run)]
+    return f"no effects are declared for {', '.join(names)}, which may have done anything" if names else None
+
+
+def at_worst(run: RecordedRun) -> RecordedRun:
+    """Give every effect to the faults that declare none. A fault without targets then affects all nodes."""
+    silent = _undeclared(run)
+    return replace(
+        run,
+        episodes=tuple(
+            replace(each, effects=tuple(Effect), targets=each.targets or run.contract.nodes)
+            if each in silent
+            else each
+            for each in run.episodes
+        ),
+    )
+
+
+def apply_undeclared_faults(check: Callable[[RecordedRun], CheckResult], run: RecordedRun) -> CheckResult:
+    """Run a check, and make each violation inconclusive that an undeclared effect may excuse."""
+    result, reason = check(run), why(run)
+    if reason is None or result.verdict is not Verdict.VIOLATED:
+        return result
+    excused = check(at_worst(run))
+    blamed = {finding.title for finding in excused.findings if finding.verdict is Verdict.VIOLATED}
+    findings = tuple(_doubted(finding, blamed, reason) for finding in result.findings)
+    verdict = merge((Verdict.INCONCLUSIVE, *(finding.verdict for finding in findings)))
+    if verdict is Verdict.VIOLATED:
+        return replace(result, findings=findings)
+    return replace(result, verdict=verdict, findings=findings, summary=f"{result.summary}; but {reason}")
+
+
+def _doubted(finding: Finding, blamed: Collection[str], reason: str) -> Finding:
+    if finding.verdict is not Verdict.VIOLATED or finding.title in blamed:
+        return finding
+    return doubt(finding.title, *finding.lines, reason)
+
+
+def _undeclared(run: RecordedRun) -> tuple[Episode, ...]:
+    return tuple(episode for episode in run.episodes if episode.effects is None and not episode.idle)

@@ -12,8 +12,8 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from harness.api.episode import Effect, Episode
 from harness.api.events import Medium
+from harness.api.injection import Effect, Episode
 
 IsolationLevel = Annotated[
     Literal["read-committed", "repeatable-read", "serializable"],
@@ -121,8 +121,8 @@ class Contract(Struct, frozen=True, kw_only=True):
     If it `limits_lag`, it promotes no replica that is far behind a lost primary, and waits for an operator.
     `reconnect_s` is the sum of the servers' timers for replacing a broken connection, or None if unknown.
     Replicas may apply a write up to `apply_delay_s` late by design.
-    `isolation` is the isolation level of transactions, a key of `checkers.transactions.FORBIDDEN`. With
-    `snapshot_reads`, a transaction that only reads sees one state, whatever that model allows.
+    `isolation` is the isolation level of transactions, a key of `checkers.consistency.transactions.FORBIDDEN`.
+    With `snapshot_reads`, a transaction that only reads sees one state, whatever that model allows.
     """
 
     mode: Mode

@@ -12,7 +12,7 @@ import enum
 
 from msgspec import Struct
 
-from harness.history.operation import Whole
+from harness.history.history import Whole
 
 
 class Medium(enum.StrEnum):

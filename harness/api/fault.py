@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Protocol
 
-from harness.api.episode import Effect, Proof
+from harness.api.injection import Effect, Proof
 from harness.api.machine import Ability, Cluster, Machine
 from harness.api.options import Options
 from harness.api.planning import Column, Drawn

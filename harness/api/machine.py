@@ -13,7 +13,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 from msgspec import Struct
 
 from harness.errors import MissingError
-from harness.history.clock import Time
+from harness.history.history import Time
 
 CLIENTS = "clients"
 """The name of the harness's own end of the network."""

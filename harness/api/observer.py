@@ -2,10 +2,9 @@
 
 from msgspec import Struct
 
-from harness.api.episode import Episode
+from harness.api.injection import Episode
 from harness.api.system import Role
-from harness.history.clock import Clock
-from harness.history.operation import Operation, Whole
+from harness.history.history import Clock, Operation, Whole
 
 
 class StatusSample(Struct, frozen=True, kw_only=True, omit_defaults=True):

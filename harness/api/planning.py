@@ -8,16 +8,19 @@ Both class attributes of a fault are optional. Its `needs` alone decide on which
 
 A fault without them is injected only if a scenario names it. A third-party fault is drawn only with `--fault`, so
 that installing a package does not change the scenario of a seed.
+
+A planted bug is an edit of a system's source, together with the conditions that trigger it.
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from typing import Any
 
 from msgspec import Struct
 
 from harness.api.contract import Mode
-from harness.api.episode import Effect
-from harness.draws import Draws
+from harness.api.injection import Effect
+from harness.randomness import Draws
 
 ONE = ("primary", "primary", "replica", "holder", "slowest")
 """The single-node roles that a search draws from. The primary has double weight."""
@@ -160,3 +163,42 @@ class DefaultMatrix(Struct, frozen=True, kw_only=True):
     server_timeout_s: float = 0.0
     timer_s: float = 0.0
     rate: float | None = None
+
+
+BUG = "bug"
+"""The setting that names the bug to plant."""
+
+
+@dataclass(frozen=True, slots=True)
+class Edit:
+    """Replaces `before` with `after` in one module. `before` must occur exactly once."""
+
+    module: str
+    before: str
+    after: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Where:
+    """The scenarios in which a bug matters. An empty field allows any value."""
+
+    modes: tuple[Mode, ...] = ()
+    nodes: int | None = None
+    settings: Mapping[str, Any] = field(default_factory=dict)
+    workload: str | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Bug:
+    """A defect to plant.
+
+    `summary` says what the system does wrong. `needs` names the faults that trigger the bug.
+    `report` is the URL of a report of the same bug in another system.
+    """
+
+    name: str
+    summary: str
+    edits: tuple[Edit, ...]
+    where: Where = field(default_factory=Where)
+    needs: tuple[str, ...] = ()
+    report: str | None = None

@@ -18,8 +18,8 @@ import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final, Protocol, cast
 
+from harness.api.capabilities import Pausable
 from harness.api.contract import Contract, Failover
-from harness.api.controls import Pausable
 from harness.api.events import Medium
 from harness.api.machine import Machine, Process
 from harness.api.servers import WAIT_S

@@ -9,8 +9,8 @@ A node whose disk was hit by a fault does not count in an election until its `No
 from collections.abc import Collection, Iterable, Sequence
 
 from harness.api.contract import Contract, Failover
-from harness.api.episode import UNSOUND_DISK, Effect, Episode
 from harness.api.events import Elected, NodeEvent, Stored
+from harness.api.injection import UNSOUND_DISK, Effect, Episode
 
 STEPS = (
     "wait for as long as the scenario gives the cluster to recover",

@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from harness.scratch import Scratch
+from harness.files import Scratch
 
 _FOLDER = "ACKED_SHARED_FOLDER"
 

@@ -14,19 +14,18 @@ from typing import Any, Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness.api.capabilities import Killable, NamedProcesses
+from harness.api.clients import RoutedClient
 from harness.api.configuration import Configuration, Deployment, Procedure, Remedy, Risk, ServerSetting
 from harness.api.contract import Contract, Mode
-from harness.api.controls import Killable, NamedProcesses
-from harness.api.episode import Effect
 from harness.api.events import NodeEvent
+from harness.api.injection import Effect
 from harness.api.machine import DISK_MB, Cluster, Machine
 from harness.api.options import Options
-from harness.api.planning import Control, OwnFailure, Setup, Wanted
-from harness.api.planted_bug import Bug
-from harness.api.routing import RoutedClient
-from harness.draws import Draws
+from harness.api.planning import Bug, Control, OwnFailure, Setup, Wanted
 from harness.errors import NodeError, OperationFailed, SettingError, UsageError
 from harness.plugins import Plugin
+from harness.randomness import Draws
 from harness.tasks import together
 
 MOST_ADVANCED = "most-advanced"

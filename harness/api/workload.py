@@ -7,7 +7,7 @@ from typing import Any
 from harness.api.generator import Context, Generator, lift
 from harness.api.options import Options
 from harness.errors import UsageError
-from harness.history.operation import Invocation, Operation, Outcome
+from harness.history.history import Invocation, Operation, Outcome
 from harness.plugins import Plugin
 
 Element = tuple[str, int]

@@ -16,19 +16,19 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from harness import files, interpreter, ownership
-from harness.batch import guards, processes, simulation
+from harness import files, interpreter
+from harness.batch import known_bad, simulation, workers
 from harness.batch.records import JournalEntry
 from harness.batch.simulation import SimulationReply, SimulationRequest, unjudged
 from harness.batch.suite import PlannedRun
 from harness.batch.workers import LocalWorkers, Workers
 from harness.errors import AckedError, DamagedError, HarnessError
 from harness.history import json_lines
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.record.run_folder import CELLS, RESULTS_FILE
-from harness.record.summary import RunSummary, summarise
-from harness.report import html
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.history.record.run_directory import CELLS, RESULTS_FILE
+from harness.history.record.summary import RunSummary, summarise
+from harness.report import run_page
 from harness.run.interrupts import Interrupted, Interrupts, unless
 from harness.run.readiness import CATCH_UP_S
 from harness.scenario import assembly, scenario_file
@@ -115,7 +115,7 @@ class Attempts:
             _unpack(reply, folder)
             _save_scenario(planned.scenario, folder / "scenario.yaml")
         if RESULTS_FILE in reply.files:
-            await asyncio.to_thread(html.write_run, Recording(folder))
+            await asyncio.to_thread(run_page.write_run, Recording(folder))
         return reply, hung
 
     async def _simulate(self, request: SimulationRequest, left_s: float) -> tuple[SimulationReply, bool]:
@@ -140,14 +140,14 @@ class Attempts:
         """Return the result of an `acked run`, and whether the run hung."""
         _save_scenario(scenario, scenario_file_of(folder))
         hosts = self._hosts if assembly.runs_on_hosts(scenario.machines) else ()
-        job = processes.Job(
-            argv=(*self._command(scenario_file_of(folder), ownership.claim(folder)), *hosts),
+        job = workers.Job(
+            argv=(*self._command(scenario_file_of(folder), files.claim(folder)), *hosts),
             stdout=folder.with_name(f"{folder.name}.stdout"),
             stderr=folder.with_name(f"{folder.name}.stderr"),
             limit_s=min(limit_s, left_s),
             grace_s=min(STOP_S, limit_s / 4),
         )
-        ended = await processes.run(job, self.interrupts)
+        ended = await workers.run(job, self.interrupts)
         hung = ended.timed_out and limit_s <= left_s
         return _result(scenario, folder, job, ended, _hung(limit_s) if hung else None), hung
 
@@ -177,7 +177,7 @@ def entry_of(planned: PlannedRun, summary: RunSummary, folder: Path, seconds: fl
             folder=f"{CELLS}/{folder.name}" if folder.is_dir() else None,
         ),
     )
-    return guards.heed_own(entry)
+    return known_bad.heed_own(entry)
 
 
 def recover_entry(planned: PlannedRun, folder: Path) -> JournalEntry | None:
@@ -194,7 +194,7 @@ def _revise_reports(folder: Path, summary: RunSummary) -> None:
     result = json_lines.read_record(folder / RESULTS_FILE, RunResult)
     causes = (summary.causes[0], *result.causes)
     files.write_json(folder / RESULTS_FILE, replace(result, verdict=summary.verdict, causes=causes))
-    html.write_run(Recording(folder))
+    run_page.write_run(Recording(folder))
 
 
 def _limit_s(scenario: Scenario) -> float:
@@ -211,7 +211,7 @@ def _hung(limit_s: float) -> str:
 
 def _save_scenario(scenario: Scenario, path: Path) -> None:
     with files.explain_write_errors(path):
-        ownership.claim(path.parent).mkdir(exist_ok=True)
+        files.claim(path.parent).mkdir(exist_ok=True)
     files.write(path, scenario_file.dump(scenario).encode())
 
 
@@ -224,7 +224,7 @@ def _unpack(reply: SimulationReply, folder: Path) -> None:
 
 
 def _result(
-    scenario: Scenario, folder: Path, job: processes.Job, ended: processes.JobResult, hung: str | None
+    scenario: Scenario, folder: Path, job: workers.Job, ended: workers.JobResult, hung: str | None
 ) -> RunResult:
     """Return the result that a run recorded, or an error if its end contradicts that result.
 
@@ -253,7 +253,7 @@ def _result(
         why = f"exit status {ended.returncode} does not fit its result, {result.verdict}"
     else:
         why = f"exit status {ended.returncode}, {why}"
-    return unjudged(scenario, error=": ".join(filter(None, (why, processes.last_lines(job.stderr)))))
+    return unjudged(scenario, error=": ".join(filter(None, (why, workers.last_lines(job.stderr)))))
 
 
 def _recorded(folder: Path) -> tuple[RunResult | None, str]:

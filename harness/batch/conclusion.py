@@ -1,4 +1,7 @@
-"""Turns the records of a batch into its result. A suite supplies the cells, and adds what only it knows."""
+"""Turns the records of a batch into its result. A suite supplies the cells, and adds what only it knows.
+
+Saves the scenarios that failed as a folder of scenario files, for `acked run`.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -6,17 +9,35 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from harness import files
 from harness.api.machine import describe_deaths
-from harness.batch import batch_folder
-from harness.batch.known import KnownFinding
-from harness.batch.records import NIGHTLY, Batch, JournalEntry, Shortest
-from harness.batch.states import excuse, loses, state_of, unexcused, violations
-from harness.batch.units import clock
-from harness.record.batch_result import BatchFinding, BatchResult, CellResult, CellState, Counterexample
-from harness.record.causes import RootCause, gravest_title
-from harness.record.summary import RunSummary
-from harness.report import certainty, overview
-from harness.text import brief, plural
+from harness.batch import batch_directory
+from harness.batch.batch_directory import FAILED
+from harness.batch.known_findings import KnownFinding
+from harness.batch.records import (
+    NIGHTLY,
+    Batch,
+    JournalEntry,
+    Shortest,
+    excuse,
+    loses,
+    state_of,
+    unexcused,
+    violations,
+)
+from harness.files import Manifest
+from harness.history.record.batch_result import (
+    BatchFinding,
+    BatchResult,
+    CellResult,
+    CellState,
+    Counterexample,
+)
+from harness.history.record.result import RootCause, gravest_title
+from harness.history.record.run_directory import CELLS
+from harness.history.record.summary import RunSummary
+from harness.report import confidence, overview
+from harness.text import brief, clock, plural
 from harness.verdict import Verdict, merge
 
 MOST_SEEDS = 10
@@ -47,7 +68,7 @@ def conclude_batch(batch: Batch, cells: Sequence[CellResult], *, gaps: Sequence[
         gaps=gaps,
         damaged=bool(batch.damaged or batch.failure),
         warnings=tuple(_warnings(batch.runs)),
-        certainty=certainty.by_mode(
+        certainty=confidence.by_mode(
             [run.summary for run in batch.runs if run.summary.applies and not run.provoked]
         ),
         folder=str(batch.folder),
@@ -114,9 +135,9 @@ def describe_finding(
 
 def describe_shortest(shortest: Shortest, folder: Path, home: str = "") -> Counterexample:
     """Describe a shortest scenario. It is in the batch's `folder`, or in the folder `home` relative to that."""
-    run = home / batch_folder.shortest_run(shortest.cell, shortest.key)
+    run = home / batch_directory.shortest_run(shortest.cell, shortest.key)
     return Counterexample(
-        file=str(home / batch_folder.shortest_file(shortest.cell, shortest.key)),
+        file=str(home / batch_directory.shortest_file(shortest.cell, shortest.key)),
         faults=shortest.faults,
         operations=shortest.operations,
         complete=shortest.complete,
@@ -170,3 +191,23 @@ def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
     for text, names in sorted(cells.items(), key=lambda each: -len(each[1])):
         where = names[0] if len(set(names)) == 1 else plural(len(set(names)), "cell")
         yield f"{plural(len(names), 'run')} in {where}: {text}"
+
+
+_FAILING = (CellState.FAILING, CellState.ERROR, CellState.INCONCLUSIVE)
+
+
+def save(result: BatchResult) -> str | None:
+    """Copy the example of each failed cell and of each finding. Return the folder's name, if there is any."""
+    folder = Path(result.folder)
+    cells = {cell.name: cell.example for cell in result.cells if cell.state in _FAILING}
+    examples = (*cells.values(), *(each.example for each in result.findings if cells.keys() & each.cells))
+    # A cell can fail with runs that held, if it was to show a planted bug.
+    names = {Path(run.name).name for run in examples if run and run.verdict is not Verdict.HOLDS}
+    wanted = (folder / CELLS / f"{name}.yaml" for name in names)
+    sources = [path for path in sorted(wanted) if path.is_file() and not path.is_symlink()]
+    with files.explain_write_errors(folder):
+        Manifest(folder).remove(folder / FAILED)  # a resumed batch may have fewer failures
+        for path in sources:
+            files.claim(folder / FAILED).mkdir(exist_ok=True)
+            files.write(folder / FAILED / path.name, path.read_bytes())
+    return FAILED if sources else None

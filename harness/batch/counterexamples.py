@@ -11,15 +11,13 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.batch import batch_folder, retention, shrinker
+from harness.batch import batch_directory, retention, shrinker
 from harness.batch.attempts import Attempts
-from harness.batch.records import Batch, JournalEntry, Shortest
-from harness.batch.states import violated_causes
+from harness.batch.records import Batch, JournalEntry, Shortest, violated_causes
 from harness.batch.suite import PlannedRun
-from harness.ownership import Manifest
-from harness.scenario import assembly, defaults, scenario_file
-from harness.scenario.scenario import Scenario
-from harness.scratch import Scratch
+from harness.files import Manifest, Scratch
+from harness.scenario import assembly, scenario_file
+from harness.scenario.scenario import SIMULATOR, Scenario
 
 SIMULATED_SEEDS = 3
 """A real run's seed means nothing in simulation, so several seeds get a chance."""
@@ -42,7 +40,7 @@ class ShrinkOrder(Struct, frozen=True, kw_only=True):
     def save(self, scenario: Scenario, **more: int | bool) -> None:
         """Save a scenario as the shortest so far, with `more` fields of its record."""
         shortest = replace(_measure(scenario, self.key, system=self.subject, cell=self.cell), **more)
-        batch_folder.save_shortest(self.batch, shortest, scenario_file.dump(scenario))
+        batch_directory.save_shortest(self.batch, shortest, scenario_file.dump(scenario))
 
     async def shrink(self, maker: Attempts, limit_s: float) -> None:
         """Shrink the finding within `limit_s`. Raises AckedError or OSError if the results can't be saved."""
@@ -99,7 +97,7 @@ class _Trials:
         self._order, self._maker, self._scratch, self._end_s = order, maker, scratch, end_s
         self._began_s, self._run_s = time.monotonic(), 0.0
         self._cut_short = False
-        self._home = order.batch / batch_folder.shortest_run(order.cell, order.key)
+        self._home = order.batch / batch_directory.shortest_run(order.cell, order.key)
 
     async def shrink_in_simulation(self) -> bool:
         """Return whether the finding recurred in simulation."""
@@ -107,7 +105,7 @@ class _Trials:
         if not assembly.can_simulate(found.system):
             return False
         for seed in dict.fromkeys((found.seed, *range(1, SIMULATED_SEEDS))):
-            if await self._shows(scenario := replace(found, machines=defaults.SIMULATOR, seed=seed)):
+            if await self._shows(scenario := replace(found, machines=SIMULATOR, seed=seed)):
                 best = await shrinker.shrink(scenario, self, SIMULATED_TRIES)
                 await self._shows(best, keep=True)
                 self._order.save(best, complete=not self._cut_short)

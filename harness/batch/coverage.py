@@ -9,7 +9,6 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import permutations
 
-from harness.api.episode import Episode
 from harness.api.events import (
     Applied,
     Damaged,
@@ -23,6 +22,8 @@ from harness.api.events import (
     Truncated,
     Waiting,
 )
+from harness.api.injection import Episode
+from harness.scenario.generated.fault_plans import overlap
 
 _MANY = 4
 _NUMBERED = re.compile(r"\w*\d\w*")
@@ -101,11 +102,6 @@ def features(events: Iterable[NodeEvent], episodes: Sequence[Episode]) -> tuple[
             active = "+".join(sorted({e.fault for e in episodes if _is_active(e, event.at_ns)})) or "nothing"
             found.add(f"{kind}; {before}; during {active}")
     return tuple(sorted(found))
-
-
-def overlap(kind: str, other: str, same_node: bool) -> str:
-    """Return the feature of two kinds of fault that were active at the same time."""
-    return f"overlap on {'one node' if same_node else 'two nodes'}, {'+'.join(sorted((kind, other)))}"
 
 
 def _overlaps(episodes: Sequence[Episode]) -> Iterator[str]:

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import msgspec
 
-from harness import ownership, plugins
-from harness.scenario import system_file
+from harness import files, plugins
+from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 
 _CODE = re.compile(r".*\.(py|so(\.\d+)*|jar|class|js|rb|lua|sh|sql|go|rs|c|conf|cnf|cfg|ini|properties)")
@@ -60,7 +60,7 @@ def _named(scenario: Scenario) -> Iterator[Path]:
     """Yield the folder of each `file.py:Name`, and each file or folder that a setting or an option names."""
     values = [msgspec.to_builtins(msgspec.structs.replace(scenario, name="", description=""))]
     if plugins.is_yaml(scenario.system):
-        settings = system_file.build(Path(scenario.system), scenario.settings, dict)
+        settings = assembly.build(Path(scenario.system), scenario.settings, dict)
         values += (str(Path(settings["folder"], text)) for text in ("", *_texts(settings)))
     for text in _texts(values):
         if (file := text.rpartition(":")[0]).endswith(".py"):
@@ -91,7 +91,7 @@ def _code_in(folder: Path) -> Iterator[Path]:
     """Yield the code below a folder, without hidden folders, virtual environments and Acked's results."""
     seen: set[str] = set()
     for home, folders, names in os.walk(folder, followlinks=True):
-        foreign = seen and any(name == "pyvenv.cfg" or name.endswith(ownership.FILE) for name in names)
+        foreign = seen and any(name == "pyvenv.cfg" or name.endswith(files.FILE) for name in names)
         if foreign or os.path.realpath(home) in seen:
             folders.clear()
             continue

@@ -6,14 +6,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from harness.batch import attempts, batch_folder, retention
-from harness.batch.budget import Budget
-from harness.batch.known import KnownFinding
-from harness.batch.records import Batch, BatchRecord, JournalEntry
-from harness.batch.states import state_of
-from harness.batch.suite import PlannedRun
+from harness.batch import attempts, batch_directory, retention
+from harness.batch.known_findings import KnownFinding
+from harness.batch.records import Batch, BatchRecord, JournalEntry, state_of
+from harness.batch.suite import Budget, PlannedRun
 from harness.errors import AckedError
-from harness.record.batch_result import CellState
+from harness.history.record.batch_result import CellState
 from harness.verdict import Verdict
 
 
@@ -40,7 +38,7 @@ class Journal:
     def add(self, entry: JournalEntry) -> None:
         """Write a run down. If that raises AckedError, the run stays among the `unsaved` ones."""
         self.unsaved.append(entry)
-        batch_folder.add_run(self._folder, entry)
+        batch_directory.add_run(self._folder, entry)
         self.unsaved.pop()
         self._runs += 1
         if entry.summary.folder:
@@ -51,7 +49,7 @@ class Journal:
         runs, self.saved_s = max(self._record.runs, self._runs), self._budget.spent_s
         record = replace(self._record, runs=runs, spent_s=self.saved_s, shrinking_s=self._budget.shrinking_s)
         try:
-            batch_folder.save_record(
+            batch_directory.save_record(
                 self._folder, replace(record, updated=datetime.now(UTC), finished=finished)
             )
         except AckedError as error:
@@ -60,7 +58,7 @@ class Journal:
     def close(self, *, interrupted: bool) -> Batch:
         """Save the progress a last time, and return all records of the batch."""
         self.save(finished=not (interrupted or self.failure))
-        batch = batch_folder.read(self._folder)
+        batch = batch_directory.read(self._folder)
         return replace(
             batch, runs=(*batch.runs, *self.unsaved), interrupted=interrupted, failure=self.failure
         )

@@ -1,8 +1,17 @@
-"""Keeps the folders of runs within a policy of age and size, across the batches in one folder of results."""
+"""Keeps the folders of runs within a policy of age and size, across the batches in one folder of results.
+
+Chooses and removes old runs while a batch runs.
+
+When room is short, runs that passed go first. Repetitions of a failure go next, then the examples of known
+findings, and last the newest example of each other failure. Among equals, the oldest goes first.
+
+A folder is removed only if its manifest (`harness.files`) covers the folder and all its files, and no command
+works in it.
+"""
 
 import functools
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
 
@@ -10,17 +19,80 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files
-from harness.batch.known import KnownFinding
-from harness.batch.records import Batch, JournalEntry
-from harness.batch.states import state_of, violations
-from harness.ownership import Manifest
-from harness.record import pruning, run_folder
-from harness.record.batch_result import CellState
-from harness.record.pruning import KeptRun
-from harness.record.run_folder import CELLS
-from harness.record.summary import AGAIN
-from harness.scratch import lock_if_unused, remove_abandoned
+from harness.batch.known_findings import KnownFinding
+from harness.batch.records import Batch, JournalEntry, state_of, violations
+from harness.errors import DamagedError
+from harness.files import Manifest, lock_if_unused, remove_abandoned
+from harness.history import json_lines
+from harness.history.record import run_directory
+from harness.history.record.batch_result import CellState
+from harness.history.record.run_directory import CELLS, RESULTS_FILE
+from harness.history.record.summary import AGAIN
 from harness.verdict import Verdict
+
+
+class KeptRun(Struct, frozen=True, kw_only=True):
+    """The directory of one run. It is inconclusive if it has no verdict.
+
+    Runs with the same `failure` repeat each other. An `excused` run shows only known findings.
+    """
+
+    folder: str
+    started: datetime
+    verdict: Verdict
+    size_bytes: int
+    failure: str = ""
+    excused: bool = False
+
+
+class _Outcome(Struct, frozen=True, kw_only=True):
+    verdict: Verdict
+
+
+def describe(folder: Path, started: datetime) -> KeptRun:
+    """Measure a folder that Acked created."""
+    return KeptRun(
+        folder=folder.name,
+        started=started,
+        verdict=_verdict(folder),
+        size_bytes=sum(status.st_blocks * 512 for _, status in run_directory.contents(folder)),
+    )
+
+
+def _verdict(folder: Path) -> Verdict:
+    if not (file := folder / RESULTS_FILE).is_file():
+        return Verdict.INCONCLUSIVE
+    try:
+        return json_lines.read_record(file, _Outcome).verdict
+    except DamagedError:
+        return Verdict.INCONCLUSIVE
+
+
+def choose_surplus(
+    runs: Iterable[KeptRun], *, expired: Callable[[KeptRun], bool], most_bytes: float
+) -> Iterator[KeptRun]:
+    """Yield the runs that have `expired`, and as many more as bring all runs down to `most_bytes`."""
+    runs = sorted(runs, key=lambda run: run.started)
+    examples = {run.failure: run for run in runs if run.verdict is not Verdict.HOLDS}
+
+    def worth(run: KeptRun) -> tuple[bool, ...]:
+        failed, example = run.verdict is not Verdict.HOLDS, examples.get(run.failure) is run
+        return not expired(run), failed, example, not run.excused, run.verdict is Verdict.VIOLATED
+
+    excess = sum(run.size_bytes for run in runs) - most_bytes
+    for run in sorted(runs, key=worth):
+        if excess <= 0 and not expired(run):
+            return
+        excess -= run.size_bytes
+        yield run
+
+
+def remove(folder: Path) -> None:
+    """Remove a run's folder unless it is in use, a copy, or holds foreign files. Raises UsageError on failure."""
+    with files.explain_write_errors(folder), lock_if_unused(folder) as free:
+        manifest = Manifest(folder)
+        if free and manifest.original and not manifest.foreign(folder):
+            manifest.remove(folder)
 
 
 class KeepPolicy(Struct, frozen=True, kw_only=True):
@@ -56,7 +128,7 @@ class Pruner:
         remove_abandoned(folder)
         with lock_if_unused(folder) as over:
             if over and (folder / CELLS).is_dir() and folder / CELLS in manifest:
-                run_folder.remove_leftovers(folder / CELLS)
+                run_directory.remove_leftovers(folder / CELLS)
                 for path in (folder / CELLS).iterdir():
                     if self._name(path) not in self.kept and path in manifest and path.is_dir():
                         self._add(path, batch.record.started)
@@ -78,9 +150,7 @@ class Pruner:
         def expired(run: KeptRun) -> bool:
             return too_old(run) or run.size_bytes > policy.size_bytes  # it would push out all others
 
-        for run in list(
-            pruning.choose_surplus(self.kept.values(), expired=expired, most_bytes=policy.size_bytes)
-        ):
+        for run in list(choose_surplus(self.kept.values(), expired=expired, most_bytes=policy.size_bytes)):
             path = self._root / self.kept.pop(run.folder).folder
             if (manifest := manifest_of(path.parents[1])).original:
                 discard(manifest, path, scenario=run.verdict is Verdict.HOLDS or too_old(run))
@@ -92,7 +162,7 @@ class Pruner:
                 self._add(path, run.started, failure, excused=state_of([run], self._known) is CellState.KNOWN)
 
     def _add(self, path: Path, started: datetime, failure: str = "", *, excused: bool = False) -> None:
-        name, run = self._name(path), pruning.describe(path, started)
+        name, run = self._name(path), describe(path, started)
         self.kept[name] = replace(run, folder=name, failure=failure, excused=excused)
 
     def _name(self, path: Path) -> str:
@@ -129,7 +199,7 @@ def discard(batch: Manifest, folder: Path, *, scenario: bool = True) -> None:
     with files.explain_write_errors(folder):
         if folder.is_dir() and any(folder.iterdir()):
             if Manifest(folder).original:
-                pruning.remove(folder)
+                remove(folder)
             elif not batch.foreign(folder):  # a worker sent the files, so the batch's manifest has them
                 batch.remove(folder)
         if not any(folder.glob("*")):

@@ -14,19 +14,18 @@ from typing import Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.batch import batch_folder, retention
+from harness.batch import batch_directory, retention
 from harness.batch.attempts import Attempts
-from harness.batch.budget import Budget
 from harness.batch.counterexamples import ShrinkOrder, ShrinkQueue
 from harness.batch.journal import Journal, is_violation, recover_violation
 from harness.batch.records import Batch, BatchRecord, JournalEntry
 from harness.batch.retention import Pruner
-from harness.batch.second_try import SecondTries
-from harness.batch.suite import PlannedRun, Suite
+from harness.batch.retries import SecondTries
+from harness.batch.suite import Budget, PlannedRun, Suite
 from harness.errors import AckedError
-from harness.record.run_folder import CELLS
+from harness.files import remove_abandoned
+from harness.history.record.run_directory import CELLS
 from harness.scenario import assembly
-from harness.scratch import remove_abandoned
 
 SAVE_EVERY_S = 5.0
 """A killed batch forgets at most this much of the time that it has used."""
@@ -72,7 +71,7 @@ class Runner:
     ) -> None:
         self._suite, self._folder, self._record = suite, folder, record
         self._settings, self._maker, self._watcher = settings, maker, watcher
-        before = batch_folder.read(folder)
+        before = batch_directory.read(folder)
         self._budget = Budget(record, settings.shrink)
         self._journal = Journal(before, record, self._budget)
         self._tries = SecondTries(maker, self._budget, watcher.note)

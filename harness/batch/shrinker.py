@@ -1,9 +1,9 @@
 """Shrinks a violated run to the fewest faults and operations that still cause the violation.
 
-The shrinker first turns the run's operations into a script (`harness.workloads.script`), so that it can drop any
-operation while the others keep their times. It simulates each smaller scenario, and keeps the scenario if it still
-shows a cause with the same key. A real run takes seconds and never repeats exactly, so it loses only faults and
-time.
+The shrinker first turns the run's operations into a script (`harness.scenario.workloads.script`), so that it can
+drop any operation while the others keep their times. It simulates each smaller scenario, and keeps the scenario
+if it still shows a cause with the same key. A real run takes seconds and never repeats exactly, so it loses only
+faults and time.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
@@ -13,11 +13,12 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from harness.api.episode import Episode
-from harness.api.planted_bug import BUG
+from harness.api.injection import Episode
+from harness.api.planning import BUG
+from harness.history.record import run_state
+from harness.history.record.recording import read_episodes
+from harness.history.record.run_directory import EPISODES_FILE, HISTORY_FILE
 from harness.history.recorder import Line
-from harness.record import episode_log, run_state
-from harness.record.run_folder import EPISODES_FILE, HISTORY_FILE
 from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep, Scenario
 
@@ -169,7 +170,7 @@ def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
     if state is None or state.started_ns is None or state.stopped_ns is None:
         return ()
     calls = list(_read_calls(recording / HISTORY_FILE, state.started_ns, scenario.clients))
-    episodes = {episode.id: episode for episode in episode_log.read(recording / EPISODES_FILE)}
+    episodes = {episode.id: episode for episode in read_episodes(recording / EPISODES_FILE)}
     waits = any(step.longest_wait_s for step in scenario.faults)
     until_s = round((state.stopped_ns - state.started_ns) / 1e9, 6) if waits else scenario.time_limit_s
     options = {

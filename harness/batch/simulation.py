@@ -19,14 +19,14 @@ from msgspec.structs import replace
 
 from harness.batch import coverage
 from harness.errors import HarnessError
+from harness.files import Scratch, in_memory
+from harness.history.record import node_events, run_directory
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.history.record.summary import RunSummary, summarise
 from harness.masking import Mask
-from harness.record import node_reports, run_folder
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.record.summary import RunSummary, summarise
-from harness.run import running
+from harness.run import lifecycle
 from harness.scenario.scenario import Scenario
-from harness.scratch import Scratch, in_memory
 from harness.verdict import Verdict
 
 LENGTH_BYTES = 8
@@ -101,9 +101,9 @@ def features_of(recording: Recording) -> tuple[str, ...]:
 
 def digest(folder: Path) -> str:
     """Return a hash of the files that a simulated run's scenario determines, names included."""
-    names = (run_folder.HISTORY_FILE, run_folder.EPISODES_FILE, run_folder.RESULTS_FILE)
+    names = (run_directory.HISTORY_FILE, run_directory.EPISODES_FILE, run_directory.RESULTS_FILE)
     paths = [folder / name for name in names]
-    for name in (node_reports.FOLDER, run_folder.LOGS):
+    for name in (node_events.FOLDER, run_directory.LOGS):
         paths += sorted((folder / name).rglob("*"))
     total = hashlib.sha256()
     for path in filter(Path.is_file, paths):
@@ -131,7 +131,7 @@ def serve() -> None:
 def _simulate(scenario: Scenario, folder: Path) -> SimulationReply:
     folder.mkdir()
     recording = Recording(folder, scenario)
-    summary = summarise(running.perform(recording), folder=None)
+    summary = summarise(lifecycle.perform(recording), folder=None)
     return SimulationReply(summary=summary, features=features_of(recording), digest=digest(folder))
 
 

@@ -12,11 +12,11 @@ from typing import NamedTuple
 import click
 from msgspec.structs import replace
 
-from harness import files, ownership
+from harness import files
 from harness.api import sharing
-from harness.batch import batch_folder, failed_suite, processes
+from harness.batch import batch_directory, conclusion, workers
 from harness.batch.attempts import Attempts
-from harness.batch.host_checks import require_host, trial_folder
+from harness.batch.availability import require_host, trial_folder
 from harness.batch.records import NIGHTLY, Batch, BatchRecord
 from harness.batch.retention import KeepPolicy, Pruner
 from harness.batch.runner import Runner, RunnerSettings
@@ -27,16 +27,16 @@ from harness.cli.batch_options import BatchOptions
 from harness.cli.display import Coloured, Display, print_json
 from harness.cli.progress import BatchProgress
 from harness.errors import AckedError, UsageError
+from harness.files import hold
+from harness.history.record import run_directory
+from harness.history.record.batch_result import BATCH_FILE, BatchResult, CellState, Section
 from harness.masking import Mask
-from harness.record import run_folder
-from harness.record.batch_result import BATCH_FILE, BatchResult, CellState, Section
-from harness.report import batch_reports, batch_text, junit, markdown, sequence_text
-from harness.report.html import REPORT_FILE
-from harness.run import config_answers
+from harness.report import batch_report, batch_text, junit, markdown, sequence
+from harness.report.run_page import REPORT_FILE
+from harness.run import server_settings
 from harness.scenario import assembly, overrides, scenario_file
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
-from harness.scratch import hold
 from harness.text import plural
 from harness.verdict import Verdict, exit_code, merge
 
@@ -68,7 +68,7 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
     usual = remote.count if remote else defaults.jobs or options.cpus()
     jobs = _count_jobs({each.machines for each in suite.scenarios}, chosen, usual)
     command = click.get_current_context().info_name or ""
-    record = batch_folder.new_record(
+    record = batch_directory.new_record(
         command, suite.scenarios, defaults.identity, budget_s=chosen.budget_s, now=datetime.now(UTC)
     )
     display = Display(stderr=chosen.as_json)
@@ -82,11 +82,11 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
         folder, record = resumed
     else:
         folder = steps.new_folder(chosen.results, defaults.name, defaults.seed, exactly=exactly)
-    batch_folder.save_record(folder, replace(record, finished=False))
+    batch_directory.save_record(folder, replace(record, finished=False))
     pruner = None
     if chosen.max_size is not None:
         pruner = Pruner(folder, KeepPolicy(size_bytes=chosen.max_size))
-        pruner.add_batch(batch_folder.read(folder))
+        pruner.add_batch(batch_directory.read(folder))
     shrink = defaults.shrink if chosen.shrink is None else chosen.shrink
     settings = RunnerSettings(jobs=jobs, shrink=math.inf if shrink else 0.0, pruner=pruner)
     progress = BatchProgress(display, folder, record, total=defaults.runs, jobs=jobs)
@@ -102,7 +102,7 @@ def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) ->
         raise UsageError("none of these machines runs on hosts; leave out --nodes-file and --node")
     if chosen.scheduler and not all(map(assembly.is_simulator, kinds)):
         raise UsageError("--scheduler: Dask runs only simulations; choose other --machines")
-    processes.require_setpriv()
+    workers.require_setpriv()
     require_host(kinds, results)
     for each in scenarios:
         on_hosts = chosen.hosts and assembly.runs_on_hosts(each.machines)
@@ -122,7 +122,7 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
     steps.provision([(scenario.machines, scenario.nodes)])
     click.get_current_context().with_resource(sharing.share())
     with trial_folder(chosen.results) as folder:
-        return (overrides.of_value("--config", "config", config_answers.ask(scenario, hosts, folder)),)
+        return (overrides.of_value("--config", "config", server_settings.ask(scenario, hosts, folder)),)
 
 
 def with_answers(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
@@ -175,9 +175,9 @@ def save(result: BatchResult) -> BatchResult:
     def write() -> None:
         nonlocal saved
         steps.record_end(folder)
-        saved = replace(result, failed=failed_suite.save(result))
+        saved = replace(result, failed=conclusion.save(result))
         files.write_json(folder / BATCH_FILE, saved)
-        batch_reports.write(folder)
+        batch_report.write(folder)
 
     failure = steps.try_saving(write)
     return with_failure(saved, failure) if failure else saved
@@ -232,17 +232,17 @@ def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
 
 def _resume(path: Path, record: BatchRecord) -> tuple[Path, BatchRecord] | None:
     """Take over the batch in the folder of `--resume`, if it holds one. Raises UsageError."""
-    batch_folder.refuse_old_format(path)
-    if not (path / run_folder.PROGRESS_FILE).exists():
+    batch_directory.refuse_old_format(path)
+    if not (path / run_directory.PROGRESS_FILE).exists():
         return None
-    folder = run_folder.find(path)
-    if run_folder.in_progress(folder):
+    folder = run_directory.find(path)
+    if run_directory.in_progress(folder):
         raise UsageError(f"--resume {path}: another command still works in this folder")
     hold(folder)
-    info = run_folder.info_of(folder)
+    info = run_directory.info_of(folder)
     advice = f"that was `{shlex.join(info.command)}`" if info else "name another folder"
-    record = batch_folder.resume_record(folder, batch_folder.read(folder).record, record, advice)
-    ownership.resume(folder)
+    record = batch_directory.resume_record(folder, batch_directory.read(folder).record, record, advice)
+    files.resume(folder)
     with files.explain_write_errors(folder):  # if this start is killed, the old reports would hide its runs
         for name in (BATCH_FILE, REPORT_FILE, junit.FILE, markdown.FILE):
             (folder / name).unlink(missing_ok=True)
@@ -266,7 +266,7 @@ def _show_charts(result: BatchResult, display: Display) -> None:
         if (shortest := finding.shortest) and shortest.run and shortest.operations is not None:
             try:
                 run = steps.open_run(Path(result.folder, shortest.run), trust=False)
-                chart = sequence_text.drawn(sequence_text.chart_of(run.folder), display.width - 2)
+                chart = sequence.drawn(sequence.chart_of(run.folder), display.width - 2)
             except AckedError as error:
                 chart = f"no chart: {error}"
             _show_section(Section(f"The shortest run with {finding.key}", tuple(chart.splitlines())), display)

@@ -1,23 +1,29 @@
-"""The progress of a batch: a line for each finished run, and on a terminal the runs in progress."""
+"""The progress of a batch: a line for each finished run, and on a terminal the runs in progress.
+
+The live views of runs. They read folders, because other processes make the runs.
+"""
 
 import contextlib
+import math
 import statistics
 import time
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
+from harness.api.observer import StatusSample
+from harness.api.system import Role
 from harness.batch import conclusion
-from harness.batch.records import BatchRecord, JournalEntry
-from harness.batch.states import state_of
+from harness.batch.records import BatchRecord, JournalEntry, state_of
 from harness.batch.suite import PlannedRun
-from harness.batch.units import clock
-from harness.cli import live
 from harness.cli.display import Coloured, Display, LiveView
-from harness.record.run_folder import CELLS
-from harness.record.summary import AGAIN
+from harness.history.record import run_directory, run_state
+from harness.history.record.run_directory import CELLS
+from harness.history.record.run_state import RunProgress
+from harness.history.record.summary import AGAIN
 from harness.report import overview, summary_text
-from harness.text import plural
+from harness.report.summary_text import latency
+from harness.text import clock, plural
 from harness.verdict import Verdict
 
 
@@ -93,17 +99,91 @@ class BatchProgress:
     def _view(self) -> LiveView:
         spent_s, budget_s = time.monotonic() - self._origin_s, self.record.budget_s
         verdicts = ", ".join(f"{count} {verdict}" for verdict, count in sorted(self._verdicts.copy().items()))
-        head = f"{plural(self._done(), 'run')} done after {live.duration(spent_s)}" + (
+        head = f"{plural(self._done(), 'run')} done after {duration(spent_s)}" + (
             verdicts and f": {verdicts}"
         )
-        head += f"; at most {live.duration(budget_s - spent_s)} left" if budget_s else self._time_left()
+        head += f"; at most {duration(budget_s - spent_s)} left" if budget_s else self._time_left()
         folders = (
             self.folder / CELLS / (name + again) for name in list(self._running) for again in ("", AGAIN)
         )
-        return LiveView(screen=[head, *(line for folder in folders for line in live.in_short(folder))])
+        return LiveView(screen=[head, *(line for folder in folders for line in in_short(folder))])
 
 
 def _title(planned: PlannedRun) -> str:
     if planned.fault is None:
         return planned.name
     return f"{planned.scenario.mode} × {planned.fault}" + (planned.variant and f" ({planned.variant})")
+
+
+_PHASES = {
+    "up": "starting the machines",
+    "start": "starting the system",
+    "run": "running",
+    "heal": "healing the faults",
+    "recover": "waiting for recovery",
+    "read": "reading what survived",
+    "logs": "fetching the logs",
+    "judge": "judging",
+    "down": "removing the machines",
+}
+
+
+def run_view(folder: Path) -> LiveView:
+    """Return the view of the run in a folder."""
+    now = run_state.latest(folder)
+    if now is None:
+        return LiveView()
+    rows = [
+        ("rate", f"{now.rate:,.0f} operations/s"),
+        ("acknowledged", f"{plural(now.acknowledged, 'write')}; {now.failed} failed, {now.unknown} unknown"),
+        ("latency", latency(now.latency)),
+        ("active faults", ", ".join(now.faults) or "none"),
+        *((each.node, _role(each, ", ")) for each in now.nodes),
+    ]
+    return LiveView(
+        screen=[_head(now.name, now), *(f"  {label:<13}  {text}" for label, text in rows)],
+        log=["; ".join(_in_short(now.name, now))],
+        state=(now.phase, now.faults, [each.role for each in now.nodes]),
+    )
+
+
+def in_short(folder: Path) -> list[str]:
+    """Return a few lines on the run in a folder, or none if no run is in progress there."""
+    running = (folder / "run.json").is_file() and run_directory.in_progress(folder)
+    if not running or (now := run_state.latest(folder)) is None:
+        return []
+    first, *rest = _in_short(folder.name, now)
+    return [first, *(f"  {each}" for each in rest)]
+
+
+def duration(seconds: float) -> str:
+    """Return a time such as "7 s", "3 min 20 s" or "2 h 5 min"."""
+    minutes, rest = divmod(max(0, math.ceil(seconds)), 60)
+    if minutes >= 60:
+        return f"{minutes // 60} h {minutes % 60} min"
+    return f"{minutes} min {rest} s" if minutes else f"{rest} s"
+
+
+def _in_short(name: str, now: RunProgress) -> Iterator[str]:
+    yield _head(name, now)
+    if now.acknowledged:
+        yield f"{now.rate:,.0f} operations/s, {now.acknowledged} acknowledged, latency {latency(now.latency)}"
+        yield f"active faults: {', '.join(now.faults) or 'none'}"
+    if now.nodes:
+        yield ", ".join(f"{each.node} {_role(each, ' ')}" for each in now.nodes)
+
+
+def _head(name: str, now: RunProgress) -> str:
+    left = "" if now.left_s is None else f", {duration(now.left_s)} left"
+    return f"{name}: {_PHASES.get(now.phase, now.phase)}{left}"
+
+
+def _role(node: StatusSample, between: str) -> str:
+    if node.role is None:
+        return "does not answer"
+    words = ["without role" if node.role is Role.UNKNOWN else str(node.role)]
+    if node.role is Role.PRIMARY and node.epoch:
+        words.append(f"epoch {node.epoch}")
+    if node.role is Role.REPLICA or node.lag_s:
+        words.append("lag unknown" if node.lag_s is None else f"lag {node.lag_s:.1f} s")
+    return between.join([*words, "degraded"] if node.degraded else words)

@@ -9,13 +9,13 @@ from pathlib import Path
 import click
 
 from harness import files, plugins
-from harness.api.machine_kind import MachineKind
+from harness.api.backend import MachineKind
 from harness.cli.display import print_result, say
 from harness.errors import AckedError, PluginError
+from harness.history.record import run_directory, summary
+from harness.history.record.recording import Recording, check_command
+from harness.history.record.result import RunResult
 from harness.masking import Mask
-from harness.record import run_folder, summary
-from harness.record.recording import Recording, check_command
-from harness.record.result import RunResult
 from harness.report import summary_text
 from harness.run import signals
 from harness.run.interrupts import Interrupts
@@ -25,8 +25,10 @@ from harness.verdict import exit_code
 def new_folder(results: Path, name: str, seed: int, *, exactly: Path | None = None) -> Path:
     """Create the command's folder, below `results` or at `exactly`, and record the command line in `run.json`."""
     now = datetime.now(UTC)
-    folder = run_folder.create_exactly(exactly) if exactly else run_folder.create(results, name, seed, now)
-    files.write_json(folder / "run.json", run_folder.describe(seed, command_words(), now))
+    folder = (
+        run_directory.create_exactly(exactly) if exactly else run_directory.create(results, name, seed, now)
+    )
+    files.write_json(folder / "run.json", run_directory.describe(seed, command_words(), now))
     return folder.resolve()
 
 
@@ -37,8 +39,8 @@ def command_words() -> list[str]:
 
 def record_end(folder: Path) -> None:
     """Record in `run.json` that the command ends now."""
-    if info := run_folder.info_of(folder):
-        files.write_json(folder / "run.json", run_folder.ended(info, datetime.now(UTC)))
+    if info := run_directory.info_of(folder):
+        files.write_json(folder / "run.json", run_directory.ended(info, datetime.now(UTC)))
 
 
 def provision(needs: Iterable[tuple[str, int]]) -> None:
@@ -53,8 +55,8 @@ def provision(needs: Iterable[tuple[str, int]]) -> None:
 
 def open_run(path: Path, *, trust: bool) -> Recording:
     """Open the folder that the user named. Without `trust`, refuse a run whose scenario loads code."""
-    run = Recording(run_folder.find(path))
-    if not trust and (run.folder / run_folder.SCENARIO_FILE).is_file():
+    run = Recording(run_directory.find(path))
+    if not trust and (run.folder / run_directory.SCENARIO_FILE).is_file():
         run.refuse_code()
     return run
 
@@ -83,7 +85,7 @@ def try_saving(save: Callable[[], object]) -> str | None:
 
 def with_traceback(error: PluginError, folder: Path) -> PluginError:
     """Save the plug-in's traceback in the folder, and return an error that names the file."""
-    file = folder / run_folder.ERROR_FILE
+    file = folder / run_directory.ERROR_FILE
     files.write(file, Mask().text("".join(traceback.format_exception(error.__cause__))).encode())
     return PluginError(f"{error}; the traceback is in {file}")
 
@@ -92,7 +94,7 @@ def print_run(result: RunResult, run: Recording, *, as_json: bool) -> int:
     """Print the result of one run and return the exit code."""
     lines = list(summary_text.lines(result, short=sys.stdout.isatty()))
     unjudged = result.skipped is None and not result.checks and not (run.state and run.state.stranger)
-    if unjudged and (run.folder / run_folder.HISTORY_FILE).is_file():
+    if unjudged and (run.folder / run_directory.HISTORY_FILE).is_file():
         lines.append(f"  not judged; {check_hint(run)}")
     lines.append(last_line(run.folder, "page"))
     print_result(summary.summarise(result, folder=run.folder), lines, as_json=as_json)

@@ -1,15 +1,153 @@
-"""The history: every operation of every client. `harness.history.reading.read` reads one from a file."""
+"""The history: every operation of every client. `harness.history.reader` reads one from a file.
 
+An operation: one call of a client, and its outcome.
+
+The clock of a run: monotonic nanoseconds since an origin. The origin's UTC is only for display.
+"""
+
+import datetime
+import enum
+import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from operator import attrgetter
+from typing import Annotated, Any, Protocol
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from harness.history.clock import Origin
-from harness.history.operation import Operation, Outcome
+Whole = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
+"""An integer that fits into a 64-bit column."""
+
+
+class Outcome(enum.StrEnum):
+    """What the client knows about an operation when it stops waiting."""
+
+    OK = "ok"
+    """The operation took effect between its call and its return."""
+    FAIL = "fail"
+    """The operation did not take effect and never will."""
+    INFO = "info"
+    """The outcome is unknown. The operation may have taken effect, or may still do so."""
+
+
+class Invocation(Struct, frozen=True, kw_only=True):
+    """A generator's request that a client call its method `f` with `args`.
+
+    `node` routes the call to one node. With None the client chooses, usually the primary.
+    """
+
+    f: str
+    args: tuple[Any, ...] = ()
+    node: str | None = None
+
+
+class Reply(Struct, frozen=True, kw_only=True):
+    """The result of a client method whose operation took effect.
+
+    `node` is the node that answered. `epoch` and `offset` identify the log entry of a write, if the system
+    reports it. `degraded` is true if the system said that it acknowledged the write with fewer copies.
+    """
+
+    value: Any = None
+    node: str | None = None
+    epoch: int | None = None
+    offset: int | None = None
+    degraded: bool = False
+
+
+class Operation(Struct, frozen=True, kw_only=True):
+    """A call and its return. Times are nanoseconds since the origin of the history.
+
+    If the call never returned, `return_ns` is None and `outcome` is INFO. An INFO operation may take effect at
+    any time after `call_ns`.
+    """
+
+    id: int
+    process: int
+    f: str
+    args: tuple[Any, ...] = ()
+    node: str | None = None
+    call_ns: int
+    return_ns: int | None = None
+    outcome: Outcome = Outcome.INFO
+    value: Any = None
+    epoch: int | None = None
+    offset: int | None = None
+    degraded: bool = False
+    error: str | None = None
+
+
+class Time(Protocol):
+    """A source of time: the host or a simulation."""
+
+    def monotonic_ns(self) -> int:
+        """Return nanoseconds since an arbitrary start. The value never decreases."""
+
+    def utc(self) -> datetime.datetime:
+        """Return the current date and time."""
+
+
+class HostTime:
+    """The time of this host: CLOCK_MONOTONIC, on which all of its processes agree."""
+
+    def monotonic_ns(self) -> int:
+        """Return CLOCK_MONOTONIC."""
+        return time.monotonic_ns()
+
+    def utc(self) -> datetime.datetime:
+        """Return the host's UTC."""
+        return datetime.datetime.now(datetime.UTC)
+
+
+HOST_TIME = HostTime()
+
+
+class Origin(Struct, frozen=True, kw_only=True):
+    """The moment from which a run's times count: as UTC (ISO 8601), and as monotonic time in ns."""
+
+    utc: str
+    monotonic_ns: int
+
+    @classmethod
+    def now(cls, source: Time = HOST_TIME) -> "Origin":
+        """Return the start of the present millisecond, so that `utc` is exact."""
+        # The scheduler may interrupt a reading of the two clocks, so the quickest of three counts.
+        readings = [(source.monotonic_ns(), source.utc(), source.monotonic_ns()) for _ in range(3)]
+        monotonic_ns, utc, _ = min(readings, key=lambda reading: reading[2] - reading[0])
+        return cls(
+            utc=utc.isoformat(timespec="milliseconds").replace("+00:00", "Z"),
+            monotonic_ns=monotonic_ns - utc.microsecond % 1000 * 1000,
+        )
+
+    @property
+    def unix_ms(self) -> int | None:
+        """The origin in milliseconds since 1970, or None if no real clock was read.
+
+        Simulations begin in the year 2000.
+        """
+        try:
+            moment = datetime.datetime.fromisoformat(self.utc)
+        except ValueError:
+            return None
+        return round(moment.timestamp() * 1000) if moment.tzinfo and 2000 < moment.year < 9000 else None
+
+
+class Clock:
+    """Measures time since an origin."""
+
+    __slots__ = ("_monotonic_ns", "_origin_ns", "origin")
+
+    def __init__(self, origin: Origin, source: Time = HOST_TIME) -> None:
+        self.origin = origin
+        self._origin_ns = origin.monotonic_ns
+        self._monotonic_ns = source.monotonic_ns
+
+    def now_ns(self) -> int:
+        """Return nanoseconds since the origin."""
+        return self._monotonic_ns() - self._origin_ns
+
 
 OUTCOMES: tuple[Outcome, ...] = (Outcome.OK, Outcome.FAIL, Outcome.INFO)
 """The outcome that each of the codes OK, FAIL and INFO stands for in an array."""

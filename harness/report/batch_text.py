@@ -1,21 +1,25 @@
-"""What a batch came to, as the sections that the terminal and the Markdown summary share."""
+"""What a batch came to, as the sections that the terminal and the Markdown summary share.
+
+Puts what the probe has measured beside what was promised, in words that all reports share.
+"""
 
 import os
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from harness.record.batch_result import (
+from harness.history.record.batch_result import (
     BatchFinding,
     BatchResult,
     CellResult,
     ConfigAnswer,
     Counterexample,
     Explanation,
+    ProbeAnswer,
     Section,
 )
-from harness.record.summary import RunSummary, compared_kinds, side_by_side
-from harness.report import measurements, overview, summary_text
+from harness.history.record.summary import RunSummary, compared_kinds, side_by_side
+from harness.report import overview, summary_text
 from harness.text import plural
 
 SCREEN_LINES = 20
@@ -28,7 +32,7 @@ _SECTION_LINES = 5
 
 def answer(result: BatchResult, folder: Path) -> Iterator[Section]:
     """Yield the sections that say what loses writes, and what was not asked. No summary shortens them."""
-    yield from [measurements.section(result.probes)] if result.probes else ()
+    yield from [section(result.probes)] if result.probes else ()
     yield from _losses(result, folder)
     yield from (each for each in (overview.waits(result), overview.inapplicable(result)) if each.lines)
 
@@ -209,3 +213,50 @@ def _in_short(run: RunSummary) -> str:
 def _figures(cell: CellResult) -> Iterable[str]:
     run = cell.example
     return summary_text.figures(run) if run and not run.skipped else ["-"] * len(summary_text.FIGURES)
+
+
+TITLE = "What an acknowledgement waits for"
+
+_LIMIT = (
+    "The probe can refute a promise, not prove it: a server may wait for the wrong flush. Crashes test that."
+)
+_MORE = (
+    "More than the promise is no finding: a node that is stuck in one flush may confirm nothing meanwhile."
+)
+
+
+def section(probes: Sequence[ProbeAnswer]) -> Section:
+    """Return a small table for each probe, and then the notes."""
+    rows: list[tuple[str, ...]] = []
+    for probe in probes:
+        for index, each in enumerate(probe.measurement.copies):
+            measured = each.behaviour + f" ({each.evidence})" * (each.measured is not None)
+            rows.append(("" if index else probe.title, each.copy, each.promise, measured))
+    lines = (*conclusions(probes), *notes(probes))
+    return Section(TITLE, lines, ("mode", "copy", "promised", "measured"), tuple(rows))
+
+
+def conclusions(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
+    """Say how each system behaves, and when its primary stops waiting."""
+    usual = [each for each in probes if probes[1:] and _is_as_promised(each)]
+    if usual:
+        yield f"Measured as promised: {', '.join(each.title for each in usual)}."
+    for each in probes:
+        who = f"In {each.title}, this server" if probes[1:] else "This server"
+        yield from () if each in usual else [f"{who} {each.measurement.conclusion}."]
+        yield from (
+            [f"{each.title}: " * bool(probes[1:]) + each.without_replicas] if each.without_replicas else ()
+        )
+
+
+def notes(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
+    """Yield what a reader must know about all these measurements, each once."""
+    copies = [each for probe in probes for each in probe.measurement.copies]
+    yield from dict.fromkeys(f"Not measured: {each.evidence}." for each in copies if each.measured is None)
+    yield from dict.fromkeys(f"{each.rstrip('.')}." for probe in probes for each in probe.measurement.caveats)
+    yield from [_MORE] if any(each.measurement.exceeds for each in probes) else ()
+    yield _LIMIT
+
+
+def _is_as_promised(probe: ProbeAnswer) -> bool:
+    return all(each.measured == each.promised for each in probe.measurement.copies)

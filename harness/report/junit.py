@@ -13,8 +13,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from xml.etree import ElementTree as ET
 
-from harness.record.batch_result import BatchResult, CellResult, CellState
-from harness.record.summary import RunSummary
+from harness.history.record.batch_result import BatchResult, CellResult, CellState
+from harness.history.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.text import brief, escape_invisible
 from harness.verdict import Verdict

@@ -7,9 +7,9 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from harness.record.batch_result import BatchResult, Section
-from harness.record.summary import RunSummary
-from harness.report import batch_text, certainty, overview, summary_text
+from harness.history.record.batch_result import BatchResult, Section
+from harness.history.record.summary import RunSummary
+from harness.report import batch_text, confidence, overview, summary_text
 from harness.report.pages import SYMBOLS
 from harness.text import brief, escape_invisible, plural
 from harness.verdict import Verdict
@@ -73,7 +73,7 @@ def of_run(run: RunSummary) -> bytes:
     system = f"{run.system} {run.version}".strip()
     about = " · ".join(filter(None, (run.name, system, f"mode {run.mode}", run.machines, f"seed {run.seed}")))
     figures = table(summary_text.FIGURES, [summary_text.figures(run)]) if run.checks else ""
-    found = certainty.of([run])
+    found = confidence.of([run])
     sure = "### Certainty", text(f"{found.sentence or found.tally}."), bullets(found.weaknesses)
     outages = bullets((*summary_text.outages(run.outages), *summary_text.premises(run)))
     remarks = bullets(filter(None, (*run.warnings, summary_text.saturation(run))))

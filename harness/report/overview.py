@@ -4,9 +4,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from harness.record.batch_result import BatchResult, CellResult, CellState, Section
-from harness.record.causes import RootCause
-from harness.record.summary import Certainty, RunSummary
+from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
+from harness.history.record.result import RootCause
+from harness.history.record.summary import Certainty, RunSummary
 from harness.text import brief, first_few, plural
 from harness.verdict import Verdict
 

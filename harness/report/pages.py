@@ -14,10 +14,10 @@ import jinja2
 from jinja2.bccache import Bucket
 from markupsafe import Markup
 
+from harness.analysis.checking import meaning
 from harness.api import machine, sharing
 from harness.api.checker import CheckResult, Finding
-from harness.judge.meanings import meaning
-from harness.record.causes import RootCause
+from harness.history.record.result import RootCause
 from harness.report import summary_text
 from harness.text import brief, plural, visible
 from harness.verdict import Verdict

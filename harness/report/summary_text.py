@@ -1,12 +1,16 @@
-"""The text summary of a run, and the formats of its figures, which the terminal and the pages share."""
+"""The text summary of a run, and the formats of its figures, which the terminal and the pages share.
+
+The wording of node events, which the timeline and the sequence chart share.
+"""
 
 from collections.abc import Iterator, Sequence
 
+from harness.api import events
 from harness.api.checker import CheckResult
 from harness.api.machine import describe_deaths
-from harness.record.result import Latency, Outage, Rpo, RunResult
-from harness.record.summary import FirstTry, RunSummary, summarise
-from harness.report import certainty
+from harness.history.record.result import Latency, Outage, Rpo, RunResult
+from harness.history.record.summary import FirstTry, RunSummary, summarise
+from harness.report import confidence
 from harness.text import brief, plural
 from harness.verdict import NOT_JUDGED, Verdict
 
@@ -48,7 +52,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         yield from (f"  {line}" for line in premises(result))
         yield from (_checks_by_outcome if short else _check_lines)(result.checks)
         if result.verdict is not Verdict.VIOLATED:  # a violation needs no statistics
-            sure = certainty.of([summarise(result, folder=None)])
+            sure = confidence.of([summarise(result, folder=None)])
             yield " ".join((f"  certainty     {sure.sentence or sure.tally}.", *sure.weaknesses))
     yield from (f"  warning: {warning}" for warning in result.warnings)
     yield from (f"  died: {line}" for line in describe_deaths(result.deaths))
@@ -208,3 +212,37 @@ def milliseconds(value: float | None) -> str:
     if value is None:
         return "-"
     return f"{value * 1000:.1f} ms" if value < 0.1 else f"{value * 1000:.0f} ms"
+
+
+def describe(event: events.NodeEvent) -> str:
+    """Return what the node did, without the node's name; "" for an event that reports do not show."""
+    match event:
+        case events.Stored(epoch=epoch, first=first, last=last, medium=medium):
+            where = "on disk" if medium is events.Medium.DISK else "in memory"
+            return f"has {_entries(epoch, first, last)} {where}"
+        case events.Elected(epoch=epoch, cause=cause, heard=heard):
+            return f"PRIMARY of epoch {epoch} ({cause}; heard {', '.join(heard)})"
+        case events.SteppedDown(epoch=epoch, reason=reason):
+            return f"steps down from epoch {epoch}: {reason}"
+        case events.Waiting(reason=reason):
+            return reason if reason.startswith("waits") else f"waits: {reason}"
+        case events.Truncated(epoch=epoch, first=first, last=last):
+            return f"TRUNCATES {_entries(epoch, first, last)}"
+        case events.Started(log_epoch=epoch, log_offset=last):
+            return f"starts, log ends at {epoch}:{last}" if last else "starts, empty"
+        case events.Degraded(in_sync=in_sync):
+            return f"DEGRADED to {', '.join(in_sync)}"
+        case events.Restored():
+            return "fully protected again"
+        case events.Damaged(reason=reason):
+            return f"finds damaged data: {reason}"
+    return ""
+
+
+def is_routine(event: events.NodeEvent) -> bool:
+    """Return whether the event is part of normal operation."""
+    return isinstance(event, events.Stored | events.Started | events.Applied)
+
+
+def _entries(epoch: int, first: int, last: int) -> str:
+    return f"{epoch}:{first}" if first == last else f"{epoch}:{first} to {last}"

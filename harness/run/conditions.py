@@ -7,10 +7,10 @@ import asyncio
 import contextlib
 from collections.abc import Mapping
 
-from harness.api.episode import Episode
+from harness.analysis import step_preconditions
+from harness.api.injection import Episode
 from harness.api.system import MOST_ADVANCED, NodeStatus, Role, primary_of, shortest_timer_s
 from harness.errors import NodeError
-from harness.judge import premises
 from harness.run.context import RunContext
 from harness.run.status import applied_offset
 from harness.run.targets import Targets
@@ -37,8 +37,8 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
 
 def meets(run: RunContext, premise: Premise, episode: Episode) -> bool:
     """Return whether the wait for a premise is over: the run has met it, or never will."""
-    observed = premises.Observed(run.episodes.episodes, run.writes.values(), run.samples)
-    fact = premises.establish(
+    observed = step_preconditions.Observed(run.episodes.episodes, run.writes.values(), run.samples)
+    fact = step_preconditions.establish(
         premise, episode, observed, run.clock.now_ns(), during=episode.injected_ns is not None
     )
     return fact is None or fact.met

@@ -1,38 +1,106 @@
-"""The context that all phases of a run share."""
+"""The context that all phases of a run share.
+
+Lets a step make the clients rest, and tells it when their writes are overdue.
+
+A client that waits for an answer calls nothing new. A fault that strikes busy clients may therefore see no write
+at all that was called while it lasted.
+"""
 
 import asyncio
 import contextlib
 import itertools
 import socket
+import statistics
 import traceback
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from functools import cached_property
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from harness import ownership, plugins
+from harness import files, plugins
 from harness.api import Cluster, ClusterConfig, Death, Fault, Invocation, Operation, OwnTime, System
 from harness.api.observer import Observer, StatusSample
 from harness.api.system import NodeStatus
 from harness.errors import AckedError
-from harness.history.clock import HOST_TIME, Clock, Origin
-from harness.history.recorder import Recorder
-from harness.history.spool import Spool
-from harness.record.episode_log import EpisodeLog
-from harness.record.node_reports import EvidenceRecorder
-from harness.record.recording import Recording
-from harness.record.run_folder import EPISODES_FILE, ERROR_FILE, HISTORY_FILE
-from harness.record.run_state import RunState
-from harness.run import abilities
-from harness.run.faults import FaultSchedule
+from harness.history.history import HOST_TIME, Clock, Origin
+from harness.history.record.node_events import EvidenceRecorder
+from harness.history.record.recording import EpisodeLog, Recording
+from harness.history.record.run_directory import EPISODES_FILE, ERROR_FILE, HISTORY_FILE
+from harness.history.record.run_state import RunState
+from harness.history.recorder import Recorder, Spool
+from harness.run import capabilities
+from harness.run.fault_coordinator import RunWorld
 from harness.run.hangs import Watchdog
 from harness.run.interrupts import Interrupts, unless
-from harness.run.traffic import Traffic
-from harness.run.world import RunWorld
+from harness.run.nemesis import FaultSchedule
 from harness.scenario import assembly
 from harness.scenario.scenario import FINAL_CUT, FaultStep
+
+SETTLE_S = 0.05
+"""After the last answer, the nodes get at least this long to finish their flushes."""
+
+OVERDUE = 5
+"""A write is overdue once it has taken this many times as long as usual."""
+
+
+class Traffic:
+    """The calls of a run's clients. A worker awaits `allowed`, and then reports `begin` and `end`."""
+
+    def __init__(self) -> None:
+        self.allowed, self._silent, self._wrote = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self.allowed.set()
+        self._silent.set()
+        self._calls = self._rests = 0
+        self._latencies_ns: deque[int] = deque(maxlen=100)
+
+    def begin(self, *, write: bool) -> None:
+        """Note that a call begins."""
+        self._calls += 1
+        self._silent.clear()
+        if write:
+            self._wrote.set()
+
+    def end(self) -> None:
+        """Note that a call has ended, with any outcome."""
+        self._calls -= 1
+        if not self._calls:
+            self._silent.set()
+
+    def note_latency(self, latency_ns: int) -> None:
+        """Note how long a write took that was called without a fault."""
+        self._latencies_ns.append(latency_ns)
+
+    @contextlib.asynccontextmanager
+    async def rest(self, at_most_s: float) -> AsyncIterator[None]:
+        """Enter once the calls in progress have ended, or hang for `at_most_s`. No call begins before the exit."""
+        self._rests += 1
+        self.allowed.clear()
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(at_most_s):
+                    await self._silent.wait()
+            await asyncio.sleep(SETTLE_S + self._usual_s)
+            yield
+        finally:
+            self._rests -= 1
+            if not self._rests:
+                self._wrote.clear()
+                self.allowed.set()
+
+    async def wait_until_overdue(self, at_most_s: float) -> None:
+        """Wait until the first write after the last rest is overdue, whether or not it has had its answer."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(at_most_s):
+                await self._wrote.wait()
+                for _ in range(OVERDUE):  # one stall of the host would use up a single sleep
+                    await asyncio.sleep(self._usual_s)
+
+    @property
+    def _usual_s(self) -> float:
+        return statistics.median(self._latencies_ns or (0,)) / 1e9
+
 
 QUICK_S = 5.0
 """After an interrupt, recovery, the final reads and the logs each get this long."""
@@ -86,7 +154,7 @@ class RunContext:
                 seed=self.scenario.seed,
                 log_limit_mb=self.scenario.log_limit_mb,
                 disk_mb=assembly.disk_mb(self.scenario, self.system),
-                needs=None if steering else abilities.needed(self.plan + self.final_plan, self.system),
+                needs=None if steering else capabilities.needed(self.plan + self.final_plan, self.system),
                 ports=self.system.ports,
                 on_stranger=self._on_stranger,
                 on_line=self._on_line if plugins.implements(self.system, System.report) else None,
@@ -190,7 +258,7 @@ class RunContext:
     def save_traceback(self, error: BaseException) -> None:
         """Append a traceback to the error file of the run."""
         try:
-            with ownership.claim(self.folder / ERROR_FILE).open("a") as file:
+            with files.claim(self.folder / ERROR_FILE).open("a") as file:
                 file.write(self.mask.text("".join(traceback.format_exception(error))))
         except OSError as failure:
             self.warn(f"{ERROR_FILE}: {failure.strerror or failure}")

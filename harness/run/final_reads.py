@@ -13,10 +13,9 @@ from msgspec.structs import replace
 from harness.api.system import primary_of
 from harness.api.workload import Workload
 from harness.errors import NodeError
-from harness.history.history import History
-from harness.history.operation import Invocation, Outcome, Reply
-from harness.history.reading.read import read_recorded
-from harness.record.run_folder import HISTORY_FILE
+from harness.history.history import History, Invocation, Outcome, Reply
+from harness.history.reader import read_recorded
+from harness.history.record.run_directory import HISTORY_FILE
 from harness.run.context import RunContext
 from harness.run.session import SURE, CallResult, Session, own_session
 from harness.run.status import ask

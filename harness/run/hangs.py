@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from functools import partial, update_wrapper
 from typing import Any, TypeVar
 
-from harness.api.controls import Killable
+from harness.api.capabilities import Killable
 from harness.api.machine import CLIENTS, Cluster
 from harness.api.system import System, status_of
 from harness.errors import PluginError

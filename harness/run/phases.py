@@ -6,20 +6,20 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from harness import files, host, ownership, plugins
+from harness import files, host, plugins
 from harness.api import ConfigurableSystem, Generator, Machine, System, runbook, wait_for_roles
-from harness.api.generators import by_turns, rate, time_limit
+from harness.api.generator import by_turns, rate, time_limit
 from harness.api.machine import LOG_CUT
 from harness.api.system import STATUS_S, find_unready, primary_of, set_up
 from harness.api.workload import MOST_ATTEMPTS, reserve
-from harness.draws import derive
 from harness.errors import NodeError
-from harness.record.run_folder import CONTRACT_FILE, LOGS
-from harness.run import abilities, conditions, final_reads, saturation
+from harness.history.record.run_directory import CONTRACT_FILE, LOGS
+from harness.randomness import derive
+from harness.run import capabilities, clients, conditions, final_reads
 from harness.run.clients import ClientRunner
 from harness.run.context import RunContext
-from harness.run.faults import FaultSchedule
 from harness.run.interrupts import Interrupted, unless
+from harness.run.nemesis import FaultSchedule
 from harness.run.readiness import wait_for_copies, write_until_acknowledged
 from harness.run.session import Session, own_session
 from harness.run.status import ask, silences
@@ -36,9 +36,9 @@ DOWN_S = 60.0
 
 def check_abilities(run: RunContext) -> bool:
     """Return whether the machines and the system support all faults. If not, mark the run as skipped."""
-    run.state.left_out = abilities.left_out(run.scenario.faults, cluster=run.cluster, system=run.system)
-    run.plan = abilities.feasible(run.plan, cluster=run.cluster, system=run.system)
-    run.state.skipped = run.scenario.does_not_apply or abilities.lacking(
+    run.state.left_out = capabilities.left_out(run.scenario.faults, cluster=run.cluster, system=run.system)
+    run.plan = capabilities.feasible(run.plan, cluster=run.cluster, system=run.system)
+    run.state.skipped = run.scenario.does_not_apply or capabilities.lacking(
         run.plan + run.final_plan, cluster=run.cluster, system=run.system
     )
     if run.final_plan and plugins.implements(run.system, System.open_copy):
@@ -142,7 +142,7 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
         runner = ClientRunner(paced if run.steering else source, run=run, workers=scenario.clients)
         watchers = [asyncio.create_task(_when(run.interrupts.stop, runner.stop))]
         if not run.simulated:
-            watchers.append(asyncio.create_task(saturation.watch(run, runner)))
+            watchers.append(asyncio.create_task(clients.watch(run, runner)))
         state.started_ns, state.cut_short = run.clock.now_ns(), True
         run.started.set()
         schedule.start(state.started_ns)
@@ -226,12 +226,12 @@ async def _fetch_logs(run: RunContext, machine: Machine) -> None:
         copy = run.folder / LOGS / machine.name / Path(path).name
         try:
             if await machine.exists(path):
-                await machine.get(path, ownership.claim(copy))
+                await machine.get(path, files.claim(copy))
         except NodeError as error:
             run.warn(f"{path} of {machine.name} was not fetched: {error}")
             missing = copy.with_name(f"{copy.name}.missing")
             with files.explain_write_errors(missing):
-                ownership.claim(missing).parent.mkdir(parents=True, exist_ok=True)
+                files.claim(missing).parent.mkdir(parents=True, exist_ok=True)
                 missing.write_text(f"{LOG_CUT}: {error}\n", encoding="utf-8")
 
 

@@ -19,12 +19,19 @@ from harness.api import Effect, Episode, NodeError, NodeStatus, System, runbook
 from harness.api.fault import effects_of
 from harness.api.system import MOST_ADVANCED, primary_of
 from harness.errors import PluginError
-from harness.record import node_reports
+from harness.history.record import node_events
 from harness.run import hangs, phases
-from harness.run.catching_up import STILL_S, NodeProgress
 from harness.run.context import RunContext
-from harness.run.faults import INJECT_S
-from harness.run.readiness import DataGone, Settling, dead_nodes, settle, write_until_acknowledged
+from harness.run.nemesis import INJECT_S
+from harness.run.readiness import (
+    STILL_S,
+    DataGone,
+    NodeProgress,
+    Settling,
+    dead_nodes,
+    settle,
+    write_until_acknowledged,
+)
 from harness.run.session import Session, own_session
 from harness.run.status import ask, extremes, silences
 from harness.scenario import assembly
@@ -176,7 +183,7 @@ async def _rescue(run: RunContext) -> bool:
     if primary_of(statuses) is not None or not possible or not run.scenario.recovery_expected:
         return False
     run.spool.drain()
-    events = node_reports.read(run.folder, machines, system, run.clock.origin).events
+    events = node_events.read(run.folder, machines, system, run.clock.origin).events
     if runbook.reason(system.contract(), run.episodes.episodes, events, counted=counted) is None:
         return False
     try:

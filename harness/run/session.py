@@ -4,20 +4,24 @@ Only this module decides outcomes. A reply is OK, `OperationFailed` is FAIL, and
 is INFO. After INFO a request may still be in flight, so the session retires the process: it drops the connections
 and continues under a new process id. With the scenario's `keep_clients`, the new process inherits the clients that
 allow this, as an application keeps its client after an error.
+
+The time-out of one call after another.
+
+It acts as `asyncio.timeout` does, whose timer for each call would take a sixth of the CPU of a write to Redis.
 """
 
 import asyncio
 import contextlib
 from collections.abc import Iterator
 from functools import partial
+from typing import Any
 
 from msgspec import Struct
 
-from harness.api.routing import find_operation
+from harness.api.clients import find_operation
 from harness.api.system import Client
 from harness.errors import DoesNotExist, HarnessError, OperationFailed, UsageError
-from harness.history.operation import Invocation, Operation, Outcome, Reply
-from harness.run.call_timer import CallTimer
+from harness.history.history import Invocation, Operation, Outcome, Reply
 from harness.run.context import RunContext
 from harness.tasks import is_being_cancelled
 
@@ -192,3 +196,54 @@ def own_session(run: RunContext, *, least_timeout_s: float = 0.0) -> contextlib.
     """Open a session for the calls that the harness makes itself."""
     timeout_s = max(least_timeout_s, run.scenario.operation_timeout_s)
     return contextlib.aclosing(Session(run, run.own_processes, timeout_s))
+
+
+class CallTimer:
+    """Cancels a block that lasts `timeout_s`, and raises TimeoutError from it. `expired` then stays set.
+
+    With `reuse`, the timer of an earlier block stays, and is set again only when it rings too early. A simulation
+    does without that, so that calls which began at one instant expire in the order in which they began.
+    """
+
+    def __init__(self, timeout_s: float, *, reuse: bool) -> None:
+        self.expired = False
+        self._timeout_s, self._reuse = timeout_s, reuse
+        self._task: asyncio.Task[Any] | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._until_s, self._cancelling = 0.0, 0
+
+    def __enter__(self) -> None:
+        task = self._task = asyncio.current_task()
+        assert task is not None, "only a task can be cancelled"
+        self.expired, self._cancelling = False, task.cancelling()
+        self._until_s = task.get_loop().time() + self._timeout_s
+        if self._timer is None:
+            self._set()
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        task, self._task = self._task, None
+        if not self._reuse:
+            self.close()
+        if self.expired and task is not None:
+            cancelled_by_others = task.uncancel() > self._cancelling
+            if isinstance(error, asyncio.CancelledError) and not cancelled_by_others:
+                raise TimeoutError from error
+
+    def close(self) -> None:
+        """Remove the timer from the event loop."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _set(self) -> None:
+        self._timer = asyncio.get_running_loop().call_at(self._until_s, self._ring, self._until_s)
+
+    def _ring(self, set_for_s: float) -> None:
+        self._timer = None
+        if self._task is None:
+            return
+        if set_for_s < self._until_s:
+            self._set()
+        else:
+            self.expired = True
+            self._task.cancel()

@@ -17,11 +17,11 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.api import Episode, NodeStatus
-from harness.record.run_folder import SCENARIO_FILE
-from harness.run import abilities, status
+from harness.history.record.run_directory import SCENARIO_FILE
+from harness.run import capabilities, status
 from harness.run.clients import ClientRunner
 from harness.run.context import RunContext
-from harness.run.faults import FaultSchedule
+from harness.run.nemesis import FaultSchedule
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import FaultStep
 from harness.tasks import cancel_and_wait
@@ -122,7 +122,7 @@ class Steering:
     async def _inject(self, step: FaultStep) -> SteeringReply:
         run, id_ = self._run, len(self._steps)
         plan = [(step, assembly.fault(step, run.system))]
-        if lacking := abilities.lacking(plan, cluster=run.cluster, system=run.system):
+        if lacking := capabilities.lacking(plan, cluster=run.cluster, system=run.system):
             return SteeringReply(lacking=lacking)
         schedule = dataclasses.replace(self._schedule, plan=plan, first_id=id_)
         run.schedules.append(schedule)

@@ -25,8 +25,8 @@ from harness.api.system import (
     System,
     primary_of,
 )
-from harness.draws import Draws
 from harness.errors import NodeError
+from harness.randomness import Draws
 from harness.run.status import ask, describe, extremes
 from harness.scenario.scenario import ROLES, numbered_replicas
 from harness.tasks import together

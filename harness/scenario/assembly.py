@@ -2,27 +2,34 @@
 
 The functions raise UsageError for an unknown name, SettingError for a refused option, and PluginError for any
 other exception in a plug-in.
+
+Reads a system that is named as `FILE.yaml`. The file holds the settings of the system `program`.
+
+Lists the installed faults that a search can draw, and the faults that have a column in the matrix.
+
+Each fault declares this itself (`harness.api.planning`). Built-in faults come first, in their declared order.
 """
 
-from collections.abc import Mapping
+import functools
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from harness import plugins
-from harness.api.checker import Checker
+from harness.api.backend import Hosts, MachineKind
+from harness.api.checker import Checker, Expectation
 from harness.api.contract import Contract
-from harness.api.expectation import Expectation
 from harness.api.fault import Fault, effects_of
-from harness.api.hosts import Hosts
-from harness.api.machine_kind import MachineKind
 from harness.api.options import is_port
+from harness.api.planning import Column, Drawn
 from harness.api.system import System, SystemConfig, Timer
 from harness.api.workload import Workload
 from harness.errors import SettingError, UsageError
-from harness.scenario import system_file
-from harness.scenario.problems import hint
+from harness.scenario import yaml_document
+from harness.scenario.fields import Validator
 from harness.scenario.scenario import Asked, FaultStep, Scenario
+from harness.scenario.yaml_document import hint
 
 
 def node_names(count: int) -> tuple[str, ...]:
@@ -100,7 +107,7 @@ def patience_of_run_s(scenario: Scenario) -> float:
 def system(scenario: Scenario) -> System:
     """Build the system under test."""
     if plugins.is_yaml(scenario.system):
-        return system_file.build(Path(scenario.system), scenario.settings, partial(_system, scenario))
+        return build(Path(scenario.system), scenario.settings, partial(_system, scenario))
     return _system(scenario, scenario.settings)
 
 
@@ -182,3 +189,62 @@ def expectations(expect: Mapping[str, Any]) -> Mapping[str, tuple[Expectation, A
             raise SettingError(str(name), f"unknown expectation {name!r}", tuple(sorted(known)))
         found[name] = known[name], known[name].read(name, value)
     return found
+
+
+T = TypeVar("T")
+
+
+def build(path: Path, changes: Mapping[str, Any], make: Callable[[Mapping[str, Any]], T]) -> T:
+    """Call `make` with the file's settings. A scenario's `changes` replace them, or entries of their mappings.
+
+    Raises ScenarioError with the line for a mistake in the file, and SettingError for one in the scenario.
+    """
+    root = yaml_document.read(yaml_document.read_text(path), str(path))
+    validator = Validator(root, "a system", path.parent)
+    settings = {"name": path.stem, **root.plain()}
+    for name, value in changes.items():
+        mergeable = isinstance(value, dict) and isinstance(settings.get(name), dict)
+        settings[name] = settings[name] | value if mergeable else value
+    settings["folder"] = str(path.parent / str(settings.get("folder", "")))
+    try:
+        return make(settings)
+    except SettingError as error:
+        name = error.field.partition(".")[0]
+        if name not in changes and (name != "mode" or name in root.keys):
+            validator.reject_setting(error, root, root)
+            validator.finish()
+        raise
+
+
+_GROUP = "acked.faults"
+
+Declared = TypeVar("Declared", Drawn, Column)
+
+
+@functools.cache
+def in_search() -> Mapping[str, Drawn]:
+    """Return how a search draws each fault. Raises UsageError or PluginError if a fault can't be loaded."""
+    return _declared("in_search", Drawn)
+
+
+@functools.cache
+def in_matrix() -> Mapping[str, Column]:
+    """Return the column that each fault has in the matrix; raises as `in_search` does."""
+    return _declared("in_matrix", Column)
+
+
+def ours(name: str) -> bool:
+    """Return whether a fault is built in. A third-party fault is drawn only on request."""
+    return name not in plugins.third_party(_GROUP)
+
+
+def _declared(attribute: str, kind: type[Declared]) -> Mapping[str, Declared]:
+    found: dict[str, Declared] = {}
+    for name in plugins.installed(_GROUP):
+        with plugins.blame(f"the fault {name} can't be loaded"):
+            declared = getattr(plugins.load(Fault, name), attribute)
+        if isinstance(declared, kind):
+            found[name] = declared
+        elif declared is not None:
+            raise UsageError(f"the fault {name}: its {attribute} is {declared!r:.100}, not a {kind.__name__}")
+    return {name: found[name] for name in sorted(found, key=lambda name: (not ours(name), found[name].place))}

@@ -16,8 +16,7 @@ from msgspec import Meta
 from harness.api.options import allowed_by
 from harness.errors import SettingError, UsageError
 from harness.plugins import resolve_path
-from harness.scenario.problems import InvalidValue, Problem, ScenarioError, hint
-from harness.scenario.yaml_document import YamlNode
+from harness.scenario.yaml_document import InvalidValue, Problem, ScenarioError, YamlNode, hint
 from harness.text import suggest
 
 T = TypeVar("T")

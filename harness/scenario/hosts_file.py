@@ -7,12 +7,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from harness.api.hosts import Host, Hosts
+from harness.api.backend import Host, Hosts
 from harness.errors import UsageError
 from harness.scenario import fields, yaml_document
 from harness.scenario.fields import Readers, Validator
-from harness.scenario.problems import InvalidValue, Problem, ScenarioError
-from harness.scenario.yaml_document import YamlNode
+from harness.scenario.yaml_document import InvalidValue, Problem, ScenarioError, YamlNode
 
 _DESTINATION = re.compile(
     r"(?:(?P<user>[^@:\s]+)@)?"

@@ -11,8 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from harness.scenario import yaml_document
-from harness.scenario.problems import InvalidValue, Problem, ScenarioError
-from harness.scenario.yaml_document import YamlNode
+from harness.scenario.yaml_document import InvalidValue, Problem, ScenarioError, YamlNode
 
 
 class Override(Struct, frozen=True, kw_only=True):

@@ -1,4 +1,7 @@
-"""The scenario: everything that determines a run. `scenario_file` reads it from YAML."""
+"""The scenario: everything that determines a run. `scenario_file` reads it from YAML.
+
+The system and the kinds of machines that Acked uses unless the user chooses. No other module names one.
+"""
 
 import enum
 from collections.abc import Mapping
@@ -11,7 +14,11 @@ from harness.api.contract import Mode, Promise
 from harness.api.machine import LOG_LIMIT_MB
 from harness.api.runbook import POWER_CUT
 from harness.plugins import is_yaml
-from harness.scenario import defaults
+
+DEFAULT_SYSTEM = "reference"
+DEFAULT_BACKEND = "local"
+SIMULATOR = "sim"
+HOSTS_BACKEND = "ssh"
 
 ROLES = (
     "primary",
@@ -178,13 +185,13 @@ class Scenario(Struct, frozen=True, kw_only=True):
     """letters, digits, `.`, `_` and `-`; it names the run's folder"""
     description: str = ""
     """what the scenario shows; the report prints it"""
-    system: str = defaults.SYSTEM
+    system: str = DEFAULT_SYSTEM
     """a system's name, or `./mine.yaml` or `./mine.py:MySystem`, relative to the scenario file"""
     mode: Mode
     """when the system acknowledges a write; leave it out with `config`"""
     nodes: Annotated[int, Meta(ge=1, le=MOST_NODES)] = 3
     """how many nodes, called n1, n2, …"""
-    machines: str = defaults.MACHINES
+    machines: str = DEFAULT_BACKEND
     """`local`, `sim`, `ssh`, `vagrant` or `external`"""
     ip: int = 4
     """4 or 6: which addresses the nodes use"""

@@ -3,20 +3,70 @@
 A file is one document of mappings with plain keys, sequences and scalars. Scalars follow the core schema of YAML
 1.2, so `yes`, `on` and `1:30` are text. Tags are refused. Aliases work, but size, depth and the number of
 expanded nodes are limited, so that a file can't exhaust memory ("billion laughs").
+
+Mistakes in the user's input, worded so that the user can fix them without the manual.
+
+Each mistake is one line: position, field, what is wrong, the closest valid spelling, and the allowed values.
 """
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import yaml
+from msgspec import Struct, structs
 
 from harness.errors import UsageError
 from harness.masking import Mask
-from harness.scenario.problems import Problem, ScenarioError
-from harness.text import escape_invisible
+from harness.text import escape_invisible, suggest
+
+
+class Problem(Struct, frozen=True):
+    """One mistake: `where` is `file:line:column` or the option it came from; `field` may be empty.
+
+    The lines of the `excerpt` show the place of a syntax error.
+    """
+
+    where: str
+    field: str
+    message: str
+    excerpt: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        parts = (self.where, self.field, self.message)
+        head = " ".join(": ".join(part for part in parts if part).split())
+        return "\n    ".join((head, *self.excerpt))
+
+
+class ScenarioError(UsageError):
+    """A document has mistakes. `problems` lists all of them, without the secrets of the `document`."""
+
+    def __init__(self, problems: Sequence[Problem], document: object = None) -> None:
+        mask = Mask(document)
+        problems = [
+            structs.replace(each, where=mask.text(each.where), message=mask.text(each.message))
+            for each in problems
+        ]
+        super().__init__("\n".join(str(problem) for problem in problems))
+        self.problems = tuple(problems)
+
+
+class InvalidValue(Exception):
+    """A value is not allowed. The caller adds the position and turns the error into a `Problem`."""
+
+
+def hint(wrong: str, allowed: Iterable[str]) -> str:
+    """Return the end of a message about `wrong`: the closest valid spelling and the allowed values."""
+    names = tuple(allowed)
+    if not names:
+        return ""
+    name, colon, value = wrong.partition(":")
+    if colon and name in names:
+        return f"; put a space after the colon: `{name}: {value}`"
+    return f"{suggest(wrong, names) or ';'} allowed: {', '.join(names)}"
+
 
 MAX_SIZE_BYTES = 250_000
 MAX_NODES = 10_000

@@ -22,16 +22,16 @@ from harness import interpreter
 from harness.api import Episode, NodeStatus
 from harness.api.system import primary_of
 from harness.errors import AckedError
+from harness.files import Scratch
 from harness.history import json_lines
-from harness.record import run_folder
-from harness.record.result import RunResult
+from harness.history.record import run_directory
+from harness.history.record.result import RunResult
 from harness.report import summary_text
-from harness.report.html import REPORT_FILE
+from harness.report.run_page import REPORT_FILE
 from harness.run import steering
 from harness.run.steering import SteeringReply, SteeringRequest
 from harness.scenario import overrides, scenario_file, yaml_document
 from harness.scenario.scenario import Scenario
-from harness.scratch import Scratch
 from harness.text import escape_invisible
 from harness.verdict import Verdict
 
@@ -108,7 +108,7 @@ class _Child:
         self.wait()
         if self.folder is None:
             pytest.fail(self._message or f"acked run ended with {self._process.returncode}", pytrace=False)
-        result = json_lines.read_record(self.folder / run_folder.RESULTS_FILE, RunResult)
+        result = json_lines.read_record(self.folder / run_directory.RESULTS_FILE, RunResult)
         if result.skipped:
             pytest.skip(result.skipped)
         return FinishedRun(**msgspec.structs.asdict(result), folder=self.folder)

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from harness.api.contract import Mode
 from harness.batch.suite import PlannedRun
-from harness.record.result import RunResult, Stretch
-from harness.record.summary import Comparison, MeasuredValue
+from harness.history.record.result import RunResult, Stretch
+from harness.history.record.summary import Comparison, MeasuredValue
 from harness.report.summary_text import milliseconds
+from harness.scenario.builtin import fault_scenarios
+from harness.scenario.builtin.matrix import Plan, seed_of
 from harness.scenario.scenario import Condition, FaultStep, Scenario
 from harness.verdict import Verdict
-from harness.verify import failures
-from harness.verify.matrix import Plan, seed_of
 
 MODES = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY, Mode.SEMI_SYNC, Mode.SYNC)
 
@@ -175,7 +175,7 @@ def _best_for(runs: _ModeRuns) -> MeasuredValue:
         if (
             result.lost
             and cell.fault != _POWER_TOO
-            and cell.fault in failures.of_system(cell.scenario.system)
+            and cell.fault in fault_scenarios.of_system(cell.scenario.system)
         ):
             return MeasuredValue("no advice", f"it loses writes in {cell.fault}", cell.name)
     if runs.failure(_POWER_TOO)[1].lost:

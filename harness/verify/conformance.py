@@ -16,10 +16,10 @@ from harness.api import Cluster, Failover, OperationFailed, Reply, System, statu
 from harness.api.system import primary_of, set_up
 from harness.errors import PluginError
 from harness.run import phases
+from harness.run.fault_coordinator import RunWorld
 from harness.run.hangs import CURE
 from harness.run.interrupts import unless
 from harness.run.status import ask, silences
-from harness.run.world import RunWorld
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.tasks import cancel_and_wait

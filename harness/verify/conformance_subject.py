@@ -11,8 +11,8 @@ from harness.api import Cluster, NodeError, NodeStatus, Reply, Role, System, sta
 from harness.run.hangs import Watchdog
 from harness.run.status import silences
 from harness.scenario import assembly
+from harness.scenario.builtin import timeouts
 from harness.scenario.scenario import Scenario
-from harness.verify import timers
 
 T = TypeVar("T")
 
@@ -43,7 +43,7 @@ class Subject:
         self.numbers, self._processes = itertools.count(1), itertools.count()
         self.primary = self.killed = ""
         self.written = 0
-        self.timer_s = timers.longest_s(scenario)
+        self.timer_s = timeouts.longest_s(scenario)
         self.failover_s = 2 * self.timer_s + PROMOTION_S + assembly.patience_s(scenario)
         self.recovery_s = scenario.recovery_s + 2 * self.timer_s
         self.watchdog = Watchdog(assembly.patience_s(scenario))

@@ -1,25 +1,31 @@
-"""The answer for a user's own configuration: what loses writes, why, what mends that, and what was not tested."""
+"""The answer for a user's own configuration: what loses writes, why, what mends that, and what was not tested.
+
+From the risks of a configuration to complete remedies, and to the file that tells an operator how to apply one.
+
+One change can uncover another risk: a relay log matters only once commits wait for it. So Acked asks the adapter
+again with each change in place, until no new risk appears.
+"""
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+import textwrap
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from harness.api import ConfigurableSystem, Configuration, Failover, Remedy, Risk
 from harness.batch.suite import PlannedRun
+from harness.history.record.batch_result import Blame, ConfigAnswer, Explanation, LossesByMode, Snippet
+from harness.history.record.run_directory import LOGS
+from harness.history.record.summary import RunSummary
 from harness.masking import Mask
-from harness.record.batch_result import Blame, ConfigAnswer, Explanation, LossesByMode, Snippet
-from harness.record.run_folder import LOGS
-from harness.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.report.overview import EXPECTATIONS
-from harness.scenario import assembly
-from harness.scenario.problems import ScenarioError
+from harness.scenario import assembly, overrides, scenario_file
 from harness.scenario.scenario import Scenario
+from harness.scenario.yaml_document import ScenarioError
 from harness.text import plural
 from harness.verdict import Verdict
-from harness.verify import remedies
 
 REMEDY = "remedy-"
 """The prefix of a run that repeats a failure with the proposed changes."""
@@ -36,19 +42,19 @@ class Explainer:
         assert cluster.config is not None and isinstance(system, ConfigurableSystem), "it has read the files"
         self._cluster, self._system, self._contract = cluster, system, assembly.contract(system)
         self._config: Configuration = cluster.config
-        self._with_hidden = tuple(remedies.find_risks(cluster))
+        self._with_hidden = tuple(find_risks(cluster))
         self._deployment = system.deployment()
         self._risks = tuple(risk for risk, _ in self._with_hidden)
         self._settings = {each.name: str(each) for each in self._config.answers}
 
     def remedy(self, runs: Sequence[RunSummary]) -> Remedy:
         """Return the changes that are proposed for the losses of all these runs together."""
-        return remedies.merge(risk for run in runs for risk in self._behind(run))
+        return merge(risk for run in runs for risk in self._behind(run))
 
     def mend(self, remedy: Remedy) -> Scenario | None:
         """Return the cluster with a remedy, in the mode that follows. None if the cluster is too small for it."""
         try:
-            return remedies.mend(self._cluster, remedy)
+            return mend(self._cluster, remedy)
         except ScenarioError:
             return None
 
@@ -98,13 +104,11 @@ class Explainer:
     ) -> tuple[Snippet | None, Snippet | None]:
         """Return the file of a remedy, and that for all risks. Each says what it does not achieve."""
         caveats = [text for run in runs if (text := _caveat(run, tried.get(REMEDY + run.name)))]
-        everything, full = remedies.merge(self._risks), None
-        if more := remedies.describe(
-            {path: value for path, value in everything.items() if path not in remedy}
-        ):
-            full = remedies.snippet(self._cluster, everything, _ALL, (*caveats, f"No run has tried {more}."))
+        everything, full = merge(self._risks), None
+        if more := describe({path: value for path, value in everything.items() if path not in remedy}):
+            full = snippet(self._cluster, everything, _ALL, (*caveats, f"No run has tried {more}."))
             caveats.append(f"Other settings can still lose writes. {full.file} also sets {more}.")
-        return remedies.snippet(self._cluster, remedy, _TRIED, caveats) if remedy else None, full
+        return snippet(self._cluster, remedy, _TRIED, caveats) if remedy else None, full
 
     def _describe_change(self, risk: Risk, tried: Remedy) -> str:
         """New values never stand without the file that has their steps, because they can do harm alone."""
@@ -112,7 +116,7 @@ class Explainer:
             return ""
         stem = _TRIED if risk.remedy.keys() <= tried.keys() else _ALL
         file = stem + self._system.procedure(risk.remedy).suffix
-        return f"{remedies.describe(risk.remedy)} (only by the steps in {file})"
+        return f"{describe(risk.remedy)} (only by the steps in {file})"
 
     def _blame(self, risk: Risk, change: str, quote: str = "") -> Blame:
         return Blame(
@@ -234,3 +238,70 @@ def _log_lines(run: Path) -> Iterator[str]:
         if path.is_file():
             with path.open(errors="replace") as log:
                 yield from (f"{path.parent.name}: {line.strip()}" for line in log)
+
+
+_WIDTH = 100
+
+
+def mend(cluster: Scenario, remedy: Remedy) -> Scenario:
+    """Return the cluster with a remedy, in the mode that follows. Raises ScenarioError if it could not run."""
+    changes = [overrides.of_value("the remedy", f"settings.{path}", value) for path, value in remedy.items()]
+    return scenario_file.change(cluster, changes, mode=False)
+
+
+def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
+    """Yield each risk with the risks that it hides. Its remedy mends those, too.
+
+    A remedy with which the cluster could not run is withheld, such as a synchronous replica for a single node.
+    """
+    risks = list(_system(cluster).risks())
+    for risk in risks:
+        hidden: list[Risk] = []
+        try:
+            while remedy := merge((risk, *hidden)):
+                known = {(each.setting, each.effect) for each in (*risks, *hidden)}
+                left = _system(mend(cluster, remedy)).risks()
+                if not (new := [each for each in left if (each.setting, each.effect) not in known]):
+                    break
+                hidden += new
+        except ScenarioError as error:
+            effect = f"{risk.effect} The remedy does not fit this cluster: {error.problems[0].message}."
+            yield replace(risk, effect=effect, remedy={}), []
+        else:
+            yield replace(risk, remedy=remedy), hidden
+
+
+def merge(risks: Iterable[Risk]) -> Remedy:
+    """Return the remedies of several risks as one."""
+    return {path: value for risk in risks for path, value in risk.remedy.items()}
+
+
+def describe(remedy: Remedy) -> str:
+    """Return a remedy as a list of `name = value`."""
+    return ", ".join(
+        f"{path.removeprefix('parameters.')} = {str(value).lower() if isinstance(value, bool) else value}"
+        for path, value in remedy.items()
+    )
+
+
+def snippet(cluster: Scenario, remedy: Remedy, stem: str, caveats: Iterable[str]) -> Snippet:
+    """Return a file in the server's syntax. Its comments have the `caveats`, the steps and their consequences."""
+    procedure = _system(cluster).procedure(remedy)
+    comments = [line for caveat in caveats for line in _wrap(caveat)]
+    comments.append("Follow these steps in order, and stop if one fails. This file alone is not enough.")
+    for number, (sentence, *typed) in enumerate(procedure.steps, 1):
+        comments += (*_wrap(f"{number}. {sentence}"), *(f"       {line}" for line in typed))
+    comments += (line for sentence in procedure.afterwards for line in _wrap(f"Afterwards: {sentence}"))
+    # The operator's own file may lack its last line break.
+    text = "".join(f"\n# {line}" for line in comments)
+    return Snippet(stem + procedure.suffix, f"{text}\n{procedure.text}")
+
+
+def _wrap(sentences: str) -> list[str]:
+    return textwrap.wrap(sentences, _WIDTH, subsequent_indent="   ", break_on_hyphens=False)
+
+
+def _system(cluster: Scenario) -> ConfigurableSystem:
+    system = assembly.system(cluster)
+    assert isinstance(system, ConfigurableSystem), "it has read the files"
+    return system

@@ -6,27 +6,29 @@ from pathlib import Path
 from msgspec.structs import asdict, replace
 
 from harness import plugins
+from harness.api.backend import MachineKind
 from harness.api.contract import Mode
-from harness.api.machine_kind import MachineKind
 from harness.api.system import System
-from harness.batch import conclusion, guards
+from harness.batch import conclusion, known_bad
+from harness.batch.losses import count_losses, headline, losses_by_mode, nothing_asked, probes
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
-from harness.record.batch_result import BatchResult, Section
-from harness.record.result import RunResult
-from harness.record.run_folder import RESULTS_FILE
-from harness.record.summary import RunSummary
+from harness.history.record.batch_result import BatchResult, Section
+from harness.history.record.result import RunResult
+from harness.history.record.run_directory import RESULTS_FILE
+from harness.history.record.summary import RunSummary
 from harness.scenario import assembly, scenario_file
+from harness.scenario.builtin import fault_scenarios, matrix, timeouts
+from harness.scenario.builtin.matrix import MatrixColumn, Plan
+from harness.scenario.builtin.probe import PROBE
 from harness.scenario.overrides import Override
-from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import Scenario
+from harness.scenario.yaml_document import ScenarioError
 from harness.verdict import Verdict
-from harness.verify import answer, comparison, explanation, failures, matrix, timers
+from harness.verify import comparison, explanation
 from harness.verify.explanation import Explainer
-from harness.verify.matrix import MatrixColumn, Plan
-from harness.verify.probe import PROBE
 
 _SIMULATED = "only simulated machines ran (`acked doctor` says what real processes need)"
 
@@ -84,7 +86,9 @@ class Verification(ListedRuns):
 
     def conclude(self, batch: Batch) -> VerifyResult:
         """Return the result, with the comparison of modes."""
-        batch = guards.heed(batch, {each.cell: (each.fault, each.scenario.machines) for each in self._tests})
+        batch = known_bad.heed(
+            batch, {each.cell: (each.fault, each.scenario.machines) for each in self._tests}
+        )
         plan, made = self._plan, {run.summary.name: run.summary for run in batch.runs}
         done = [(each, made[each.name]) for each in self.runs if each.name in made]
         only_probes = all(each.fault == PROBE for each in self.runs)
@@ -96,20 +100,22 @@ class Verification(ListedRuns):
         result = super().conclude(batch)
         is_gap = plan.expect_no_loss and plan.nodes > 1
         named = {
-            each.cell: each.fault for each in self._tests if each.fault in failures.of_system(plan.system)
+            each.cell: each.fault
+            for each in self._tests
+            if each.fault in fault_scenarios.of_system(plan.system)
         }
-        if gaps := (*answer.nothing_asked(named, result.cells), *(lines if is_gap else ())):
+        if gaps := (*nothing_asked(named, result.cells), *(lines if is_gap else ())):
             result = conclusion.conclude_batch(batch, result.cells, gaps=gaps)
         result = replace(
             result,
-            headline="; ".join((*answer.counts(self._tests, result.cells), *result.gaps[:1])),
+            headline="; ".join((*count_losses(self._tests, result.cells), *result.gaps[:1])),
             about=f"{result.about}, seed {plan.seed}"
             + ", every loss counts as a violation" * plan.expect_no_loss,
-            probes=(*answer.probes([run for _, run in done]), *answer.probes(trials, " with the remedy")),
+            probes=(*probes([run for _, run in done]), *probes(trials, " with the remedy")),
             comparison=None
             if only_probes
             else comparison.of(list(_recorded(done, batch.folder)), plan.machines[0]),
-            answer=answer.of(self.runs, result.cells),
+            answer=losses_by_mode(self.runs, result.cells),
             sections=(
                 Section("Modes without a failover", () if is_gap else lines),
                 Section("What Acked chose", tuple(self._notes)),
@@ -123,7 +129,7 @@ class Verification(ListedRuns):
             rest = gaps if len(asked) == len(self.runs) else (result.headline,)
             result = replace(
                 result,
-                headline="; ".join((answer.headline(asked, result.cells), *rest)),
+                headline="; ".join((headline(asked, result.cells), *rest)),
                 configuration=self._explainer.answer(runs, self._ended, losses, batch.folder),
             )
         if all(map(assembly.is_simulator, plan.machines)):
@@ -141,7 +147,7 @@ class Verification(ListedRuns):
         if cells and (mended := explainer.mend(explainer.remedy([self._ended[each.name] for each in cells]))):
             for cell in (each for each in self.runs if each in cells or each.fault == PROBE):
                 # A remedy may remove a timer. A shorter failure would then pass even without the remedy.
-                column, before_s = MatrixColumn(str(cell.fault)), timers.longest_s(cell.scenario)
+                column, before_s = MatrixColumn(str(cell.fault)), timeouts.longest_s(cell.scenario)
                 scenario = matrix.scenario(mended, column, self._plan.seed, outlast_s=before_s)
                 yield explanation.plan_trial(cell, scenario)
 
@@ -178,12 +184,12 @@ class Verification(ListedRuns):
                 self._notes |= dict.fromkeys(matrix.notes(cluster, column))
 
     def _with_longer_timers(self, cluster: Scenario) -> Scenario:
-        longer = timers.to_lengthen(cluster, self._plan.timer_s) if self._plan.timer_s else ()
+        longer = timeouts.to_lengthen(cluster, self._plan.timer_s) if self._plan.timer_s else ()
         self._notes |= dict.fromkeys(
             f"{timer.name} is {timer.seconds:g} s. It ran with {to_s:g} s, because these machines are slow."
             for timer, to_s in longer
         )
-        return timers.change(cluster, longer)
+        return timeouts.change(cluster, longer)
 
     def _changed(self, run: PlannedRun) -> PlannedRun:
         """Apply the user's changes. A run that the system refuses is skipped."""
@@ -248,8 +254,8 @@ def _on(kind: str, cell: PlannedRun, plan: Plan) -> PlannedRun:
 
 def _premises_suffice(plan: Plan) -> bool:
     """Return whether the plan names failures, and each of them asks its question without a failover."""
-    known = failures.of_system(plan.system)
-    named = [known[name] for name in plan.failures if name not in failures.NO_FAILURES]
+    known = fault_scenarios.of_system(plan.system)
+    named = [known[name] for name in plan.failures if name not in fault_scenarios.NO_FAILURES]
     only_these = named and not (plan.faults or plan.cases or plan.scenarios)
     return bool(only_these) and all(each.may_wait or not each.failover for each in named)
 
@@ -268,7 +274,9 @@ def _without_failover(
 
 def _why_no_failover(runs: Sequence[PlannedRun], wanted: Sequence[PlannedRun]) -> str:
     losing = [
-        name for name, failure in failures.of_system(runs[0].scenario.system).items() if failure.failover
+        name
+        for name, failure in fault_scenarios.of_system(runs[0].scenario.system).items()
+        if failure.failover
     ]
     if tried := [run.name for run in runs if run.fault in losing]:
         return f"no node took over: see {', '.join(tried)}"

@@ -1,4 +1,10 @@
-"""Removes everything that Acked left on a host. This module inspects the host, so it needs no living agent."""
+"""Removes everything that Acked left on a host. This module inspects the host, so it needs no living agent.
+
+The control group (version 2) of the agent and of all processes that it starts.
+
+The firewall recognizes their sockets by this group, whichever ports they use. Clean-up kills the group as a
+whole.
+"""
 
 import errno
 import json
@@ -11,11 +17,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from harness.errors import AckedError
-from nodes.agent import cgroup, firewall
+from nodes.agent import firewall
 from nodes.agent.bootstrap import OWNER_MARKER
-from nodes.injectors import clock, mapped_disk, netem
-from nodes.linux import user_folders
-from nodes.linux.programs import call
+from nodes.agent.injectors import clock, mapped_disk, netem
+from nodes.agent.linux import files
+from nodes.agent.linux.programs import call
 
 _SETTLE_S = 5.0
 """How long killed processes may take to release their resources."""
@@ -61,11 +67,11 @@ def _clean_once(folder: Path) -> Iterator[str]:
     steps: list[Callable[[], Iterator[str] | None]] = []
     if os.geteuid() == 0:
         steps += [mapped_disk.unblock]
-        steps += [firewall.clear, lambda: cgroup.remove(folder), netem.clear, lambda: clock.restore(folder)]
+        steps += [firewall.clear, lambda: remove(folder), netem.clear, lambda: clock.restore(folder)]
         steps += [
             mapped_disk.clear,
-            Path(user_folders.MOUNT_POINT).rmdir,
-            Path(user_folders.SOFTWARE_POINT).rmdir,
+            Path(files.MOUNT_POINT).rmdir,
+            Path(files.SOFTWARE_POINT).rmdir,
         ]
     steps += [lambda: _remove_files(folder), lambda: _check_folder(folder)]
     if os.geteuid() == 0:
@@ -116,3 +122,49 @@ def _check_folder(folder: Path) -> Iterator[str]:
                 yield f"process {process.name} ({(process / 'comm').read_text().strip()}) still runs"
     if machine.exists():
         yield f"{machine} is still there"
+
+
+_NFT_ROOT = Path("/sys/fs/cgroup")
+"""nft resolves the names of control groups against this folder."""
+_END_S = 10.0
+
+
+def join(folder: Path) -> str | None:
+    """Move this process into the group of the agent's folder. Return the group's name for nft, or None."""
+    group = _group(folder)
+    if group is None:
+        return None
+    try:
+        group.mkdir(exist_ok=True)
+        (group / "cgroup.procs").write_text(str(os.getpid()))
+    except OSError:  # most containers mount them read-only
+        return None
+    return str(group.relative_to(_NFT_ROOT))
+
+
+def remove(folder: Path) -> None:
+    """Kill all processes in the group of the agent's folder, and remove the group; raises OSError."""
+    group = _group(folder)
+    if group is None or not group.exists():
+        return
+    if (group / "cgroup.kill").exists():  # since Linux 5.14
+        (group / "cgroup.kill").write_text("1")
+    end = time.monotonic() + _END_S
+    while True:
+        try:
+            group.rmdir()
+            return
+        except OSError:
+            if time.monotonic() > end:
+                raise
+            time.sleep(0.01)
+
+
+def _group(folder: Path) -> Path | None:
+    """Return the group's path. The name comes from the folder's inode, because agents may share a kernel."""
+    for line in Path("/proc/self/mounts").read_text().splitlines():
+        _, place, kind, *_ = line.split()
+        if kind == "cgroup2" and Path(place).is_relative_to(_NFT_ROOT):
+            found = folder.stat()
+            return Path(place, f"acked-{found.st_dev:x}-{found.st_ino:x}")
+    return None

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness.errors import AckedError, NodeError
-from nodes.linux.programs import call, feed, nft
+from nodes.agent.linux.programs import call, feed, nft
 
 TABLE = "acked"
 _DELETE = f"table inet {TABLE}\ndelete table inet {TABLE}\n"  # deleting a missing table would be an error

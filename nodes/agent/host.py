@@ -1,27 +1,209 @@
-"""The service of a remote host: creates the machine of one run there, with its firewall and its injectors."""
+"""The service of a remote host: creates the machine of one run there, with its firewall and its injectors.
+
+Lets hosts and clients find each other.
+
+The probe port answers each connection with the agent's identity and the caller's address. Only the receiver knows
+that address, because a host has several and a router may translate them.
+
+Finds strangers on the system's ports: sockets that listen there and belong to no process of the machine.
+
+A remote machine shares its network with everything else on its host. A command that was meant for the run's
+server would reach such a stranger, and could destroy its data. The address does not matter: a command on the
+machine also reaches 127.0.0.1.
+"""
 
 import asyncio
+import json
 import os
 import secrets
 import shutil
+import socket
 import stat
+import struct
 import time
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Any, NamedTuple, TypedDict
 
 from harness.errors import NodeError
-from nodes.agent import cgroup, discovery
+from nodes.agent import cleanup
 from nodes.agent.firewall import Firewall
-from nodes.agent.injectors import Injectors
-from nodes.agent.ports import PortWatch
+from nodes.agent.injector_service import Injectors
+from nodes.agent.injectors import clock
+from nodes.agent.injectors.mapped_disk import MappedDisk
+from nodes.agent.linux import files, kernel, probe
+from nodes.agent.linux.disk import DataDisk, DirectoryDisk, Ext4Disk, why_no_ext4
+from nodes.agent.linux.processes import Emit
+from nodes.agent.linux.programs import feed
 from nodes.agent.service import MachineService, missing_abilities
-from nodes.injectors import clock
-from nodes.injectors.mapped_disk import MappedDisk
-from nodes.linux import kernel, probe, user_folders
-from nodes.linux.disk import DataDisk, DirectoryDisk, Ext4Disk, why_no_ext4
-from nodes.linux.processes import Emit
+
+_ANSWER_S = 5.0  # an emulated or busy host is slow
+
+
+async def listen(identity: str, port: int) -> asyncio.Server:
+    """Answer connections to the probe port; raises OSError."""
+
+    def answer(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(f"{identity} {writer.get_extra_info('peername')[0]}\n".encode())
+        writer.close()
+
+    return await asyncio.start_server(answer, port=port)
+
+
+async def locate(identity: str, addresses: Sequence[str], port: int) -> Mapping[str, str]:
+    """Return the addresses at which the agent `identity` answers, each with the address that it sees us at."""
+    seen = await asyncio.gather(*(_seen_as(identity, address, port) for address in addresses))
+    return {address: ours for address, ours in zip(addresses, seen, strict=True) if ours}
+
+
+async def host_addresses() -> list[str]:
+    """Return the global IP addresses of this host."""
+    return own_addresses(json.loads(await feed("", "ip", "-j", "address", "show", "scope", "global") or "[]"))
+
+
+def own_addresses(interfaces: list[dict[str, Any]]) -> list[str]:
+    """Return the addresses in the output of `ip -j address`, the short-lived ones last.
+
+    ip prints an empty object for each address that it filters out. A `dadfailed` address belongs to another host.
+    """
+    entries = (entry for interface in interfaces for entry in interface.get("addr_info", ()))
+    own = [entry for entry in entries if "local" in entry and not entry.get("dadfailed")]
+    own.sort(key=lambda entry: bool(entry.get("temporary") or entry.get("deprecated")))
+    return [entry["local"] for entry in own]
+
+
+async def _seen_as(identity: str, address: str, port: int) -> str:
+    try:
+        async with asyncio.timeout(_ANSWER_S):
+            reader, writer = await asyncio.open_connection(address, port)
+            with closing(writer):
+                who, _, ours = (await reader.readline()).decode(errors="replace").strip().partition(" ")
+    except (OSError, ValueError):
+        return ""
+    return ours if who == identity else ""
+
+
+_LOOK_EVERY_S = 0.05
+_CPU_SHARE = 0.02
+"""On a slow host the watch looks less often, so that it takes at most this part of a processor."""
+
+# See sock_diag(7). /proc/net/tcp has the same facts, but the kernel walks all connections to write it.
+_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, _LISTENING = 4, 20, 0x301, 1 << 10
+_REQUEST = struct.Struct("=IHH8xBB2xI48x")
+_HEADER = struct.Struct("=IH10xi")
+_SOCKET = struct.Struct("=20x2s2x16s40xII")
+
+
+class _Listener(NamedTuple):
+    """A listening TCP socket, and the user who opened it."""
+
+    address: str
+    port: int
+    uid: int
+    inode: int
+
+
+class PortWatch:
+    """Watches the `ports` of the machine `label`. `processes` returns the ids of the machine's processes."""
+
+    def __init__(self, label: str, ports: Mapping[str, int], processes: Callable[[], Collection[int]]):
+        self._label = label
+        self._names = {port: name for name, port in ports.items()}
+        self._processes = processes
+        self._proved: set[int] = set()
+        self._on_stranger: Callable[[str], None] = lambda _: None
+
+    async def check(self) -> None:
+        """Raise NodeError if a stranger listens on one of the ports."""
+        if self._names and (stranger := await asyncio.to_thread(self._stranger)):
+            self._on_stranger(stranger)
+            raise NodeError(stranger)
+
+    async def watch(self, on_stranger: Callable[[str], None]) -> None:
+        """Check until a stranger appears. From now on, each check also passes its message to `on_stranger`."""
+        self._on_stranger = on_stranger
+        with suppress(NodeError):
+            while self._names:
+                begun_s = time.thread_time()
+                unproved = self._has_unproved()
+                took_s = time.thread_time() - begun_s
+                if unproved:
+                    await self.check()
+                await asyncio.sleep(max(_LOOK_EVERY_S, took_s / _CPU_SHARE))
+
+    def _has_unproved(self) -> bool:
+        """Return whether a listener needs a closer look. This is quick, so it needs no thread."""
+        with suppress(OSError):  # the closer look reports the error
+            return any(each.port in self._names and each.inode not in self._proved for each in _listeners())
+        return True
+
+    def _stranger(self) -> str:
+        # Two looks must agree, because a server may fork or die during one of them.
+        try:
+            first = dict(self._look())
+            second = dict(self._look()) if first else {}
+        except OSError as error:
+            return f"{self._label}: can't list the ports in use (sock_diag): {error}"
+        for listener, holder in second.items():
+            if listener in first:
+                return (
+                    f"{self._label}: port {listener.port} is in use by {holder}, which listens on "
+                    f"{listener.address} and is not part of this run: stop it, or choose another port with "
+                    f"the setting ports.{self._names[listener.port]}"
+                )
+        return ""
+
+    def _look(self) -> Iterator[tuple[_Listener, str]]:
+        for listener in _listeners():
+            if listener.port not in self._names or listener.inode in self._proved:
+                continue
+            own = self._processes()
+            everyone = (int(path.name) for path in Path("/proc").iterdir() if path.name.isdecimal())
+            if _holder(listener, own):
+                self._proved.add(listener.inode)
+            elif holder := _holder(listener, everyone):
+                yield listener, holder
+            # A dying server hides its descriptors, too. An ordinary user's servers all run as that user.
+            elif not own or os.geteuid() not in (0, listener.uid):
+                yield listener, f"a process of the user {listener.uid}"
+
+
+def _listeners() -> Iterator[_Listener]:
+    """Yield the listening TCP sockets of this network namespace; raises OSError."""
+    for family, size in ((socket.AF_INET, 4), (socket.AF_INET6, 16)):
+        for message in _dump(family):
+            port, address, uid, inode = _SOCKET.unpack_from(message)
+            yield _Listener(socket.inet_ntop(family, address[:size]), int.from_bytes(port), uid, inode)
+
+
+def _dump(family: int) -> Iterator[bytes]:
+    fields = (_SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, family, socket.IPPROTO_TCP, _LISTENING)
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(_REQUEST.pack(_REQUEST.size, *fields))
+        data = b""
+        while data := data or kernel.recv(1 << 16):
+            length, kind, status = _HEADER.unpack_from(data)
+            if kind != _SOCK_DIAG_BY_FAMILY:  # the end, or an error
+                if status < 0:
+                    raise OSError(-status, os.strerror(-status))
+                return
+            yield data[:length]
+            data = data[length:]
+
+
+def _holder(listener: _Listener, pids: Iterable[int]) -> str:
+    """Return the name and the id of the first process that has the socket open, or an empty string."""
+    for pid in pids:
+        with suppress(OSError):  # the process has ended, or belongs to another user
+            for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+                with suppress(FileNotFoundError):
+                    if descriptor.readlink().name == f"socket:[{listener.inode}]":
+                        name = Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
+                        return f"{name} (process {pid})"
+    return ""
+
 
 OUTAGE_MARKER = "outage"
 """A file that tells the next agent to keep the machine, because the host lost power during a run."""
@@ -77,7 +259,7 @@ class HostService:
         self.firewall = Firewall()
         self._folder = folder
         self._emit = emit
-        self._cgroup = cgroup.join(folder) if os.geteuid() == 0 else None
+        self._cgroup = cleanup.join(folder) if os.geteuid() == 0 else None
         self._listener: asyncio.Server | None = None
         self._watching: asyncio.Task[None] | None = None
         self._boot_id = clock.boot_id()
@@ -86,7 +268,7 @@ class HostService:
     async def facts(self, probe_port: int) -> HostFacts:
         """Start to answer probes, and describe this host."""
         await self._listen(probe_port)
-        addresses = await discovery.host_addresses()
+        addresses = await host_addresses()
         return {"identity": self._identity, "addresses": addresses, "kernel": self._boot_id}
 
     async def clock(self) -> tuple[int, str]:
@@ -94,8 +276,8 @@ class HostService:
         return time.monotonic_ns(), self._boot_id
 
     async def locate(self, identity: str, addresses: Sequence[str], port: int) -> Mapping[str, str]:
-        """Look for another host from here (`nodes.agent.discovery.locate`)."""
-        return await discovery.locate(identity, addresses, port)
+        """Look for another host from here (`nodes.agent.host.locate`)."""
+        return await locate(identity, addresses, port)
 
     async def reach(self, address: str, port: int, *, timeout_s: float) -> bool:
         """Return whether an address answers a probe from here."""
@@ -120,7 +302,7 @@ class HostService:
             None if firewall.why_down else firewall,
             limit_output(self._emit, spec["log_limit_mb"]),
             namespaces=() if os.geteuid() == 0 else ("--user", "--map-root-user"),
-            mounts=[user_folders.mount_script(software, user_folders.SOFTWARE_POINT)],
+            mounts=[files.mount_script(software, files.SOFTWARE_POINT)],
         )
         self.injectors = Injectors(self.machine, self._folder, firewall.management)
         self.ports = PortWatch(
@@ -132,7 +314,7 @@ class HostService:
         self._watching = asyncio.create_task(watch)
         missing |= await self.injectors.prepare(spec["address"], spec["everyone"])
         await (self.machine.hardware.install() if blank else self.machine.hardware.switch_on())
-        reachable = str(software) if user_folders.why_not() else user_folders.SOFTWARE_POINT
+        reachable = str(software) if files.why_not() else files.SOFTWARE_POINT
         return MachineFacts(
             directory=str(disk.directory), software=reachable, missing=missing, exposed=exposed
         )
@@ -192,7 +374,7 @@ class HostService:
 
     async def _listen(self, port: int) -> None:
         try:
-            self._listener = self._listener or await discovery.listen(self._identity, port)
+            self._listener = self._listener or await listen(self._identity, port)
         except OSError as error:
             raise NodeError(f"can't listen for probes on port {port}: {error.strerror}") from error
 

@@ -26,9 +26,9 @@ from nodes.agent.attach import LOCK, READ_BYTES, SOCKET
 from nodes.agent.cleanup import clean, heal, log
 from nodes.agent.firewall import LEASE_S, ManagementPath
 from nodes.agent.host import OUTAGE_MARKER, HostService
+from nodes.agent.injectors import clock
+from nodes.agent.linux import kernel
 from nodes.agent.protocol import Frame, FrameDecoder, FrameError, ReliableStream, encode
-from nodes.injectors import clock
-from nodes.linux import kernel
 
 _FIRST_CONNECTION_S = 60.0
 

@@ -1,22 +1,23 @@
 """The service that operates one machine, on the host that runs the machine.
 
-`nodes.machine.AgentMachine` is its client. For a local machine, the client calls the service directly. For SSH and
-Vagrant machines, it calls the same coroutines through a proxy (`nodes.ssh.channel`). So their arguments and
-results must be JSON values or bytes, and a tuple may arrive as a list.
+`nodes.backends.agent_machine.AgentMachine` is its client. For a local machine, the client calls the service
+directly. For SSH and Vagrant machines, it calls the same coroutines through a proxy
+(`nodes.backends.ssh.channel`). So their arguments and results must be JSON values or bytes, and a tuple may
+arrive as a list.
 """
 
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness.draws import Draws
 from harness.errors import NodeError
-from nodes.injectors.own_files import TrialFlush
-from nodes.linux import rot, user_folders
-from nodes.linux.disk import RELEASE_S, DataDisk, HoldingDisk
-from nodes.linux.files import MachineFiles
-from nodes.linux.hardware import Cable, Hardware
-from nodes.linux.processes import Emit, Supervisor
+from harness.randomness import Draws
+from nodes.agent.injectors.own_files import TrialFlush
+from nodes.agent.linux import extents, files
+from nodes.agent.linux.disk import RELEASE_S, DataDisk, HoldingDisk
+from nodes.agent.linux.files import MachineFiles
+from nodes.agent.linux.hardware import Cable, Hardware
+from nodes.agent.linux.processes import Emit, Supervisor
 
 _TRIAL_S = 0.02
 """A healthy disk finishes a flush within this time."""
@@ -25,7 +26,7 @@ _TRIAL_S = 0.02
 class MachineService:
     """The processes, files, disk and power of a machine. See `Hardware` for the arguments.
 
-    `emit` receives the events of `nodes.linux.processes`, and {"event": "lost", "text"} if PID 1 dies.
+    `emit` receives the events of `nodes.agent.linux.processes`, and {"event": "lost", "text"} if PID 1 dies.
     """
 
     def __init__(
@@ -99,7 +100,9 @@ class MachineService:
 
         def flip() -> int:
             with self.disk.raw() as blocks:
-                return rot.rot(Path(f"{self.root()}{self.disk.directory}"), blocks, bits, Draws(seed).below)
+                return extents.rot(
+                    Path(f"{self.root()}{self.disk.directory}"), blocks, bits, Draws(seed).below
+                )
 
         try:
             async with self.injecting:
@@ -111,5 +114,5 @@ class MachineService:
 def missing_abilities(why_no_ext4: str | None) -> dict[str, str]:
     """Return the abilities that a machine lacks because of its disk or its user, with the reasons."""
     reasons: dict[str, str | None] = dict.fromkeys(("PowerControl", "RottingDisk", "SealedDisk"), why_no_ext4)
-    reasons["UserFolders"] = user_folders.why_not()
+    reasons["UserFolders"] = files.why_not()
     return {ability: why for ability, why in reasons.items() if why}

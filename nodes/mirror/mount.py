@@ -17,7 +17,7 @@ from typing import Any, NoReturn
 
 import mfusepy
 
-from nodes.mirror.folder import Change, MirroredFolder, open_without_links
+from nodes.mirror.files import Change, MirroredFolder, open_without_links
 from nodes.mirror.network import spawn
 from nodes.mirror.primary import MirrorPrimary
 

@@ -16,8 +16,7 @@ from collections import deque
 from collections.abc import Callable, Container
 from typing import Any
 
-from nodes.reference.text import to_json
-from nodes.reference.wire import FrameSplitter, ProtocolError, pack
+from nodes.reference.wire import FrameSplitter, ProtocolError, pack, to_json
 
 Message = dict[str, Any]
 

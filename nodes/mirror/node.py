@@ -1,18 +1,24 @@
-"""What the threads of one side share: its decisions, its files and its state on disk."""
+"""What the threads of one side share: its decisions, its files and its state on disk.
+
+A machine's own state in one sector, which is overwritten in place: atomically, and also on a full disk.
+"""
 
 import contextlib
+import fcntl
+import json
+import os
+import secrets
 import sys
 import threading
 import time
 from collections.abc import Callable
+from pathlib import Path
+from typing import Any
 
-from nodes.mirror import state_file
-from nodes.mirror.folder import MirroredFolder
+from nodes.mirror.files import MirroredFolder, open_without_links
 from nodes.mirror.network import Connection
-from nodes.mirror.settings import Settings
-from nodes.mirror.side import CopyState, Saved, Side
-from nodes.mirror.state_file import StateFile
-from nodes.mirror.witness import WitnessRecord
+from nodes.mirror.settings import Settings, require_private
+from nodes.mirror.side import CopyState, Saved, Side, WitnessRecord
 
 
 def record_of(fields: list[object] | None) -> WitnessRecord | None:
@@ -53,7 +59,7 @@ class MirrorNode:
         self.role = threading.Lock()
         self.position: int | None = None
         self.alone_s = time.monotonic()
-        self._file, self._boot = StateFile(settings.data), state_file.boot()
+        self._file, self._boot = StateFile(settings.data), boot()
         files = self._file.folder / "files"
         if files.is_symlink():
             raise OSError(f"{settings.data}/files must be a folder, not a link")
@@ -116,3 +122,54 @@ class MirrorNode:
             self.side.flush_failed()
             self.changed.notify_all()
         self.log.say("disk", "a flush has failed")
+
+
+SECTOR = 512
+
+
+class StateFile:
+    """The file `state` in a private folder. Only one process at a time can have it. All methods raise OSError."""
+
+    def __init__(self, folder: Path) -> None:
+        checked = open_without_links(folder, os.O_DIRECTORY)
+        require_private(checked, folder)
+        self.folder = Path(f"/proc/self/fd/{checked}")
+        """The folder that was checked, even if another one takes its name."""
+        self._file = open_without_links("state", os.O_RDWR | os.O_CREAT, checked)
+        require_private(self._file, folder / "state")
+        self._named = False
+        try:
+            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise OSError(f"another mirror uses {folder}") from None
+
+    def read(self) -> Any:
+        """Return the saved value, or None if there is none. Raises ValueError if the file is damaged."""
+        content = os.pread(self._file, SECTOR, 0).strip(b"\0")
+        return json.loads(content) if content else None
+
+    def write(self, value: Any) -> None:
+        """Replace the value, and flush it."""
+        os.pwrite(self._file, json.dumps(value).encode().ljust(SECTOR), 0)
+        os.fdatasync(self._file)
+        for path in () if self._named else (self.folder, self.folder / ".."):
+            folder = os.open(path, os.O_RDONLY)
+            try:
+                os.fsync(folder)
+            finally:
+                os.close(folder)
+        self._named = True
+
+
+def boot() -> str:
+    """Return a text that changes whenever this machine may have lost its page cache.
+
+    The kernel's boot id would not do: containers share it, and may lose their disks' caches one by one.
+    """
+    path, fresh = Path(f"/dev/shm/acked-mirror-boot-{os.geteuid()}"), secrets.token_hex(8)  # noqa: S108
+    with contextlib.suppress(OSError):
+        path.symlink_to(fresh)
+    with contextlib.suppress(OSError):
+        if path.lstat().st_uid == os.geteuid():
+            return str(path.readlink())
+    return fresh

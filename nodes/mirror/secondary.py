@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NoReturn
 
-from nodes.mirror.folder import Change, block_hash
+from nodes.mirror.files import Change, block_hash
+from nodes.mirror.flush_rules import MirrorMode
 from nodes.mirror.network import Connection, Message, frame, spawn
 from nodes.mirror.node import MirrorNode
 from nodes.mirror.side import MARK_S, Stream
-from nodes.mirror.term import MirrorMode
 
 _HASHES = 1 << 16
 """The most hashes in one message."""

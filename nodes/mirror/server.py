@@ -1,21 +1,24 @@
-"""The process of a side or of the witness. It has the sockets, the clock and the threads, and decides nothing."""
+"""The process of a side or of the witness. It has the sockets, the clock and the threads, and decides nothing.
+
+Runs the application while this side is the primary, and kills it without a remainder.
+"""
 
 import contextlib
 import os
 import secrets
+import subprocess
 import threading
 import time
 from collections.abc import Callable
 
-from nodes.mirror import application, network
+from nodes.mirror import network
+from nodes.mirror.flush_rules import PrimaryTerm
 from nodes.mirror.network import BROKEN, Connection, Message, frame, spawn
-from nodes.mirror.node import LineLog, MirrorNode, record_of
+from nodes.mirror.node import LineLog, MirrorNode, StateFile, record_of
 from nodes.mirror.primary import MirrorPrimary
 from nodes.mirror.secondary import Secondary
 from nodes.mirror.settings import Settings
-from nodes.mirror.state_file import StateFile
-from nodes.mirror.term import PrimaryTerm
-from nodes.mirror.witness import Witness, WitnessRecord, WitnessReply, WitnessRequest
+from nodes.mirror.side import Witness, WitnessRecord, WitnessReply, WitnessRequest
 
 FORCE_S = 5.0
 """How long a forced side tries to reach the witness."""
@@ -87,7 +90,7 @@ class SideServer:
                     spawn(primary.keep_streaming)
                     spawn(primary.keep_renewing)
                     with mount.mounted(primary, point):
-                        application.keep_running(node, primary, lambda: mount.is_mounted(point))
+                        keep_running(node, primary, lambda: mount.is_mounted(point))
 
     def _prepare(self, term: PrimaryTerm, primary: MirrorPrimary) -> bool:
         """Flush what the application will read. Return whether this side is still the primary."""
@@ -206,3 +209,40 @@ def _serve(settings: Settings, name: str, answer: Callable[[Message, Connection]
 
     address, machines = (name, settings.port), (*settings.sides, settings.witness)
     network.serve(address, checked, settings.rules.takeover_s, secret=settings.secret, machines=machines)
+
+
+RESTART_S = 0.5
+
+CONFINED = (
+    *("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--ipc", "--kill-child", "--mount-proc"),
+    *("sh", "-c", '"$@"; exit', "sh"),
+)
+"""A shell is process 1 of a new namespace. It ends with the mirror, and the kernel then kills all the others.
+
+The application can't be process 1, because it loses its parent-death signal when it changes its user.
+"""
+
+_IF_MOUNTED = 'findmnt --source acked-mirror --mountpoint "$0" >/dev/null && cd "$0" && exec "$@"'
+"""An `umount` may come just before the start. Inside the new namespace, the mount can no longer vanish."""
+
+
+def keep_running(node: MirrorNode, primary: MirrorPrimary, is_mounted: Callable[[], bool]) -> None:
+    """Start the application in the mount, and again whenever it exits. Kill it when the term is over.
+
+    It never starts in the bare folder that an `umount` leaves. The mirror's own process must never enter the
+    mount, because it would wait for itself.
+    """
+    settings, pause_s = node.settings, node.settings.rules.heartbeat_s / 2
+    argv = (*CONFINED, "sh", "-c", _IF_MOUNTED, str(settings.mount), *settings.application)
+    while primary.lasts() and is_mounted():
+        again_s = time.monotonic() + RESTART_S
+        with subprocess.Popen(argv, stdin=subprocess.DEVNULL) as process:
+            node.log.say("application", "started")
+            try:
+                while primary.lasts() and process.poll() is None:
+                    time.sleep(pause_s)
+            finally:
+                process.kill()
+        node.log.say("application", f"ended with status {process.returncode}")
+        while primary.lasts() and time.monotonic() < again_s:
+            time.sleep(pause_s)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nodes.mirror.term import MirrorMode, Rules
+from nodes.mirror.flush_rules import MirrorMode, Rules
 
 PORT = 740
 """Only root can listen there, so no other user can pose as a mirror that is down."""

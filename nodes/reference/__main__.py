@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from nodes.reference.host import ThreadedHost
-from nodes.reference.options import parser, settings_from
-from nodes.reference.program import Exit, run_node
+from nodes.reference.server import Exit, run_node
+from nodes.reference.settings import parser, settings_from
 
 
 def main() -> int:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from nodes.reference.client import RefusedError, StoreClient, UnknownError
-from nodes.reference.options import StrictParser, nodes
+from nodes.reference.settings import StrictParser, nodes
 
 NODES_VARIABLE = "ACKED_NODES"
 REFUSED = 1

@@ -11,8 +11,7 @@ from typing import Any
 from nodes.reference import effects as fx
 from nodes.reference.host import StoreHost
 from nodes.reference.node import Node
-from nodes.reference.snapshot import BadSnapshotError
-from nodes.reference.storage import FatalError, Storage
+from nodes.reference.storage import BadSnapshotError, FatalError, Storage
 
 FULL_DISK_RETRY_S = 1.0
 

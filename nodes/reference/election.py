@@ -7,9 +7,8 @@ therefore never deposes a working primary.
 from dataclasses import replace
 
 from nodes.reference import messages as ms
-from nodes.reference.core import NodeCore
+from nodes.reference.core import BecomePrimary, BecomeReplica, NodeCore, NodeRole, RoleChange
 from nodes.reference.log import LogEnd
-from nodes.reference.roles import BecomePrimary, BecomeReplica, NodeRole, RoleChange
 from nodes.reference.rules import Ballot, newest, obstacle
 from nodes.reference.settings import Failover
 

@@ -10,7 +10,7 @@ from typing import Any, Protocol, cast
 
 from nodes.reference import messages as ms
 from nodes.reference.host import StoreHost
-from nodes.reference.records import DamageError
+from nodes.reference.log import DamageError
 from nodes.reference.settings import Member, NodeSettings
 from nodes.reference.wire import FrameSplitter, ProtocolError, pack
 

@@ -13,8 +13,7 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 
 from nodes.reference.readonly import readonly_keywords
 from nodes.reference.rules import Record
-from nodes.reference.text import own_json
-from nodes.reference.wire import ProtocolError
+from nodes.reference.wire import ProtocolError, own_json
 
 
 @readonly_keywords

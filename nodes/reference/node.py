@@ -15,15 +15,22 @@ from typing import Any
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
 from nodes.reference import requests
-from nodes.reference.core import NodeCore, Recovered
+from nodes.reference.core import (
+    BecomeCandidate,
+    BecomePrimary,
+    BecomeReplica,
+    NodeCore,
+    NodeRole,
+    Recovered,
+    RoleChange,
+)
 from nodes.reference.election import Candidate, vote_refusal, vote_reply
-from nodes.reference.leaving import SHUTS_DOWN, Handover, Stopping
 from nodes.reference.log import Log, Range
 from nodes.reference.primary import Primary
 from nodes.reference.replica import Replica, heartbeat_reply
-from nodes.reference.roles import BecomeCandidate, BecomePrimary, BecomeReplica, NodeRole, RoleChange
 from nodes.reference.settings import NodeSettings
 from nodes.reference.state import KeyValueState
+from nodes.reference.switchover import SHUTS_DOWN, Handover, Stopping
 from nodes.reference.wire import ProtocolError
 
 

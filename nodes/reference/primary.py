@@ -10,15 +10,13 @@ from typing import Any
 
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
-from nodes.reference.core import NodeCore
-from nodes.reference.feed import Feed, LogSender
-from nodes.reference.leaving import Handover
-from nodes.reference.protection import Protection
-from nodes.reference.records import MAX_PAYLOAD, encode
-from nodes.reference.roles import BecomePrimary, BecomeReplica, NodeRole, RoleChange
+from nodes.reference.core import BecomePrimary, BecomeReplica, NodeCore, NodeRole, RoleChange
+from nodes.reference.log import MAX_PAYLOAD, encode
+from nodes.reference.replication import Feed, LogSender, Protection
 from nodes.reference.settings import Visibility
 from nodes.reference.state import Command, CommandResult
-from nodes.reference.text import own_json
+from nodes.reference.switchover import Handover
+from nodes.reference.wire import own_json
 
 
 @dataclass(slots=True)

@@ -7,10 +7,9 @@ from collections import deque
 
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
-from nodes.reference.core import NodeCore
+from nodes.reference.core import BecomeCandidate, NodeCore, NodeRole, RoleChange
 from nodes.reference.election import ineligibility
-from nodes.reference.records import frames_in, position
-from nodes.reference.roles import BecomeCandidate, NodeRole, RoleChange
+from nodes.reference.log import frames_in, position
 from nodes.reference.settings import MS, Mode
 from nodes.reference.wire import ProtocolError
 

@@ -7,14 +7,13 @@ whether the operation certainly did not happen and never will. Only a primary ta
 from typing import Any
 
 from nodes.reference import messages as ms
-from nodes.reference.core import NodeCore
-from nodes.reference.leaving import Handover
+from nodes.reference.core import BecomeCandidate, BecomePrimary, NodeCore, NodeRole, RoleChange
 from nodes.reference.primary import Primary
 from nodes.reference.replica import Replica
-from nodes.reference.roles import BecomeCandidate, BecomePrimary, NodeRole, RoleChange
 from nodes.reference.rules import Record, majority
 from nodes.reference.settings import MS, Failover
 from nodes.reference.state import command_error
+from nodes.reference.switchover import Handover
 
 YEAR_2000_NS = 946_684_800 * 1_000_000_000
 """Midnight of 1 January 2000, UTC. The epochs of manual promotions count from here."""

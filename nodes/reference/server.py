@@ -2,23 +2,28 @@
 
 The server passes all events of one loop iteration to the node, and then carries out the node's effects in order.
 Messages and answers leave last, after the reports and disk writes that they rely on.
+
+The life of a node's process: recover from the disk, serve, and log why the node stopped.
 """
 
 import asyncio
+import enum
+import json
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, cast
 
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
 from nodes.reference.disk_effects import DiskEffects
+from nodes.reference.files import CorruptDiskError
 from nodes.reference.host import StoreHost
 from nodes.reference.links import PeerLinks
+from nodes.reference.log import DamageError
 from nodes.reference.node import Node
-from nodes.reference.records import DamageError
 from nodes.reference.settings import NodeSettings
 from nodes.reference.storage import FatalError, Storage
-from nodes.reference.text import is_deeper, own_json
-from nodes.reference.wire import FrameSplitter, ProtocolError, pack
+from nodes.reference.wire import FrameSplitter, ProtocolError, is_deeper, own_json, pack
 
 MAX_UNREAD = 32 << 20
 """A client that leaves more bytes of answers unread is disconnected."""
@@ -235,3 +240,43 @@ class ClientConnection(asyncio.Protocol):
             self._reject("it does not read its answers")
             return
         self._transport.write(data)
+
+
+class Exit(enum.IntEnum):
+    """The exit statuses of a node, as in sysexits.h."""
+
+    STOPPED = 0
+    USAGE = 64
+    DAMAGED = 65
+    ADDRESS = 69
+    DISK = 74
+    IN_USE = 75
+
+
+async def run_node(settings: NodeSettings, folder: Path, host: StoreHost) -> Exit:
+    """Run a node until it fails or has shut down, and return the exit status."""
+
+    def ended(status: Exit, why: str) -> Exit:
+        host.log(f"{settings.name}: {why}")
+        return status
+
+    try:
+        storage = Storage(folder, settings, files=host.files, identity=host.new_identity())
+    except CorruptDiskError as error:
+        event = {"event": "damaged", "at": host.now_ns(), "reason": str(error)}
+        host.report(json.dumps(event).encode() + b"\n")
+        return ended(Exit.DAMAGED, f"{error}; see --resync")
+    except BlockingIOError:
+        return ended(Exit.IN_USE, f"another process uses {folder}")
+    except OSError as error:
+        return ended(Exit.DISK, f"{folder} can't be used: {error}")
+    me = settings.members[settings.names.index(settings.name)]
+    try:
+        server = Server(settings, storage, host=host)
+        host.on_terminate(server.shut_down)
+        await server.run(me.host, me.port)
+    except FatalError as error:
+        return ended(Exit.DISK, str(error))
+    except OSError as error:
+        return ended(Exit.ADDRESS, f"can't listen: {error}")
+    return Exit.STOPPED

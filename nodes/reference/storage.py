@@ -6,21 +6,34 @@
 - `log/`: the later entries, in segments.
 - `cut/`: entries that diverged from a later primary's log, kept for inspection.
 - `snapshot.to-go-with-N`: a snapshot that is being installed. It counts as soon as the log has segment N.
+
+The file that holds a node's identity, its promised epoch and its protection record.
+
+The file has two preallocated slots with the same content. The node flushes one slot before it writes the other, so
+the content survives a torn write or damage to either slot. A full disk can't stop the node from storing a vote.
+
+The format of a snapshot: a header, batches of rows and a row count, each as JSON with a length and a checksum.
+
+A snapshot is written under a temporary name, flushed and then renamed, so a crash never leaves a partial one.
 """
 
-from collections.abc import Sequence
+import contextlib
+import json
+import struct
+import zlib
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 from nodes.reference.core import Recovered
-from nodes.reference.files import CorruptDiskError, Files, opened, rename_durably
-from nodes.reference.log import Log, Range
-from nodes.reference.meta import MetaFile
-from nodes.reference.records import position
+from nodes.reference.effects import Meta
+from nodes.reference.files import CorruptDiskError, Files, opened, read_whole, rename_durably
+from nodes.reference.log import Log, Range, position
+from nodes.reference.messages import record_from_json, record_to_json
 from nodes.reference.settings import NodeSettings
-from nodes.reference.snapshot import BadSnapshotError, SnapshotWriter, read
 from nodes.reference.state import KeyValueState
 from nodes.reference.wal import Wal
+from nodes.reference.wire import ProtocolError, from_json, own_json
 
 _WAITING = "snapshot.to-go-with-"
 
@@ -164,3 +177,144 @@ class Storage:
         self.wal.close()
         self.meta_file.close()
         self._files.close(self._lock)
+
+
+SLOT_BYTES = 16 << 10
+_META_HEAD = struct.Struct(">QII")
+
+
+class MetaFile:
+    """The open file. Not thread-safe."""
+
+    def __init__(self, path: Path, *, files: Files, identity: str) -> None:
+        """Open the file, or create it with `identity`. Raises CorruptDiskError if both slots are damaged."""
+        self._files = files
+        self._seq = 0
+        self._last = 1
+        """The slot that is known to be intact, and is therefore overwritten last."""
+        if files.exists(path):
+            self._descriptor = files.open(path)
+            self.meta = self._load(path)
+            # Rewrite the file: after a failed flush, the page cache may show bytes that never reach the disk.
+            self.save(self.meta)
+        else:
+            temporary = path.with_name(f"{path.name}.new")
+            self._descriptor = files.open(temporary, create=True, truncate=True)
+            files.allocate(self._descriptor, 2 * SLOT_BYTES)
+            self.save(Meta(identity=identity))
+            rename_durably(files, temporary, path)
+
+    def _load(self, path: Path) -> Meta:
+        slots = [(*found, number) for number in (0, 1) if (found := self._slot(number)) is not None]
+        if not slots:
+            raise CorruptDiskError(f"{path}: neither of its two copies is intact")
+        self._seq, data, self._last = max(slots, key=lambda slot: slot[0])
+        return Meta(
+            identity=data["identity"], promised=data["promised"], record=record_from_json(data["record"])
+        )
+
+    def _slot(self, number: int) -> tuple[int, dict[str, Any]] | None:
+        raw = self._files.read(self._descriptor, SLOT_BYTES, number * SLOT_BYTES)
+        if len(raw) < _META_HEAD.size:
+            return None
+        seq, length, crc = _META_HEAD.unpack_from(raw)
+        body = raw[_META_HEAD.size : _META_HEAD.size + length]
+        if seq == 0 or len(body) != length or zlib.crc32(body, seq & 0xFFFFFFFF) != crc:
+            return None
+        data: dict[str, Any] = json.loads(body)
+        return seq, data
+
+    def save(self, meta: Meta) -> None:
+        """Store `meta`, and return once it is durable."""
+        self._seq += 1
+        body = json.dumps(
+            {"identity": meta.identity, "promised": meta.promised, "record": record_to_json(meta.record)}
+        ).encode()
+        if len(body) > SLOT_BYTES - _META_HEAD.size:
+            raise ProtocolError(f"a record of {len(body)} bytes is too large to keep")
+        head = _META_HEAD.pack(self._seq, len(body), zlib.crc32(body, self._seq & 0xFFFFFFFF))
+        for number in (1 - self._last, self._last):
+            self._files.write(self._descriptor, head + body, number * SLOT_BYTES)
+            self._files.sync_data(self._descriptor)
+        self.meta = meta
+
+    def close(self) -> None:
+        """Close the file."""
+        self._files.close(self._descriptor)
+
+
+_HEAD = struct.Struct(">II")
+
+
+class BadSnapshotError(Exception):
+    """The snapshot is incomplete or damaged."""
+
+
+class SnapshotWriter:
+    """Writes one snapshot."""
+
+    def __init__(self, folder: Path, index: int, history: Sequence[Range], *, files: Files) -> None:
+        self._files = files
+        self._path = folder / "snapshot"
+        self._temporary = folder / "snapshot.new"
+        self._count = 0
+        self._offset = 0
+        self._descriptor = files.open(self._temporary, create=True, truncate=True)
+        self._write({"index": index, "history": list(history)})
+
+    def rows(self, rows: Sequence[list[Any]]) -> None:
+        """Add rows."""
+        self._write(list(rows))
+        self._count += len(rows)
+
+    def finish(self) -> None:
+        """Make the snapshot durable and current."""
+        self._write({"rows": self._count})
+        self._files.sync(self._descriptor)
+        self._files.close(self._descriptor)
+        rename_durably(self._files, self._temporary, self._path)
+
+    def abandon(self) -> None:
+        """Remove the partial file."""
+        with contextlib.suppress(OSError):  # a late write error no longer matters
+            self._files.close(self._descriptor)
+        with contextlib.suppress(FileNotFoundError):
+            self._files.unlink(self._temporary)
+
+    def _write(self, value: Any) -> None:
+        body = own_json(value)
+        data = _HEAD.pack(len(body), zlib.crc32(body)) + body
+        self._files.write(self._descriptor, data, self._offset)
+        self._offset += len(data)
+
+
+def read(path: Path, state: KeyValueState, *, files: Files) -> tuple[int, list[Range]]:
+    """Load a snapshot into an empty state, and return its index and the log's ranges. Raises BadSnapshotError."""
+    chunks = _chunks(path.name, read_whole(files, path))
+    head = next(chunks, None)
+    if not isinstance(head, dict) or "history" not in head:
+        raise BadSnapshotError(f"{path.name} has no head")
+    count = 0
+    for rows in chunks:
+        if isinstance(rows, dict):
+            if rows != {"rows": count} or next(chunks, None) is not None:
+                raise BadSnapshotError(f"{path.name} does not end where it should")
+            return int(head["index"]), [(epoch, first, last) for epoch, first, last in head["history"]]
+        for row in rows:
+            state.load(row)
+        count += len(rows)
+    raise BadSnapshotError(f"{path.name} is cut short")
+
+
+def _chunks(name: str, data: bytes) -> Iterator[Any]:
+    offset = 0
+    while offset < len(data):
+        if offset + _HEAD.size > len(data):
+            raise BadSnapshotError(f"{name} is cut short")
+        length, crc = _HEAD.unpack_from(data, offset)
+        offset += _HEAD.size
+        body = data[offset : offset + length]
+        if not length or len(body) != length or zlib.crc32(body) != crc:  # all zeros would pass the CRC
+            raise BadSnapshotError(f"{name} is damaged {offset} bytes from its start")
+        yield from_json(body)
+        offset += length

@@ -2,12 +2,20 @@
 
 A frame is `size u32 | header size u32 | header | blob`. `size` counts the bytes after it, and the header is a JSON
 object. A client's request has an `id`, which the answer repeats.
+
+Fast, compact JSON for the wire and the disk.
+
+For small texts, `json.dumps` and `json.loads` spend most of their time on set-up, so this module reuses one
+encoder and one decoder. It uses msgspec if that is installed, and falls back to `json` wherever the two would
+disagree. Only the spelling of exponents differs. NaN and the infinities are refused in both directions.
 """
 
+import json
+import math
 import struct
+from collections.abc import Callable
+from json import encoder
 from typing import Any
-
-from nodes.reference.text import from_json, to_json
 
 _SIZES = struct.Struct(">II")
 _SIZES_BYTES = _SIZES.size
@@ -64,3 +72,80 @@ class FrameSplitter:
         elif start < length:
             kept += data[start:]
         return frames
+
+
+_encoder = json.JSONEncoder(separators=(",", ":"), allow_nan=False)
+_c_encode: Callable[[Any, int], tuple[str, ...]] | None = None
+if make := getattr(encoder, "c_make_encoder", None):
+    # `JSONEncoder.encode` builds this encoder on every call. Ours omits the check for circular references.
+    _c_encode = make(
+        None, _encoder.default, encoder.encode_basestring_ascii, None, ":", ",", False, False, False
+    )
+
+
+def _refuse_number(text: str) -> float:
+    raise ValueError(f"{text} is not a JSON number")
+
+
+def _finite(text: str) -> float:
+    number = float(text)
+    return number if math.isfinite(number) else _refuse_number(text)
+
+
+_decode = json.JSONDecoder(parse_float=_finite, parse_constant=_refuse_number).decode
+_DELETE = 0x7F
+"""`json` escapes this character, and msgspec does not."""
+
+_fast_decode: Callable[[bytes | bytearray], Any] | None = None
+_fast_encode: Callable[[Any], bytes] | None = None
+
+try:
+    from msgspec import MsgspecError
+    from msgspec.json import Decoder, Encoder
+except ImportError:
+    pass
+else:
+    _fast_decode, _fast_encode = Decoder().decode, Encoder().encode
+
+
+def to_json(value: Any) -> bytes:
+    """Encode any value. Raises TypeError, ValueError or RecursionError if JSON can't represent the value."""
+    text = _encoder.encode(value) if _c_encode is None else "".join(_c_encode(value, 0))
+    return text.encode()
+
+
+def own_json(value: Any) -> bytes:
+    """Encode like `to_json`, but faster. Only for plain JSON values: msgspec would accept bytes and dates too."""
+    if _fast_encode is not None:
+        try:
+            data = _fast_encode(value)
+        except (MsgspecError, UnicodeError, OverflowError):
+            return to_json(value)  # half a surrogate pair, or a number of more than 64 bits
+        if data.isascii() and _DELETE not in data:
+            return data
+    return to_json(value)
+
+
+def from_json(data: bytes | bytearray) -> Any:
+    """Decode UTF-8 JSON. Raises ValueError or RecursionError if the text is invalid."""
+    if _fast_decode is not None:
+        try:
+            return _fast_decode(data)
+        except (MsgspecError, UnicodeError):
+            pass  # half a surrogate pair, or invalid JSON
+    return _decode(data.decode())
+
+
+def is_deeper(value: Any, levels: int) -> bool:
+    """Return whether lists and objects are nested more than `levels` deep in `value`."""
+    level = [value] if isinstance(value, dict | list) else []
+    for _ in range(levels):
+        if not level:
+            return False
+        level = [
+            inner
+            for outer in level
+            for inner in (outer.values() if isinstance(outer, dict) else outer)
+            if isinstance(inner, dict | list)
+        ]
+    return bool(level)

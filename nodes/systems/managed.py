@@ -24,8 +24,7 @@ from harness.api import Mode, NodeError, NodeStatus, Role, SettingError, UsageEr
 from harness.api.servers import WAIT_S
 from nodes.systems.mysql import client as mysql
 from nodes.systems.postgresql import client as postgresql
-from nodes.systems.sql.connections import AdminPool
-from nodes.systems.sql.transactions import SqlClient
+from nodes.systems.sql.connections import AdminPool, SqlClient
 
 
 class _Dialect(NamedTuple):

@@ -1,20 +1,27 @@
-"""Runs Acked's own servers on machines: in place, or from a copy on a machine that can't see Acked's files."""
+"""Runs Acked's own servers on machines: in place, or from a copy on a machine that can't see Acked's files.
 
-from collections.abc import Mapping, Sequence
+A connection pool for status requests, of which a run makes dozens.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 from harness import interpreter
 from harness.api import Cluster, Machine, OwnFiles, together
 from harness.api.servers import output_of
+from harness.files import Scratch
 from harness.interpreter import Imports
-from harness.scratch import Scratch
-from nodes import packing
+from nodes import source_code
+from nodes.reference.client import Address, NodeConnection, UnknownError
 
 
 async def install(cluster: Cluster, code: str, wanted: Sequence[str], more: Mapping[str, bytes] = {}) -> None:
     """Copy the files and folders `wanted` below `code`, and `more`, to the machines that need them."""
     if remote := [machine for machine in cluster.machines.values() if isinstance(machine, OwnFiles)]:
-        package = packing.pack(Path(code), wanted, {"nodes/__init__.py": b"", **more})
+        package = source_code.pack(Path(code), wanted, {"nodes/__init__.py": b"", **more})
         await together(_unpack(package, machine) for machine in remote)
 
 
@@ -26,7 +33,7 @@ def command(machine: Machine, code: str, module: str) -> tuple[list[str], dict[s
     return interpreter.command("-m", module, imports=Imports.GIVEN), {"PYTHONPATH": code}
 
 
-async def _unpack(package: packing.Package, machine: Machine) -> None:
+async def _unpack(package: source_code.Package, machine: Machine) -> None:
     assert isinstance(machine, OwnFiles), "other machines run the code in its place"
     archive = f"{machine.software}/code.zip"
     with Scratch() as folder:
@@ -34,3 +41,52 @@ async def _unpack(package: packing.Package, machine: Machine) -> None:
         await machine.put(folder / "code.zip", archive)
     unpack = ("-m", "zipfile", "-e", archive, machine.software)
     await output_of(machine, *interpreter.command(*unpack, imports=Imports.NOTHING, python=machine.python))
+
+
+class KeptConnections:
+    """Sends requests to nodes, and keeps each connection for the next request to the same node.
+
+    `greet` uses each new connection first.
+    """
+
+    def __init__(self, greet: Callable[[NodeConnection, Address], Awaitable[None]] | None = None) -> None:
+        self._greet = greet
+        self._idle: dict[Address, list[NodeConnection]] = {}
+
+    async def ask(self, address: Address, body: dict[str, Any], *, timeout_s: float) -> dict[str, Any]:
+        """Return the answer to an idempotent request. If a kept connection is lost, retry on a new one.
+
+        `timeout_s` applies separately to each connect, each greeting and each answer. Raises OSError,
+        TimeoutError or UnknownError.
+        """
+        if idle := self._idle.get(address):
+            with contextlib.suppress(UnknownError):
+                return await self._ask_on(idle.pop(), address, body, timeout_s)
+        connection = await NodeConnection.open(address, timeout_s=timeout_s)
+        if self._greet:
+            try:
+                async with asyncio.timeout(timeout_s):
+                    await self._greet(connection, address)
+            except BaseException:
+                connection.close()
+                raise
+        return await self._ask_on(connection, address, body, timeout_s)
+
+    def close(self) -> None:
+        """Close the idle connections."""
+        for idle in self._idle.values():
+            for connection in idle:
+                connection.close()
+        self._idle.clear()
+
+    async def _ask_on(
+        self, connection: NodeConnection, address: Address, body: dict[str, Any], timeout_s: float
+    ) -> dict[str, Any]:
+        deadline = asyncio.get_running_loop().time() + timeout_s
+        try:
+            answer = await connection.ask(body, deadline=deadline)
+        except BaseException:
+            connection.close()  # a late answer may still arrive
+            raise
+        self._idle.setdefault(address, []).append(connection)
+        return answer

@@ -18,22 +18,20 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from checkers.runs.convergence import Convergence
-from checkers.runs.copies import CopiesAtAck
-from checkers.runs.dirty_read import DirtyReads
-from checkers.runs.durability import Durability
+from checkers.consistency.convergence import Convergence
+from checkers.consistency.dirty_reads import DirtyReads
+from checkers.durability.copies import CopiesAtAck
+from checkers.durability.lost_writes import Durability
+from harness.analysis.grouping import fold
 from harness.api.checker import RecordedRun
 from harness.api.contract import Mode, contract_for
-from harness.api.episode import Effect, Episode, Hold, Proof
 from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored
 from harness.api.generator import Context
-from harness.history.clock import Origin
-from harness.history.operation import Invocation, Reply
-from harness.history.reading.read import read_recorded
-from harness.history.recorder import Recorder
-from harness.history.spool import Spool
-from harness.judge.folding import fold
-from harness.workloads.store import append
+from harness.api.injection import Effect, Episode, Hold, Proof
+from harness.history.history import Invocation, Origin, Reply
+from harness.history.reader import read_recorded
+from harness.history.recorder import Recorder, Spool
+from harness.scenario.workloads.standard import append
 
 NODES = ("n1", "n2", "n3")
 STEP_NS = 100_000

@@ -9,11 +9,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from harness.history.clock import Origin
-from harness.history.operation import Invocation, Reply
-from harness.history.reading.read import read_recorded
-from harness.history.recorder import Recorder
-from harness.history.spool import Spool
+from harness.history.history import Invocation, Origin, Reply
+from harness.history.reader import read_recorded
+from harness.history.recorder import Recorder, Spool
 
 
 def peak_mb() -> float:

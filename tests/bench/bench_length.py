@@ -13,16 +13,16 @@ import sys
 import time
 from pathlib import Path
 
-from harness.judge import runs
-from harness.record.recording import Recording
-from harness.report import html
+from harness.analysis import run_analysis
+from harness.history.record.recording import Recording
+from harness.report import run_page
 
 
 def measure(folder: Path) -> tuple[int, int, float]:
     """Return the acknowledged writes of a run, the peak memory in bytes, and the CPU time in seconds."""
     recording = Recording(folder)
-    result = runs.analyse(recording)
-    page = html.render_run(html.load(recording))
+    result = run_analysis.analyse(recording)
+    page = run_page.render_run(run_page.load(recording))
     peak_bytes, cpu_s = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024, time.process_time()
     print(
         f"{folder}: {result.verdict}, {result.acknowledged:,} writes, {result.lost} lost; "

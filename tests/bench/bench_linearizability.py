@@ -8,8 +8,16 @@ import time
 
 from msgspec.structs import replace
 
+from checkers.consistency.linearizability import (
+    MODELS,
+    Budget,
+    Call,
+    LimitExceeded,
+    Model,
+    is_linearizable,
+    shrink,
+)
 from checkers.evidence.keys import KeyAction
-from checkers.linearizability import MODELS, Budget, Call, LimitExceeded, Model, is_linearizable, shrink
 
 SHAPES = ((100, 5, 0.02), (1_000, 50, 0.3), (4_000, 5, 0.02))
 """The number of operations, the number of clients, and the fraction of unknown outcomes."""

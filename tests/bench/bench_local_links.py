@@ -10,9 +10,9 @@ import tempfile
 import time
 from pathlib import Path
 
+from harness.api.capabilities import PacketFaults
 from harness.api.machine import ClusterConfig
-from harness.api.network import PacketFaults
-from nodes.local import LocalCluster, LocalMachines
+from nodes.backends.local import LocalCluster, LocalMachines
 
 SERVE = """
 import socket, threading

@@ -15,7 +15,7 @@ from collections.abc import Awaitable
 from pathlib import Path
 
 from harness.api.machine import ClusterConfig
-from nodes.local import LocalCluster, LocalMachines
+from nodes.backends.local import LocalCluster, LocalMachines
 
 
 class Times:

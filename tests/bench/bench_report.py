@@ -19,8 +19,8 @@ from pathlib import Path
 import msgspec
 from playwright.sync_api import sync_playwright
 
-from harness.record.recording import Recording
-from harness.report import html
+from harness.history.record.recording import Recording
+from harness.report import run_page
 
 SCENARIO = """
 name: million
@@ -52,7 +52,7 @@ ZOOM = """async () => {
 def write_reports(run: Path) -> str:
     """Write the reports from the recorded result, and return how long that took."""
     began, cpu_s = time.monotonic(), time.process_time()
-    html.write_run(Recording(run))
+    run_page.write_run(Recording(run))
     return f"{time.monotonic() - began:.1f} s ({time.process_time() - cpu_s:.1f} s of CPU)"
 
 

@@ -25,14 +25,13 @@ import psycopg
 from redis.asyncio import Connection
 
 from harness.api import Context, Generator, Mode, Reply, Step
-from harness.history.clock import Clock, Origin
-from harness.history.recorder import Recorder
-from harness.history.spool import Spool
-from harness.record.recording import Recording
+from harness.history.history import Clock, Origin
+from harness.history.record.recording import Recording
+from harness.history.recorder import Recorder, Spool
 from harness.run.clients import ClientRunner
-from harness.run.progress_log import ProgressLog
+from harness.run.progress import ProgressLog
 from harness.scenario.scenario import Scenario
-from harness.workloads.store import append
+from harness.scenario.workloads.standard import append
 from nodes.systems.postgresql import client as postgresql
 from nodes.systems.redis.client import RedisClient
 

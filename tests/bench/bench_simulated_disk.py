@@ -16,7 +16,7 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "nodes" / "simulated"))
 from disk_choices import Seeded
 from disk_crash import crash_states
 
-from nodes.simulated.disk import DiskView, SimulatedDisk
+from nodes.backends.sim.disk import DiskView, SimulatedDisk
 
 SEGMENT_BYTES = 256 << 10
 RECORD = bytes(range(200))

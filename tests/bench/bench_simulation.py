@@ -19,8 +19,8 @@ import time
 
 from harness.batch.simulation import SimulationReply, SimulationRequest, simulate
 from harness.batch.workers import LocalWorkers
-from harness.record.summary import RunSummary
-from harness.search.drawn_scenarios import Aim, scenario
+from harness.history.record.summary import RunSummary
+from harness.scenario.generated.scenarios import Aim, scenario
 
 AIM = Aim(nodes=3)
 JOBS = os.cpu_count() or 1

@@ -17,7 +17,7 @@ from bench_store import NODES, used
 from harness.api.contract import Mode
 from harness.api.machine import ClusterConfig
 from harness.api.system import SystemConfig, set_up
-from nodes.local import LocalCluster, LocalMachines
+from nodes.backends.local import LocalCluster, LocalMachines
 from nodes.systems.reference import ReferenceSystem
 
 

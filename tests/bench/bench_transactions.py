@@ -9,7 +9,7 @@ import time
 
 from small_transactions import run_of, simulate_database
 
-from checkers.transactions import RunTransactions
+from checkers.consistency.transactions import RunTransactions
 
 LEVELS = ("read-committed", "snapshot-isolation", "serializable", "strict-serializable")
 

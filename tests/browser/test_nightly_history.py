@@ -7,9 +7,9 @@ import pytest
 from night_records import run, save
 from playwright.sync_api import expect
 
-from harness.batch.known import KnownFinding
-from harness.nights import history_cache, history_page
-from harness.nights.plan import NightPlan
+from harness.batch.known_findings import KnownFinding
+from harness.nightly import history_cache, history_page
+from harness.nightly.plan import NightPlan
 from harness.verdict import Verdict
 
 HOSTILE = "</script><img src=x onerror=alert(1)>\"'\u202e\x1b"

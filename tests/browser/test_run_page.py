@@ -14,8 +14,8 @@ from urllib.parse import unquote
 import pytest
 from playwright.sync_api import Page, expect
 
-from harness.record.recording import Recording
-from harness.report import html
+from harness.history.record.recording import Recording
+from harness.report import run_page
 
 SCENARIO = Path(__file__).parents[2] / "docs/examples/lagging-replica.yaml"
 HOSTILE = "</script><img src=x onerror=alert(1)>\u202egnp.\x1b[2J"
@@ -106,7 +106,7 @@ def test_the_run_page_escapes_hostile_text(visit: Visit, violated: Path, tmp_pat
     log = folder / "logs/n1" / os.fsdecode(b'"><b>#?\xff.log')
     log.parent.mkdir(parents=True, exist_ok=True)
     log.touch()
-    html.write_run(Recording(folder))
+    run_page.write_run(Recording(folder))
     page = visit(folder / "report.html")
     text = page.locator("main").inner_text()
     assert text.count(ESCAPED) >= 6

@@ -12,12 +12,9 @@ from playwright.sync_api import expect
 from timelines import timeline_of
 
 from harness.api import Episode, Proof, Verdict
-from harness.history.clock import Origin
-from harness.history.history import History
-from harness.history.operation import Operation, Outcome
-from harness.record.causes import RootCause
-from harness.record.result import RunResult
-from harness.report import html
+from harness.history.history import History, Operation, Origin, Outcome
+from harness.history.record.result import RootCause, RunResult
+from harness.report import run_page
 from harness.report.timeline import operations
 
 S, MS = 10**9, 10**6
@@ -62,12 +59,12 @@ def live(visit):
 
 def write_page(folder, history, causes=(), episodes=()):
     """Write the page of a run with these operations."""
-    page = html.RunPage(
+    page = run_page.RunPage(
         result=RunResult(name="r", verdict=Verdict.HOLDS, mode="async", seed=0),
         scenario=None, info=None, contract=None, started_ns=None, commands=(),
         timeline=timeline_of(history, causes, episodes),
     )  # fmt: skip
-    (folder / "page.html").write_text(html.render_run(page))
+    (folder / "page.html").write_text(run_page.render_run(page))
 
 
 def period(page):

@@ -13,11 +13,11 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import expect
 
+from harness.cli.catalog import RECORDS
 from harness.cli.command_line import main
-from harness.cli.schemas import RECORDS
-from harness.record.batch_result import CellState
-from harness.record.summary import FirstTry
-from harness.report import batch_reports, junit, markdown
+from harness.history.record.batch_result import CellState
+from harness.history.record.summary import FirstTry
+from harness.report import batch_report, junit, markdown
 from harness.verdict import Verdict
 from harness.verify.verification import VerifyResult
 
@@ -95,7 +95,7 @@ def test_the_batch_page_escapes_hostile_text_and_a_skipped_cell_has_no_tick(resu
         ),
     )
     result = replace(result, cells=cells, headline=HOSTILE)
-    (tmp_path / "page.html").write_text(batch_reports.render(result, None, {HOSTILE}))
+    (tmp_path / "page.html").write_text(batch_report.render(result, None, {HOSTILE}))
     page = visit(tmp_path / "page.html")
     assert page.locator("img").count() == 0
     link = page.get_by_role("link", name="See the first try").first

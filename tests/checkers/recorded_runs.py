@@ -7,16 +7,15 @@ from msgspec.structs import replace
 
 from harness.api.checker import CheckResult, RecordedRun
 from harness.api.contract import Contract, Mode, contract_for
-from harness.api.episode import Effect, Episode, Proof
 from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored, Truncated
 from harness.api.fault import effects_of
+from harness.api.injection import Effect, Episode, Proof
 from harness.api.system import MOST_ADVANCED
 from harness.api.workload import Workload
-from harness.history.history import History
-from harness.history.operation import Operation, Outcome
+from harness.history.history import History, Operation, Outcome
 from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep
-from harness.workloads.store import append, mixed
+from harness.scenario.workloads.standard import append, mixed
 
 MS = 1_000_000
 NODES = ("n1", "n2", "n3")

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from recorded_runs import NODES, Script
 
 from harness.api import Mode, Operation, Outcome, contract_for
-from harness.workloads.transactions import list_append
+from harness.scenario.workloads.standard import list_append
 
 OK, FAIL, INFO = Outcome.OK, Outcome.FAIL, Outcome.INFO
 Micro = tuple[str, str, Any]

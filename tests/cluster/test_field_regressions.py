@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from effort import sample
 
-from harness.record.recording import Recording
+from harness.history.record.recording import Recording
 
 pytestmark = pytest.mark.needs("redis-server", "power cuts", "PostgreSQL", "mariadbd")
 

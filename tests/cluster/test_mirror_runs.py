@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from effort import sample
 
-from nodes.planted import variant
-from nodes.planted.mirror import BUGS
+from nodes.mirror.bugs import BUGS
+from nodes.systems import planting
 
 pytestmark = pytest.mark.needs("power cuts", "FUSE")
 
@@ -95,7 +95,7 @@ def test_the_search_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
 @pytest.mark.parametrize("name", BUGS)
 def test_the_edit_of_each_planted_mirror_bug_applies_to_the_source(name: str) -> None:
     (edit,) = BUGS[name].edits
-    assert edit.after in Path(variant.code_of(name), "nodes", "mirror", edit.module).read_text()
+    assert edit.after in Path(planting.code_of(name), "nodes", "mirror", edit.module).read_text()
 
 
 def test_sqlite_loses_its_last_commit_without_any_mirror(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from effort import LONG, sample, size
 
-from harness.verify.failures import FAILURES, usual
+from harness.scenario.builtin.fault_scenarios import FAILURES, usual
 
 pytestmark = pytest.mark.needs("machines")
 

@@ -14,10 +14,10 @@ from harness.api import Mode, UsageError, Verdict
 from harness.batch import attempts
 from harness.batch.records import Batch, BatchRecord
 from harness.batch.simulation import unjudged
-from harness.record.batch_result import CellState
-from harness.record.summary import CheckLine, summarise
+from harness.history.record.batch_result import CellState
+from harness.history.record.summary import CheckLine, summarise
+from harness.scenario.builtin.known_issues import KnownBehaviour
 from harness.scenario.scenario import Scenario
-from harness.verify.calibration import KnownBehaviour
 from tests.databases.track_record import Calibration, CalibrationCase, TrackRecord, cases
 
 HOLDS, INCONCLUSIVE, ERROR, VIOLATED = Verdict

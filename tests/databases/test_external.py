@@ -21,7 +21,7 @@ import pytest
 from harness.api import ClusterConfig, UsageError
 from harness.api.system import set_up
 from harness.scenario import scenario_file
-from nodes.external import ExternalCluster
+from nodes.backends.external import ExternalCluster
 
 pytestmark = pytest.mark.needs("PostgreSQL", "mariadbd")
 

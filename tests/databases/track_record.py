@@ -19,7 +19,7 @@ from msgspec.structs import asdict, replace
 
 from harness.api.contract import Promise
 from harness.batch import conclusion
-from harness.batch.host_checks import require_host
+from harness.batch.availability import require_host
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import PlannedRun
 from harness.cli import batch_options, batches, options
@@ -27,15 +27,15 @@ from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.cli.display import say
 from harness.errors import UsageError
-from harness.record.batch_result import BatchResult, CellResult, CellState, Section
-from harness.record.summary import RunSummary
+from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
+from harness.history.record.summary import RunSummary
 from harness.scenario import overrides
+from harness.scenario.builtin.known_issues import KnownBehaviour, catalogue, load
 from harness.scenario.overrides import Override
-from harness.scenario.problems import hint
 from harness.scenario.scenario import Scenario
+from harness.scenario.yaml_document import hint
 from harness.text import plural
 from harness.verdict import Verdict, merge
-from harness.verify.calibration import KnownBehaviour, catalogue, load
 from nodes.systems import installing
 from tests.support import suite_command
 

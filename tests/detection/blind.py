@@ -17,25 +17,25 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
+from checkers.durability.classification import Breach, LossStatus
+from checkers.durability.classifier import LossClassifier
+from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.holders import count_copies
-from checkers.losses.classification import Breach, LossStatus
-from checkers.losses.classifier import LossClassifier
+from harness.analysis import checking, run_analysis
 from harness.api import Mode, RecordedRun, Verdict
 from harness.api.checker import Limits
-from harness.draws import Draws, derive
+from harness.files import Scratch, in_memory
 from harness.history.history import History, without_positions
-from harness.judge import checking, runs
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.record.run_state import RunState
-from harness.run import running
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.history.record.run_state import RunState
+from harness.randomness import Draws, derive
+from harness.run import lifecycle
 from harness.run.context import RunContext
+from harness.scenario.generated import scenarios, target
+from harness.scenario.generated.scenarios import Aim
 from harness.scenario.scenario import FaultStep, Scenario
-from harness.scratch import Scratch, in_memory
-from harness.search import aims, drawn_scenarios
-from harness.search.drawn_scenarios import Aim
-from nodes.planted import BUGS
+from nodes.reference.bugs import BUGS
 
 SPAN_S = 6.0
 
@@ -47,12 +47,12 @@ def scenario(seed: int) -> Scenario:
     All get a hold of flushes. Half of the runs of the correct store end with a power cut, if they have recovered.
     """
     draws = Draws(derive(seed, "blind"))
-    aim = aims.planted(tuple(BUGS.values())[seed // 2 % len(BUGS)]) if seed % 2 else Aim()
+    aim = target.planted(tuple(BUGS.values())[seed // 2 % len(BUGS)]) if seed % 2 else Aim()
     if not aim.modes:
         aim = replace(aim, modes=(draws.choice(tuple(Mode)),))
     if draws.chance(0.3) and "give_up_after_ms" not in aim.settings:
         aim = replace(aim, settings={"failover": "manual", **aim.settings})
-    drawn = drawn_scenarios.scenario(seed, replace(aim, span_s=SPAN_S, last_s=1.0))
+    drawn = scenarios.scenario(seed, replace(aim, span_s=SPAN_S, last_s=1.0))
     added = _accident(draws) if draws.chance(0.7) else ()
     faults = tuple(sorted((*drawn.faults, *added, _hold(draws)), key=lambda step: step.at_s))
     return replace(drawn, faults=faults, time_limit_s=SPAN_S, final_power_cut=seed % 4 == 0)
@@ -88,19 +88,21 @@ def simulate(drawn: Scenario) -> RecordedRun:
 
     def unjudged(recording: Recording, live: bool) -> RunResult:
         recovered = recording.state is not None and recording.state.survivor and not recording.state.unsettled
-        return runs.unjudged(
+        return run_analysis.unjudged(
             recording.scenario, RunState(), Verdict.HOLDS if recovered else Verdict.INCONCLUSIVE
         )
 
     with (
         Scratch(in_memory()) as folder,
         mock.patch.object(RunContext, "observed", True),
-        mock.patch.object(running, "analyse", unjudged),
+        mock.patch.object(lifecycle, "analyse", unjudged),
     ):
-        running.perform(Recording(folder, drawn))
+        lifecycle.perform(Recording(folder, drawn))
         recording = Recording(folder)
         assert recording.state is not None, "the run has saved its state"
-        return replace(runs.for_checkers(recording, recording.state, Limits()), statuses=recording.statuses)
+        return replace(
+            run_analysis.for_checkers(recording, recording.state, Limits()), statuses=recording.statuses
+        )
 
 
 def blinded(run: RecordedRun, *, named: bool) -> RecordedRun:

@@ -11,21 +11,20 @@ import click
 from msgspec.structs import asdict, replace
 
 from harness.batch import conclusion
-from harness.batch.records import Batch, JournalEntry
-from harness.batch.states import by_cell
+from harness.batch.records import Batch, JournalEntry, by_cell
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.cli import batch_options, batches, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import UsageError
-from harness.record.batch_result import BatchResult, CellResult, CellState, Section
-from harness.record.summary import RunSummary
-from harness.scenario import assembly, defaults, overrides
+from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
+from harness.history.record.summary import RunSummary
+from harness.scenario import assembly, overrides, scenario
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.matrix import Plan
 from harness.scenario.overrides import Override
 from harness.text import plural
 from harness.verdict import Verdict
-from harness.verify import matrix
-from harness.verify.matrix import Plan
 from harness.verify.verification import Verification
 from tests.detection.known_bad import BY_SYSTEM, KnownBad
 from tests.support import suite_command
@@ -119,9 +118,9 @@ class ControlRuns(ListedRuns):
 @batch_options.add()
 def command(*, batch: BatchOptions, failures: tuple[str, ...], seed: int, repeat: int) -> int:
     matrix.refuse_changes(batch.changes)
-    system = batch.system or defaults.SYSTEM
-    usual = defaults.SIMULATOR if assembly.can_simulate(system) else defaults.MACHINES
-    kind = batch.one_kind or (defaults.ON_HOSTS if batch.hosts else usual)
+    system = batch.system or scenario.DEFAULT_SYSTEM
+    usual = scenario.SIMULATOR if assembly.can_simulate(system) else scenario.DEFAULT_BACKEND
+    kind = batch.one_kind or (scenario.HOSTS_BACKEND if batch.hosts else usual)
     plan = matrix.Plan(system=system, machines=(kind,), failures=failures, seed=seed)
     suite, jobs = ControlRuns(plan, batch.changes, repeat=repeat), matrix.usual_jobs(plan, options.cpus())
     return batches.execute(suite, batch, SuiteDefaults("controls", seed, suite.runs, len(suite.runs), jobs))

@@ -13,15 +13,15 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from harness.analysis.run_analysis import analyse
 from harness.batch import attempts, simulation
-from harness.judge.runs import analyse
-from harness.record.causes import RootCause
-from harness.record.recording import Recording
-from harness.record.summary import summarise
-from harness.run import running
+from harness.fuzz.search import Search
+from harness.history.record.recording import Recording
+from harness.history.record.result import RootCause
+from harness.history.record.summary import summarise
+from harness.run import lifecycle
 from harness.scenario import scenario_file
-from harness.search import aims
-from harness.search.search import Search
+from harness.scenario.generated import target
 from harness.verdict import Verdict
 
 RUNS = 10
@@ -36,13 +36,16 @@ Runs = Sequence[Sequence[RootCause]]
 def violated_runs(bug: str, folder: Path, runs: int = RUNS) -> Runs:
     """Return the violated causes of each run in `folder`/`bug`. Search for such runs if that folder is missing."""
     if not (folder / bug).exists():
-        search, unfinished = Search(aims.planted(aims.of(bug)), first=1, limit=SEEDS), folder / f"{bug}.part"
+        search, unfinished = (
+            Search(target.planted(target.of(bug)), first=1, limit=SEEDS),
+            folder / f"{bug}.part",
+        )
         shutil.rmtree(unfinished, ignore_errors=True)
         unfinished.mkdir(parents=True)
         while runs and (planned := search.next()):
             (run := unfinished / planned.name).mkdir()
             (run / "scenario.yaml").write_text(scenario_file.dump(planned.scenario))
-            summary = summarise(running.perform(recording := Recording(run, planned.scenario)), folder=None)
+            summary = summarise(lifecycle.perform(recording := Recording(run, planned.scenario)), folder=None)
             entry = attempts.entry_of(planned, summary, run, 0.0)
             search.take(planned, replace(entry, features=simulation.features_of(recording)))
             if summary.verdict is Verdict.VIOLATED:
@@ -82,4 +85,4 @@ def table(folder: Path, bugs: Sequence[str]) -> Iterator[str]:
 
 
 if __name__ == "__main__":
-    print(*table(Path(sys.argv[1]), sys.argv[2:] or list(aims.bugs())), sep="\n")
+    print(*table(Path(sys.argv[1]), sys.argv[2:] or list(target.bugs())), sep="\n")

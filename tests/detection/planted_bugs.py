@@ -15,20 +15,19 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from harness import plugins
-from harness.api.planted_bug import BUG, Bug
-from harness.batch import conclusion
-from harness.batch.records import Batch, JournalEntry
-from harness.batch.states import by_cell
+from harness.api.planning import BUG, Bug
+from harness.batch import availability, conclusion
+from harness.batch.records import Batch, JournalEntry, by_cell
 from harness.batch.suite import PlannedRun
 from harness.cli import batch_options, batches, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import UsageError
-from harness.record.batch_result import BatchResult, CellResult, CellState, Section
-from harness.scenario import assembly, defaults
-from harness.search import aims, drawn_scenarios, fault_steps, machines
-from harness.search.drawn_scenarios import Aim
-from harness.search.search import Search
+from harness.fuzz.search import Search
+from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
+from harness.scenario import assembly, scenario
+from harness.scenario.generated import fault_steps, scenarios, target
+from harness.scenario.generated.scenarios import Aim
 from harness.text import plural
 from harness.verdict import Verdict
 from tests.detection.rehearsal import Rehearsal
@@ -141,7 +140,7 @@ class SelfTesting:
 
     def __init__(self, plan: SelfTestPlan) -> None:
         self._plan = plan
-        self._bugs = [aims.of(name, plan.aim.system) for name in plan.bugs]
+        self._bugs = [target.of(name, plan.aim.system) for name in plan.bugs]
         hunted = {bug.name: self._aim_at(bug) for bug in self._bugs if not missing_fault(bug, plan.aim)}
         first = next(iter(hunted.values()), plan.aim)
         canary = replace(
@@ -154,7 +153,7 @@ class SelfTesting:
             searches.append(_Seeds(CANARY, canary, plan.first, plan.canary, plan.time_s))
             searches.append(_Seeds(CORRECT, plan.aim, plan.first, plan.silence, None))
         self._searches, self._left = {each.name: each for each in searches}, searches
-        self.scenarios = [drawn_scenarios.scenario(plan.first, aim) for aim in (*hunted.values(), plan.aim)]
+        self.scenarios = [scenarios.scenario(plan.first, aim) for aim in (*hunted.values(), plan.aim)]
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
         """Return the next run of the first search that is not over."""
@@ -226,7 +225,7 @@ class SelfTesting:
         )
 
     def _aim_at(self, bug: Bug) -> Aim:
-        aim, hints = self._plan.aim, aims.planted(bug)
+        aim, hints = self._plan.aim, target.planted(bug)
         return replace(
             aim,
             modes=hints.modes,
@@ -284,21 +283,21 @@ class SelfTesting:
 )
 @batch_options.add()
 def command(*, batch: BatchOptions, names: tuple[str, ...], **given: Any) -> int:
-    system = batch.system or defaults.SYSTEM
-    bugs = tuple(aims.of(name, system).name for name in dict.fromkeys(names)) or tuple(aims.bugs(system))
+    system = batch.system or scenario.DEFAULT_SYSTEM
+    bugs = tuple(target.of(name, system).name for name in dict.fromkeys(names)) or tuple(target.bugs(system))
     if not bugs:
         raise UsageError(f"--system {system}: it has no planted bugs")
     for checker in given["blind"]:
-        aims.one_of(checker, plugins.installed("acked.checkers"), "--blind")
-    aim = aims.aim(system=system, machines=batch.one_kind, changes=batch.changes)
+        target.one_of(checker, plugins.installed("acked.checkers"), "--blind")
+    aim = target.aim(system=system, machines=batch.one_kind, changes=batch.changes)
     # Many bugs prevent recovery, so these runs do not get the long waits that `acked fuzz` gives real servers.
     kept = {
-        name: value for name, value in aim.kept.items() if (name, value) not in aims.REAL_PATIENCE.items()
+        name: value for name, value in aim.kept.items() if (name, value) not in target.REAL_PATIENCE.items()
     }
     batches.check_kind(aim.machines, batch)
     simulated = assembly.is_simulator(aim.machines)
     plan = SelfTestPlan(
-        aim=machines.fit(replace(aim, kept=kept)),
+        aim=availability.fit(replace(aim, kept=kept)),
         bugs=bugs,
         canary=CANARY_SEEDS if simulated else REAL_CANARY_SEEDS,
         share=1.0 if simulated else REAL_SHARE,

@@ -18,10 +18,10 @@ from msgspec.structs import replace
 
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
-from harness.draws import derive
-from harness.scenario import defaults
-from harness.search.drawn_scenarios import Aim
-from harness.search.search import Search
+from harness.fuzz.search import Search
+from harness.randomness import derive
+from harness.scenario import scenario
+from harness.scenario.generated.scenarios import Aim
 from harness.verdict import Verdict
 
 REPEATS: Final = 4
@@ -54,7 +54,7 @@ class Rehearsal:
 
     def __init__(self, aim: Aim, *, first: int, limit: int | None = None) -> None:
         self._aim = aim
-        self._search = Search(replace(aim, machines=defaults.SIMULATOR, rate=RATE), first=first)
+        self._search = Search(replace(aim, machines=scenario.SIMULATOR, rate=RATE), first=first)
         self._left = limit
         self._drawn = 0
         self._again: deque[PlannedRun] = deque()

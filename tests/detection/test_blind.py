@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from checkers.losses.classification import Breach, LossStatus
+from checkers.durability.classification import Breach, LossStatus
 from harness.scenario import scenario_file
 from tests.detection import blind
 

@@ -7,13 +7,13 @@ import pytest
 from effort import size
 from msgspec.structs import replace
 
-from harness.judge import runs
-from harness.record.node_reports import EvidenceRecorder, ReportLine
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.report import html
+from harness.analysis import run_analysis
+from harness.history.record.node_events import EvidenceRecorder, ReportLine
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.report import run_page
 from harness.run.context import RunContext
-from harness.run.running import perform
+from harness.run.lifecycle import perform
 from harness.scenario import scenario_file
 from harness.verdict import Verdict
 from tests.detection import blind
@@ -59,8 +59,10 @@ def test_a_forbidden_loss_after_the_limit_is_found(tmp_path: Path) -> None:
     result = late_failover(tmp_path, "sync", "{bug: absent-member-not-awaited}")
     assert result.verdict is Verdict.VIOLATED
     assert result.forbidden == result.lost != 0
-    assert runs.analyse(Recording(tmp_path)).forbidden == result.forbidden
-    assert "judged as for a system that reports nothing" in html.write_run(Recording(tmp_path)).read_text()
+    assert run_analysis.analyse(Recording(tmp_path)).forbidden == result.forbidden
+    assert (
+        "judged as for a system that reports nothing" in run_page.write_run(Recording(tmp_path)).read_text()
+    )
 
 
 def test_a_violation_that_the_reports_proved_before_the_limit_still_counts(tmp_path: Path) -> None:

@@ -6,8 +6,8 @@ import pytest
 from effort import sample
 from msgspec.structs import replace
 
-from harness.record.recording import Recording
-from harness.run.running import perform
+from harness.history.record.recording import Recording
+from harness.run.lifecycle import perform
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict

@@ -7,17 +7,17 @@ from pathlib import Path
 import pytest
 from effort import sample
 
-from checkers.runs.copies import CopiesAtAck
-from checkers.runs.waits import measure
+from checkers.durability.copies import CopiesAtAck
+from checkers.durability.waits import measure
 from harness.api import Mode, Verdict
-from harness.record.recording import Recording
-from harness.run import running
+from harness.history.record.recording import Recording
+from harness.run import lifecycle
 from harness.run.session import Session
+from harness.scenario.builtin import matrix
 from harness.scenario.scenario import Scenario
-from harness.verify import matrix
-from nodes.planted import BUGS
-from nodes.simulated.cluster import SimulatedCluster
-from nodes.simulated.machine import SimulatedMachine
+from nodes.backends.sim.backend import SimulatedCluster
+from nodes.backends.sim.machine import SimulatedMachine
+from nodes.reference.bugs import BUGS
 from tests.detection.blind import blinded, simulate
 
 PAGE = (Path(__file__).parents[2] / "docs/explanation/probe.md").read_text().partition("## Planted bugs")[2]
@@ -93,7 +93,7 @@ def test_slow_writes_and_slow_commands_are_not_taken_for_waiting(monkeypatch):
 )
 def test_what_the_machines_cannot_measure_does_not_change_the_verdict(tmp_path, monkeypatch, lacking, states):
     monkeypatch.setattr(SimulatedCluster, "missing", dict.fromkeys(lacking, "it takes root"))
-    result = running.perform(Recording(tmp_path, probe("sync", 2)))
+    result = lifecycle.perform(Recording(tmp_path, probe("sync", 2)))
     found = result.measurement
     assert (result.verdict, found.behaves_as) == (Verdict.HOLDS, None)
     assert [each.state for each in found.copies] == states

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from stand_ins import LOST, outcome
 
 from harness.batch.suite import PlannedRun
-from harness.search.drawn_scenarios import Aim
+from harness.scenario.generated.scenarios import Aim
 from tests.detection import rehearsal
 from tests.detection.rehearsal import AHEAD, RATE, REAL_RUNS, RECOVERY_S, REPEATS, UNREHEARSED, Rehearsal
 

@@ -2,10 +2,10 @@
 
 from msgspec.structs import replace
 
+from harness.scenario.generated.scenarios import Aim
 from harness.scenario.scenario import Scenario
-from harness.search.drawn_scenarios import Aim
-from nodes.local.cluster import ELSEWHERE
-from nodes.planted import BUGS
+from nodes.backends.local.backend import ELSEWHERE
+from nodes.reference.bugs import BUGS
 from tests.detection.planted_bugs import missing_fault, new_search
 
 LOCAL = Aim(machines="local", lacking=tuple(ELSEWHERE))

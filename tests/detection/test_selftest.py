@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from effort import size
 
-from harness.record.batch_result import CellState
+from harness.history.record.batch_result import CellState
 from harness.verdict import Verdict, exit_code
 from tests.detection.planted_bugs import SelfTest
 

@@ -13,14 +13,14 @@ from marked_parts import replace_part
 from msgspec.structs import replace
 from stand_ins import FAILED, LOST, UNDECIDED, RuledRuns, run_suite
 
-from harness.batch import failed_suite
+from harness.batch import conclusion
 from harness.batch.suite import PlannedRun
-from harness.record.batch_result import CellState
-from harness.search import aims, drawn_scenarios
-from harness.search.drawn_scenarios import Aim
+from harness.history.record.batch_result import CellState
+from harness.scenario.generated import scenarios, target
+from harness.scenario.generated.scenarios import Aim
 from harness.verdict import Verdict
-from nodes.local.cluster import ELSEWHERE
-from nodes.planted import BUGS
+from nodes.backends.local.backend import ELSEWHERE
+from nodes.reference.bugs import BUGS
 from tests.detection.planted_bugs import CANARY, CORRECT, HOPELESS, SelfTest, SelfTesting, SelfTestPlan
 
 pytestmark = pytest.mark.slow
@@ -71,7 +71,7 @@ def test_a_missed_bug_saves_no_failed_scenario(tmp_path: Path) -> None:
     assert missed.state is CellState.FAILING and missed.example
     (tmp_path / "cells").mkdir(exist_ok=True)
     (tmp_path / "cells" / f"{missed.example.name}.yaml").touch()
-    assert failed_suite.save(result) is None
+    assert conclusion.save(result) is None
 
 
 def test_the_selftest_is_inconclusive_if_the_correct_store_ran_too_few_seeds(tmp_path: Path) -> None:
@@ -170,7 +170,7 @@ def test_the_canary_repeats_the_first_bug_search_without_its_bug(tmp_path: Path)
 def test_a_bug_search_uses_the_hints_of_its_bug(tmp_path: Path) -> None:
     selftest(tmp_path, maker := stores(one_bug_shows), bugs=(TWO,))
     tried = [each.scenario for each in maker.made if each.cell == TWO]
-    assert tried == [drawn_scenarios.scenario(seed, aims.planted(BUGS[TWO])) for seed in range(1, 11)]
+    assert tried == [scenarios.scenario(seed, target.planted(BUGS[TWO])) for seed in range(1, 11)]
 
 
 @pytest.mark.parametrize("rule,verdict", [(both_bugs_show, Verdict.HOLDS), (one_bug_shows, Verdict.VIOLATED)])

@@ -9,15 +9,15 @@ from effort import size
 
 from harness.api.checker import CheckResult
 from harness.api.contract import Mode
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.run import running
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.run import lifecycle
+from harness.scenario.generated import scenarios
+from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.target import planted
 from harness.scenario.scenario import FaultStep, Scenario
-from harness.search import drawn_scenarios
-from harness.search.aims import planted
-from harness.search.drawn_scenarios import Aim
 from harness.verdict import Verdict
-from nodes.planted import BUGS
+from nodes.reference.bugs import BUGS
 
 pytestmark = pytest.mark.slow
 
@@ -33,7 +33,7 @@ def truncation_checks(folder: Path, aim: Aim, seeds: range = SEEDS) -> Iterator[
     """Yield what is said of the cuts in each seed that has any."""
     for seed in seeds:
         (folder / str(seed)).mkdir()
-        result = running.perform(Recording(folder / str(seed), drawn_scenarios.scenario(seed, aim)))
+        result = lifecycle.perform(Recording(folder / str(seed), scenarios.scenario(seed, aim)))
         if (found := check(result, "truncation")).applies:
             yield found
 
@@ -79,6 +79,6 @@ def test_correctly_truncated_entries_may_come_back_in_a_second_failover(tmp_path
             FaultStep(fault="promote", target="n3", at_s=4.5),
         ),
     )
-    result = running.perform(Recording(tmp_path, scenario))
+    result = lifecycle.perform(Recording(tmp_path, scenario))
     assert result.verdict is Verdict.HOLDS
     assert check(result, "truncation").figures == {"cuts": 3, "wrong": 0, "unproved": 0}

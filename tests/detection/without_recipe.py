@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from harness import interpreter
-from harness.record.batch_result import BATCH_FILE, BatchResult
+from harness.history.record.batch_result import BATCH_FILE, BatchResult
 from tests.databases import track_record
 from tests.databases.track_record import CalibrationCase
 

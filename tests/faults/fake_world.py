@@ -9,7 +9,7 @@ from harness.api.contract import Contract, Mode, contract_for
 from harness.api.machine import Link
 from harness.api.system import NodeStatus, Role
 from harness.errors import NodeError
-from harness.run.world import RunWorld
+from harness.run.fault_coordinator import RunWorld
 
 
 class FakeMachine:

@@ -7,8 +7,8 @@ from fake_world import FakeWorld
 from faults.disk import DiskLoss
 from faults.power import PowerCut
 from faults.process import Kill
-from harness.api.episode import idle
 from harness.api.fault import Fault
+from harness.api.injection import idle
 from harness.errors import NodeError
 from harness.tasks import together
 

@@ -4,21 +4,14 @@ from typing import Any
 import pytest
 
 from faults.clock import ClockDrift, ClockJump
-from faults.disk import BitRot, DiskLoss
-from faults.faulty_disk import (
-    DiskFull,
-    FlushError,
-    LyingFlush,
-    SlowDisk,
-)
-from faults.network import Partition
+from faults.disk import BitRot, DiskFull, DiskLoss, FlushError, LyingFlush, SlowDisk
+from faults.network import AIMS, Partition, Shape
 from faults.operator import Promote
 from faults.packets import Clog, Flaky, Reset
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Slow
-from faults.topology import AIMS, Shape
 from harness import plugins
-from harness.api import System, controls, disks, network
+from harness.api import System, capabilities
 from harness.api.fault import Fault
 from harness.errors import SettingError
 
@@ -86,23 +79,23 @@ def test_unknown_fault_options_are_refused(
 @pytest.mark.parametrize(
     ("name", "needs", "aim"),
     [
-        ("partition", network.Switch, "minority"),
-        ("kill", controls.Killable, "primary"),
-        ("pause", controls.Pausable, "primary"),
-        ("slow", controls.Pausable, "primary"),
-        ("power-cut", controls.PowerControl, "primary"),
-        ("disk-loss", disks.WipeableDisk, "primary"),
+        ("partition", capabilities.Switch, "minority"),
+        ("kill", capabilities.Killable, "primary"),
+        ("pause", capabilities.Pausable, "primary"),
+        ("slow", capabilities.Pausable, "primary"),
+        ("power-cut", capabilities.PowerControl, "primary"),
+        ("disk-loss", capabilities.WipeableDisk, "primary"),
         ("promote", System.promote, "replica"),
-        ("flaky", network.TrafficShaper, "primary"),
-        ("clog", network.Cloggable, "primary"),
-        ("reset", network.ResetsConnections, "primary"),
-        ("lying-flush", disks.FaultyDisk, "primary"),
-        ("flush-error", disks.FaultyDisk, "primary"),
-        ("disk-full", disks.FaultyDisk, "primary"),
-        ("slow-disk", disks.FaultyDisk, "primary"),
-        ("bit-rot", disks.RottingDisk, "primary"),
-        ("clock-drift", controls.Clocks, "primary"),
-        ("clock-jump", controls.Clocks, "primary"),
+        ("flaky", capabilities.TrafficShaper, "primary"),
+        ("clog", capabilities.Cloggable, "primary"),
+        ("reset", capabilities.ResetsConnections, "primary"),
+        ("lying-flush", capabilities.FaultyDisk, "primary"),
+        ("flush-error", capabilities.FaultyDisk, "primary"),
+        ("disk-full", capabilities.FaultyDisk, "primary"),
+        ("slow-disk", capabilities.FaultyDisk, "primary"),
+        ("bit-rot", capabilities.RottingDisk, "primary"),
+        ("clock-drift", capabilities.Clocks, "primary"),
+        ("clock-jump", capabilities.Clocks, "primary"),
     ],
 )
 def test_faults_are_found_by_name_and_say_what_they_need(name: str, needs: type, aim: str) -> None:

@@ -14,7 +14,7 @@ from faults.operator import Promote
 from faults.packets import Flaky
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Slow
-from harness.api.episode import Proof, idle
+from harness.api.injection import Proof, idle
 from harness.api.machine import CLIENTS
 from harness.errors import NodeError
 

@@ -11,24 +11,24 @@ import pytest
 from effort import sample
 
 from harness import plugins
+from harness.api.capabilities import PacketFaults
 from harness.api.contract import Mode
-from harness.api.episode import Proof
 from harness.api.fault import Fault
+from harness.api.injection import Proof
 from harness.api.machine import ClusterConfig
-from harness.api.network import PacketFaults
 from harness.api.system import NodeStatus
 from harness.errors import NodeError
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.run import running
-from harness.run.world import RunWorld
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.run import lifecycle
+from harness.run.fault_coordinator import RunWorld
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.verdict import Verdict
-from nodes.local import LocalCluster
-from nodes.local.cluster import ELSEWHERE
-from nodes.local.machine import LocalMachine
-from nodes.simulated.cluster import SimulatedCluster
-from nodes.simulated.loop import VirtualLoop
+from nodes.backends.local import LocalCluster
+from nodes.backends.local.backend import ELSEWHERE
+from nodes.backends.local.machine import LocalMachine
+from nodes.backends.sim.backend import SimulatedCluster
+from nodes.backends.sim.loop import VirtualLoop
 from nodes.systems.managed import ManagedSystem
 from nodes.systems.reference import ReferenceSystem
 
@@ -62,7 +62,7 @@ def simulate(
         drawn=drawn,
         settings={"segment_kb": 16, "failover": failover},
     )
-    return running.perform(Recording(folder, scenario))
+    return lifecycle.perform(Recording(folder, scenario))
 
 
 @pytest.mark.parametrize("target", sample(["primary", "replica"], ["primary"]))

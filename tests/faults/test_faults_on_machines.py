@@ -17,9 +17,9 @@ from faults.power import PowerCut
 from faults.process import Kill, Pause, Slow
 from harness.api.machine import CLIENTS, Machine
 from harness.errors import FolderError, NodeError
-from harness.run.world import RunWorld
+from harness.run.fault_coordinator import RunWorld
 from harness.tasks import together
-from nodes.local import LocalCluster
+from nodes.backends.local import LocalCluster
 
 pytestmark = pytest.mark.needs("machines")
 

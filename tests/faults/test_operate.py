@@ -10,7 +10,7 @@ from harness.cli.command_line import main
 
 MINE = """
 from faults.process import Kill
-from harness.api.episode import Effect
+from harness.api.injection import Effect
 from harness.errors import OperationFailed
 from nodes.systems.reference import ReferenceSystem
 

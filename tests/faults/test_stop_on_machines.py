@@ -7,15 +7,15 @@ from unittest import mock
 import pytest
 from local_cluster import Lines, on_cluster
 
-from checkers.evidence.steps import fault_step
-from faults.downtime import revive
-from faults.faulty_disk import revive_or_replace
+from checkers.evidence.text import fault_step
+from faults.base import revive
+from faults.disk import revive_or_replace
 from faults.power import PowerCut
 from faults.process import Kill, Stop
 from harness.api import Death, Effect, Episode, Machine, System
-from harness.run.world import RunWorld
-from nodes.linux.processes import Supervisor
-from nodes.local import LocalCluster
+from harness.run.fault_coordinator import RunWorld
+from nodes.agent.linux.processes import Supervisor
+from nodes.backends.local import LocalCluster
 
 pytestmark = pytest.mark.needs("machines")
 
@@ -87,7 +87,7 @@ async def ends_beside_its_coordinator(cluster: LocalCluster) -> None:
     coordinator = await cluster.machines["n1"].start("coordinator", ["sleep", "600"])
     for restart in (revive, revive_or_replace):
         await cluster.machines["n1"].find_processes("server", kill=True)
-        with mock.patch("faults.faulty_disk.status_of"):
+        with mock.patch("faults.disk.status_of"):
             assert (await restart(world, "n1")).shown
         assert (system.server.returncode, coordinator.returncode) == (None, None)
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from faults.topology import AIMS, Direction, Shape, cut_links, shaped
+from faults.network import AIMS, Direction, Shape, cut_links, shaped
 from harness.api.machine import CLIENTS, Link
 
 NODES = st.integers(2, 12).map(lambda count: tuple(f"n{index}" for index in range(1, count + 1)))

@@ -11,16 +11,16 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from harness import ownership
+from harness import files
 from harness.api.contract import Mode
 from harness.batch.attempts import Attempts
-from harness.batch.batch_folder import save_record
+from harness.batch.batch_directory import save_record
 from harness.batch.records import Batch, BatchRecord, JournalEntry
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.suite import ListedRuns, PlannedRun
-from harness.record.batch_result import BatchResult
-from harness.record.result import RunResult
-from harness.record.summary import summarise
+from harness.history.record.batch_result import BatchResult
+from harness.history.record.result import RunResult
+from harness.history.record.summary import summarise
 from harness.run import signals
 from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import Scenario
@@ -83,7 +83,7 @@ def work(
     **fields: Any,
 ) -> BatchResult:
     """Run a batch, or go on with it. `fields` are those of its record."""
-    ownership.begin(folder)
+    files.begin(folder)
     save_record(folder, record(**fields))
     suite = ListedRuns(planned(each) if isinstance(each, str) else each for each in runs)
     runner = Runner(

@@ -7,7 +7,7 @@ import sys
 import time
 from pathlib import Path
 
-from harness import ownership
+from harness import files
 from harness.verdict import Verdict
 
 BEHAVIOUR, FOLDER = sys.argv[1], Path(sys.argv[2])
@@ -18,7 +18,7 @@ def write(verdict: Verdict, *, skipped: str | None = None, forbidden: int = 0, c
     import msgspec
 
     from harness.api.checker import CheckResult
-    from harness.record.result import RunResult
+    from harness.history.record.result import RunResult
 
     result = RunResult(
         name=FOLDER.name,
@@ -33,7 +33,7 @@ def write(verdict: Verdict, *, skipped: str | None = None, forbidden: int = 0, c
         interrupted=cut,
         checks=(CheckResult(checker="durability", verdict=verdict, summary=""),) if cut else (),
     )
-    ownership.claim(FOLDER / "results.json").write_bytes(msgspec.json.encode(result))
+    files.claim(FOLDER / "results.json").write_bytes(msgspec.json.encode(result))
 
 
 def note(number: int, frame: object) -> None:
@@ -53,11 +53,11 @@ def write_pid() -> None:
 
 
 FOLDER.mkdir(parents=True)
-ownership.begin(FOLDER)
+files.begin(FOLDER)
 if BEHAVIOUR.startswith("starved"):
     import msgspec
 
-    from harness.record import starvation
+    from harness.history.record import starvation
 
     starved = starvation.Starved(from_ns=5, until_ns=9, late_s=0.4, waiting=1.0)
     (FOLDER / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b"\n")

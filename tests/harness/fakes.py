@@ -7,22 +7,22 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from pathlib import Path
 from typing import Any
 
+from harness.api.capabilities import Killable
 from harness.api.checker import Checker, CheckResult, Finding, RecordedRun
 from harness.api.contract import Contract, Mode, contract_for
-from harness.api.controls import Killable
-from harness.api.episode import Effect, Proof
 from harness.api.events import Cause, Elected, NodeEvent
 from harness.api.fault import Fault, World
 from harness.api.generator import Context, Generator, Step, stateful
+from harness.api.injection import Effect, Proof
 from harness.api.machine import Cluster, ClusterConfig, Completed, Machine, OnLine, Process
 from harness.api.observer import Observer
 from harness.api.system import NodeStatus, Role, System, SystemConfig
 from harness.api.workload import Element, Workload
-from harness.draws import Draws
 from harness.errors import NodeError, OperationFailed
-from harness.history.operation import Invocation, Operation, Reply
-from harness.history.spool import Spool
-from harness.record.recording import Recording
+from harness.history.history import Invocation, Operation, Reply
+from harness.history.record.recording import Recording
+from harness.history.recorder import Spool
+from harness.randomness import Draws
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import Scenario

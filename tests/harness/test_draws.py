@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.draws import Draws, advance, derive
+from harness.randomness import Draws, advance, derive
 
 seeds = st.integers(min_value=0, max_value=2**64 - 1)
 

@@ -9,9 +9,9 @@ import pytest
 from harness import host
 from harness.cli import command_line
 from harness.errors import MissingError, UsageError
+from harness.files import Scratch
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
-from harness.scratch import Scratch
 
 
 def test_a_link_into_a_hidden_folder_is_hidden(tmp_path: Path) -> None:

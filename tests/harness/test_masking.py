@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from harness import environment
+from harness import masking
 from harness.masking import Mask
 
 MASKED_NAMES = """masterauth requirepass tls-key-file-pass tls-client-key-file-pass ssl_passphrase_command
@@ -83,7 +83,7 @@ def test_masking_an_argv_hides_secrets_and_keeps_the_other_arguments() -> None:
 
 def test_the_callers_secrets_are_known_while_a_run_withholds_them(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("VAULT_TOKEN", "s3cr3t-w0rd")
-    with environment.withhold():
+    with masking.withhold():
         assert Mask().text("refused s3cr3t-w0rd") == "refused ***"
 
 

@@ -7,23 +7,23 @@ import sys
 import numpy as np
 import pytest
 
-from harness import memory
+from harness import host
+from harness.analysis.checking import ran_out
 from harness.cli import command_line
-from harness.judge.guard import ran_out
 
 pytestmark = pytest.mark.slow
 
 
 def test_the_memory_limit_refuses_large_allocations_and_is_restored_afterwards() -> None:
     before = resource.getrlimit(resource.RLIMIT_DATA)
-    with memory.limit(memory.used_mb() + 50):
+    with host.limit(host.used_mb() + 50):
         assert len(np.zeros(1_000_000)) == 1_000_000
         with pytest.raises(MemoryError):
             np.zeros(1_000_000_000)  # more than any gap that earlier tests have left in the heap
-        with memory.limit(10**9):
+        with host.limit(10**9):
             assert resource.getrlimit(resource.RLIMIT_DATA)[0] < 10**12, "an inner limit does not widen it"
     assert resource.getrlimit(resource.RLIMIT_DATA) == before
-    assert memory.available_mb() > memory.used_mb() > 0
+    assert host.available_mb() > host.used_mb() > 0
 
 
 def test_a_run_whose_history_does_not_fit_is_inconclusive(tmp_path, monkeypatch) -> None:

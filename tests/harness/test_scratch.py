@@ -7,12 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-from harness.scratch import Scratch, hold, lock_if_unused, remove_abandoned
+from harness.files import Scratch, hold, lock_if_unused, remove_abandoned
 
 KILLED = """
 import sys, time
 from pathlib import Path
-from harness.scratch import Scratch
+from harness.files import Scratch
 scratch = Scratch(sys.argv[1])
 (scratch.path / "disk.img").write_text("big")
 print(scratch.path, flush=True)
@@ -74,6 +74,6 @@ def test_a_copy_with_a_similar_name_stays(tmp_path: Path) -> None:
 
 
 def test_a_new_folder_is_not_taken_for_abandoned_before_it_is_locked(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("harness.scratch.hold", lambda folder: remove_abandoned(tmp_path) or hold(folder))
+    monkeypatch.setattr("harness.files.hold", lambda folder: remove_abandoned(tmp_path) or hold(folder))
     with Scratch(tmp_path) as folder:
         assert folder.is_dir()

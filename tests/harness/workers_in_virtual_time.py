@@ -4,8 +4,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from harness.api.generator import Blocked, Context, Generator, Source, Wait, lift
-from harness.draws import Draws
-from harness.history.operation import Invocation
+from harness.history.history import Invocation
+from harness.randomness import Draws
 
 
 @dataclass(frozen=True)

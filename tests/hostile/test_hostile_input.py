@@ -19,16 +19,16 @@ from effort import size
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from harness import memory
+from harness import host
+from harness.analysis import run_analysis
 from harness.api.contract import Mode
 from harness.errors import AckedError
-from harness.judge import runs
-from harness.record.recording import Recording
-from harness.report import html
-from harness.run import running
+from harness.history.record.recording import Recording
+from harness.report import run_page
+from harness.run import lifecycle
 from harness.scenario import scenario_file
-from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.yaml_document import ScenarioError
 
 INPUTS = size(0, 500)
 
@@ -67,7 +67,7 @@ def in_one_line(*refusals: type[Exception]) -> Iterator[None]:
     """Accept an error with a message of one line. In long runs, each input has limits of time and memory."""
     with contextlib.ExitStack() as limits:
         if INPUTS:
-            limits.enter_context(memory.limit(memory.used_mb() + MOST_MB))
+            limits.enter_context(host.limit(host.used_mb() + MOST_MB))
             signal.signal(signal.SIGPROF, _too_long)
             signal.setitimer(signal.ITIMER_PROF, MOST_S)
             limits.callback(signal.setitimer, signal.ITIMER_PROF, 0)
@@ -91,7 +91,7 @@ def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
         time_limit_s=1.5,
         faults=(FaultStep(fault="kill", target="primary", at_s=0.4, for_s=0.8),),
     )
-    running.perform(Recording(folder, scenario))
+    lifecycle.perform(Recording(folder, scenario))
     return folder
 
 
@@ -114,7 +114,7 @@ def test_a_tampered_run_folder_is_judged_or_refused_in_one_line(
         (folder / name).write_bytes(text)
         with in_one_line():
             Recording(folder).refuse_code()
-            result = runs.analyse(Recording(folder))
+            result = run_analysis.analyse(Recording(folder))
             failed = [check.findings for check in result.checks if "the checker failed" in check.summary]
             assert not failed
 
@@ -143,7 +143,7 @@ def test_a_tampered_result_is_rendered_or_refused_in_one_line(
     def each(text: bytes) -> None:
         (folder / name).write_bytes(text)
         with in_one_line():
-            html.write_run(Recording(folder))
+            run_page.write_run(Recording(folder))
 
     each()
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli.command_line import cli
-from harness.ownership import Manifest
+from harness.files import Manifest
 
 pytestmark = pytest.mark.slow
 
@@ -130,10 +130,10 @@ def test_there_is_no_second_way_to_start_python() -> None:
     }
     assert found <= {
         "harness/interpreter.py",
-        "harness/api/hosts.py",  # only names the Python of a host
+        "harness/api/backend.py",  # only names the Python of a host
         "harness/scenario/hosts_file.py",  # the same
-        "nodes/ssh/machine.py",  # the same
+        "nodes/backends/ssh/cluster.py",  # the same
         "nodes/agent/bootstrap.py",  # stands alone, and passes on the options that it was started with
         "harness/installation.py",  # only words a command for the user
-        "nodes/local/cluster.py",  # only checks that the machines can see it
+        "nodes/backends/local/backend.py",  # only checks that the machines can see it
     }

@@ -9,15 +9,15 @@ from typing import Any, cast
 import pytest
 
 from harness.errors import NodeError
-from nodes.download import download
-from nodes.linux.files import MachineFiles
+from nodes.agent.linux.files import MachineFiles
+from nodes.backends.agent_machine import download
 
 PIECE = 1000
 
 
 @pytest.fixture(autouse=True)
 def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("nodes.download.CHUNK_BYTES", PIECE)
+    monkeypatch.setattr("nodes.backends.agent_machine.CHUNK_BYTES", PIECE)
 
 
 class Played:

@@ -9,8 +9,8 @@ import reference_pages
 from harness import plugins
 from harness.cli.command_line import cli
 from harness.scenario import scenario_file
+from harness.scenario.builtin.fault_scenarios import FAILURES
 from harness.scenario.scenario import ROLES, Condition
-from harness.verify.failures import FAILURES
 
 ROOT = Path(__file__).parents[2]
 PAGES = {path: path.read_text() for path in (ROOT / "README.md", *ROOT.glob("docs/**/*.md"))}

@@ -10,10 +10,10 @@ ROOT = Path(__file__).parents[2]
 
 NAMED = {
     "harness/api/runbook.py": "the last step of an operator's work is this fault, asked for by the run itself",
-    "harness/verify/failures.py": "a failure is a story of several faults, as a textbook case is",
-    "harness/verify/probe.py": "the probe is a plan of two faults",
-    "harness/verify/failure_parts.py": "the steps that failures share",
-    "harness/verify/planned_work.py": "more failures",
+    "harness/scenario/builtin/fault_scenarios.py": "a failure is a story of several faults, as a textbook case is",
+    "harness/scenario/builtin/probe.py": "the probe is a plan of two faults",
+    "harness/scenario/builtin/steps.py": "the steps that failures share",
+    "harness/scenario/builtin/maintenance.py": "more failures",
     "harness/verify/comparison.py": "the cells of the comparison are scenarios, as the textbook cases are",
     "nodes/systems/mysql/system.py": "a system's own failures are stories of several faults, too",
     "nodes/planted/": "a planted bug says which faults bring it to light",
@@ -21,15 +21,15 @@ NAMED = {
 """Where faults are named, and why."""
 
 OTHER_WORDS = {
-    "nodes/ssh/kind.py": "a failure",
+    "nodes/backends/ssh/backend.py": "a failure",
     "nodes/systems/redis/configuration.py": "a failure",
     "nodes/systems/postgresql/patroni.py": "a request to Patroni",
     "harness/verify/conformance.py": "a step of the check of an adapter",
     "harness/verdict.py": "a cell that held at its second try",
-    "harness/record/batch_result.py": "a cell that held at its second try",
-    "harness/api/disks.py": "what a disk does",
-    "nodes/fuse/image.py": "what a disk does",
-    "nodes/injectors/mapped_disk.py": "what a disk does",
+    "harness/history/record/batch_result.py": "a cell that held at its second try",
+    "harness/api/capabilities.py": "what a disk does",
+    "nodes/backends/local/fuse_image.py": "what a disk does",
+    "nodes/agent/injectors/mapped_disk.py": "what a disk does",
     "nodes/reference/commands.py": "a command of the store",
     "nodes/reference/requests.py": "a request to the store",
     "nodes/systems/postgresql/patroni_configuration.py": "a setting of Patroni",

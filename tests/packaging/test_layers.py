@@ -14,18 +14,19 @@ PACKAGES = ("harness", "nodes", "checkers", "faults")
 
 LAYERS = (
     {"cli", "testing"},
-    {"nights"},
-    {"search"},
-    {"verify"},
+    {"verify", "fuzz", "nightly"},
     {"batch"},
     {"run", "report"},
-    {"judge"},
-    {"record", "scenario", "workloads"},
+    {"analysis"},
+    {"history.record", "scenario"},
     {"api"},
     {"history"},
     {"root files"},
 )
-"""The folders of `harness`, from the top down: each may import those of its own line and of those below."""
+"""The packages of `harness`, from the top down. Each may import those of its own line and of the lines below."""
+
+PEERS = {"verify", "fuzz", "nightly"}
+"""These packages may not import each other. What two of them share belongs in `batch` or `scenario`."""
 
 FOR_PLUG_INS = ("api", "history", "root files")
 """What machines, systems, faults and checkers may know of `harness`."""
@@ -78,6 +79,8 @@ def imports(module: str) -> tuple[str, ...]:
 
 def folder(module: str) -> str:
     """Return the folder of `harness` that a module is in."""
+    if within(module, {"harness.history.record"}):
+        return "history.record"
     parts = module.split(".")
     inside = len(parts) > 1 and (ROOT / "harness" / parts[1]).is_dir()
     return parts[1] if inside else "cli" if module == "harness.__main__" else "root files"
@@ -86,7 +89,7 @@ def folder(module: str) -> str:
 def below(name: str) -> set[str]:
     """Return the folders of `harness` that one of them may import."""
     (height,) = (height for height, line in enumerate(LAYERS) if name in line)
-    return set[str]().union(*LAYERS[height:])
+    return {name} | set[str]().union(*LAYERS[height + (name in PEERS) :])
 
 
 def may_import(module: str, name: str) -> bool:
@@ -127,13 +130,16 @@ def test_no_module_imports_itself_by_way_of_others() -> None:
 
 
 def test_the_reference_store_imports_only_the_standard_library() -> None:
+    """The planted bugs are descriptions of edits, and are never copied to a machine."""
+    bugs = "nodes.reference.bugs"
     folder, optional = "nodes.reference", {"uvloop", "google_crc32c", "crc32c", "msgspec"}
     found = [
         f"{module} imports {name}"
         for module in modules()
-        if within(module, {folder})
+        if within(module, {folder}) and not within(module, {bugs})
         for name in imports(module)
-        if not within(name, {folder}) and name.split(".")[0] not in sys.stdlib_module_names | optional
+        if within(name, {bugs})
+        or (not within(name, {folder}) and name.split(".")[0] not in sys.stdlib_module_names | optional)
     ]
     assert found == []
 
@@ -141,19 +147,19 @@ def test_the_reference_store_imports_only_the_standard_library() -> None:
 def test_the_mirror_imports_only_fuse_and_the_framing_of_the_store() -> None:
     known = {
         "nodes.mirror",
-        "nodes.reference.text",
         "nodes.reference.wire",
         "mfusepy",
         *sys.stdlib_module_names,
     }
     modules_of_it = [module for module in modules() if within(module, {"nodes.mirror"})]
+    modules_of_it.remove("nodes.mirror.bugs")
     assert [name for module in modules_of_it for name in imports(module) if not within(name, known)] == []
 
 
 def test_code_sent_to_machines_imports_only_the_standard_library() -> None:
     """It runs with Python alone; of ours, all that it imports is sent along."""
-    folders = {"nodes.linux", "nodes.agent", "nodes.injectors"}
-    sent = {"harness.draws", "harness.errors", "harness.interpreter", "harness.tasks"} | folders
+    folders = {"nodes.agent"}
+    sent = {"harness.randomness", "harness.errors", "harness.interpreter", "harness.tasks"} | folders
     found = [
         f"{module} imports {name}"
         for module in modules()
@@ -165,22 +171,18 @@ def test_code_sent_to_machines_imports_only_the_standard_library() -> None:
 
 
 @pytest.mark.parametrize(
-    "folder,also",
-    [
-        ("nodes.local", {"nodes.linux", "nodes.agent", "nodes.injectors", "nodes.fuse"}),
-        ("nodes.ssh", {"nodes.linux", "nodes.agent", "nodes.injectors"}),
-        ("nodes.planted", set[str]()),
-    ],
+    ("backend", "also"), [("sim", ()), ("local", ()), ("ssh", ()), ("vagrant", ("ssh", "local.namespaces"))]
 )
-def test_kinds_of_machines_do_not_import_each_other(folder: str, also: set[str]) -> None:
-    """What they share is in folders of its own, and in the files beside them."""
-    folders = {f"nodes.{path.name}" for path in (ROOT / "nodes").iterdir() if path.is_dir()}
+def test_backends_do_not_import_each_other(backend: str, also: tuple[str, ...]) -> None:
+    """What they share is in the agent and in the modules beside them. A virtual machine is also an SSH host."""
+    packages = {f"nodes.backends.{name}" for name in ("sim", "local", "ssh", "vagrant")} | {"nodes.systems"}
+    allowed = {f"nodes.backends.{name}" for name in (backend, *also)}
     found = [
         f"{module} imports {name}"
         for module in modules()
-        if within(module, {folder})
+        if within(module, {f"nodes.backends.{backend}"})
         for name in imports(module)
-        if within(name, folders - {folder} - also)
+        if within(name, packages) and not within(name, allowed)
     ]
     assert found == []
 
@@ -188,7 +190,7 @@ def test_kinds_of_machines_do_not_import_each_other(folder: str, also: set[str])
 def test_only_the_command_line_prints() -> None:
     printing = []
     for module, path in modules().items():
-        if within(module, {"harness.cli", "nodes.reference", "nodes.vagrant.commands"}):
+        if within(module, {"harness.cli", "nodes.reference", "nodes.backends.vagrant.commands"}):
             continue
         for node in ast.walk(ast.parse(path.read_text())):
             called = ast.unparse(node.func) if isinstance(node, ast.Call) else None

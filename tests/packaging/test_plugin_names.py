@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 from harness import plugins
-from harness.scenario import defaults
+from harness.scenario import scenario
 
 ROOT = Path(__file__).parents[2]
 NAMES = {*plugins.installed("acked.systems"), *plugins.installed("acked.backends")}
@@ -21,7 +21,7 @@ def test_only_the_defaults_name_a_system_or_a_kind_of_machines() -> None:
         (path, node.value) for path, node in NODES if isinstance(node, ast.Constant) and node.value in NAMES
     }
     chosen = {
-        ("harness/scenario/defaults.py", value) for name, value in vars(defaults).items() if name.isupper()
+        ("harness/scenario/scenario.py", value) for name, value in vars(scenario).items() if name.isupper()
     }
     assert found == {*chosen, ("harness/plugins.py", "program")}, "that is the system of a YAML file"
 

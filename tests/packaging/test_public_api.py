@@ -80,7 +80,7 @@ def test_docs_mention_only_names_that_are_exported() -> None:
 
 
 def test_a_plug_in_or_a_page_uses_every_exported_name() -> None:
-    plug_ins = ("nodes", "checkers", "faults", "harness/workloads")
+    plug_ins = ("nodes", "checkers", "faults", "harness/scenario/workloads")
     users = {path for folder in plug_ins for path in (ROOT / folder).rglob("*.py")}
     users |= {path for path in PUBLIC if path.suffix != ".py" or "examples" in path.parts}
     used = {word for path in users for word in re.findall(r"\w+", path.read_text())}

@@ -20,7 +20,7 @@ DATA = (
     "nodes/systems/track_record",
     "harness/report/templates",
     "harness/scenario",
-    "nodes/vagrant/project",
+    "nodes/backends/vagrant/project",
 )
 
 

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import msgspec
 
-from harness.record.batch_result import BATCH_FILE
-from harness.verify import failures
+from harness.history.record.batch_result import BATCH_FILE
+from harness.scenario.builtin import fault_scenarios
 from tests.detection.controls import ControlOutcome, ControlsResult
 from tests.detection.known_bad import BY_SYSTEM
 from tests.support.marked_parts import replace_part
@@ -59,7 +59,7 @@ def _rows(folder: Path) -> Iterator[tuple[int, str]]:
         measured = [_finished(folder / f"{system}-{host}") for host in HOSTS]
         for control in BY_SYSTEM[system]:
             figures = " | ".join(_figure(cells.get((control.failure, str(control)))) for cells in measured)
-            place = list(failures.of_system(system)).index(control.failure)
+            place = list(fault_scenarios.of_system(system)).index(control.failure)
             yield place, f"| `{control.failure}` | {system}: `{control}` | {figures} |"
 
 

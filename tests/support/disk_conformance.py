@@ -5,9 +5,9 @@ import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from harness.api.disks import DiskFault
-from nodes.local.machine import LocalMachine
-from nodes.vagrant.machine import VagrantMachine
+from harness.api.capabilities import DiskFault
+from nodes.backends.local.machine import LocalMachine
+from nodes.backends.vagrant.machine import VagrantMachine
 
 Machine = LocalMachine | VagrantMachine
 MS = 1_000_000

@@ -21,7 +21,7 @@ import pymysql
 import yaml
 from waiting import wait_until
 
-from nodes.linux.programs import search_path
+from nodes.agent.linux.programs import search_path
 from nodes.systems import releases
 
 PASSWORD = secrets.token_hex(8)

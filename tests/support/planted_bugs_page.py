@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from harness.record.batch_result import CellState
+from harness.history.record.batch_result import CellState
 from harness.text import plural
 from tests.detection.planted_bugs import CANARY, CORRECT, SelfTest
 from tests.support.marked_parts import replace_part

@@ -21,7 +21,7 @@ from marked_parts import replace_part
 from harness import plugins
 from harness.api import SettingError, System, SystemConfig
 from harness.api.options import OptionField, OptionSurvey
-from harness.cli import catalogue
+from harness.cli import catalog
 from harness.cli.command_line import cli
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Scenario
@@ -47,7 +47,7 @@ def current_pages() -> dict[Path, str]:
         "faults.md": {"faults": _plugins("faults")},
         "scenarios.md": {
             "fields": _table("field", _scenario_fields()),
-            "steps": _table("field", catalogue.OF_EVERY_STEP),
+            "steps": _table("field", catalog.OF_EVERY_STEP),
             "workloads": _plugins("workloads"),
         },
         "systems.md": _settings(),
@@ -111,7 +111,7 @@ def _option_table(options: Sequence[tuple[str, str]]) -> Iterator[str]:
 
 def _plugins(kind: str) -> Iterator[str]:
     """Describe each fault or workload, with its own options."""
-    for entry in catalogue.KINDS[kind](None):
+    for entry in catalog.KINDS[kind](None):
         yield from (f"### {entry.name}", "", " ".join(entry.description), "")
         prefix = "workload." if kind == "workloads" else f"{entry.name}."
         own = [field for field in entry.fields if field.name.startswith(prefix)]

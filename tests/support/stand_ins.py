@@ -8,14 +8,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from harness.batch import attempts, batch_folder
+from harness.batch import attempts, batch_directory
 from harness.batch.attempts import Attempts
 from harness.batch.records import BatchRecord, JournalEntry
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.simulation import unjudged
 from harness.batch.suite import PlannedRun, Suite
-from harness.record.causes import RootCause
-from harness.record.summary import CheckLine, summarise
+from harness.history.record.result import RootCause
+from harness.history.record.summary import CheckLine, summarise
 from harness.run.interrupts import Interrupts
 from harness.verdict import Verdict
 
@@ -92,9 +92,9 @@ def run_suite(suite: Suite, folder: Path, maker: Attempts, *, jobs: int = 1, shr
     folder.mkdir(exist_ok=True)
     now = datetime.now(UTC)
     record = BatchRecord(command="fuzz", harness="test", started=now, updated=now, budget_s=None)
-    if earlier := batch_folder.record_in(folder):
-        record = batch_folder.resume_record(folder, earlier, record, "")
-    batch_folder.save_record(folder, record)
+    if earlier := batch_directory.record_in(folder):
+        record = batch_directory.resume_record(folder, earlier, record, "")
+    batch_directory.save_record(folder, record)
     settings = RunnerSettings(jobs=jobs, shrink=shrink)
     runner = Runner(suite, folder, record, settings=settings, maker=maker, watcher=_Nobody())
     return suite.conclude(asyncio.run(runner.work()))

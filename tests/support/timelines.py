@@ -4,9 +4,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from harness.api import Episode, History, Verdict
-from harness.record.causes import RootCause
-from harness.record.recording import Recording
-from harness.record.result import RunResult
+from harness.history.record.recording import Recording
+from harness.history.record.result import RootCause, RunResult
 from harness.report.timeline import build
 
 

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import msgspec
 
-from harness.record.batch_result import CellState
+from harness.history.record.batch_result import CellState
+from harness.scenario.builtin import known_issues
 from harness.text import escape_invisible
-from harness.verify import calibration
 from tests.databases.track_record import COLUMNS, TrackRecord
 from tests.support.marked_parts import replace_part
 
@@ -38,7 +38,7 @@ def _lines(result: TrackRecord) -> Iterator[str]:
     yield f"`make databases` with `--repeat {result.repeat}` measured this table on {date.today()}.\n"
     yield f"| case | {' | '.join(_SHOWN)} |"
     yield "| --- |" + " --- |" * len(_SHOWN)
-    catalogue = {path.stem: (path, known) for path, known in calibration.catalogue()}
+    catalogue = {path.stem: (path, known) for path, known in known_issues.catalogue()}
     for case in result.cells:
         path, known = catalogue[case.name]
         name = f"[{case.name}]({os.path.relpath(path, _FOLDER)})" if path.exists() else case.name

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from nodes.linux import kernel
-from nodes.vagrant import lifecycle, preparation, settings
-from nodes.vagrant.kind import VagrantMachines
-from nodes.vagrant.lifecycle import VirtualMachines
+from nodes.agent.linux import kernel
+from nodes.backends.vagrant import backend, lifecycle, settings
+from nodes.backends.vagrant.backend import VagrantMachines
+from nodes.backends.vagrant.lifecycle import VirtualMachines
 
 collect_ignore_glob = [] if os.environ.get("ACKED_VM") else ["test_*.py"]
 
@@ -35,7 +35,7 @@ def bring_up() -> Callable[..., AbstractContextManager[VirtualMachines]]:
 
     @contextmanager
     def up(nodes: int, *, data_disk: bool = True) -> Iterator[VirtualMachines]:
-        wanted = replace(preparation.prepare(nodes, print, data_disk=data_disk), temporary=True)
+        wanted = replace(backend.prepare(nodes, print, data_disk=data_disk), temporary=True)
         vms = VirtualMachines(wanted, settings.cluster_folder())
         with lifecycle.reserved(), kernel.opened(Path("/proc/self/ns/net")) as host:
             try:

@@ -11,13 +11,11 @@ import disk_conformance
 import pytest
 from disk_conformance import MS, write
 
-from harness.api.disks import DiskFault
+from harness.api.capabilities import DiskFault, PacketFaults
 from harness.api.machine import CLIENTS, ClusterConfig
-from harness.api.network import PacketFaults
 from harness.errors import NodeError
-from nodes.vagrant.cluster import VagrantCluster
-from nodes.vagrant.lifecycle import VirtualMachines
-from nodes.vagrant.machine import VagrantMachine
+from nodes.backends.vagrant.lifecycle import VirtualMachines
+from nodes.backends.vagrant.machine import VagrantCluster, VagrantMachine
 
 SECOND = 1_000_000_000
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from nodes.vagrant.lifecycle import VirtualMachines
-from nodes.vagrant.settings import PROJECT
+from nodes.backends.vagrant.lifecycle import VirtualMachines
+from nodes.backends.vagrant.settings import PROJECT
 
 RUN_S = 1800.0
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from nodes.vagrant import lifecycle, settings
+from nodes.backends.vagrant import lifecycle, settings
 
 HOST = """
 ip -brief link; findmnt --raw --output TARGET; find /etc/libvirt /var/lib/libvirt

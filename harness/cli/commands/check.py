@@ -13,18 +13,18 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from harness import ownership
+from harness import files
+from harness.analysis import log_patterns, run_analysis
 from harness.api.checker import Limits
-from harness.batch import batch_folder
+from harness.batch import batch_directory
 from harness.cli import options, steps
 from harness.cli.display import print_result
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
-from harness.judge import log_patterns, runs
-from harness.record.batch_result import BATCH_FILE, BatchResult
-from harness.record.result import RunResult
-from harness.record.run_folder import CELLS, PROGRESS_FILE, RESULTS_FILE
-from harness.report import batch_reports, html
+from harness.history.record.batch_result import BATCH_FILE, BatchResult
+from harness.history.record.result import RunResult
+from harness.history.record.run_directory import CELLS, PROGRESS_FILE, RESULTS_FILE
+from harness.report import batch_report, run_page
 from harness.verdict import Verdict, exit_code, merge
 
 _READ_ONLY = "the reports were not rewritten, because the directory is read-only"
@@ -64,26 +64,28 @@ def command(
                 f"the runs of this batch are in {run.folder / CELLS}"
             )
         return _check_batch(run.folder, as_json=as_json)
-    batch_folder.refuse_old_format(run.folder)
+    batch_directory.refuse_old_format(run.folder)
     if (run.folder / PROGRESS_FILE).is_file():
         raise UsageError(
             f"{path}: this batch has not finished. If it was killed, repeat its command to get the reports; "
             f"unless that is `acked nightly`, add --resume {run.folder}"
         )
     limits = Limits(time_limit_s=time_limit_s or Limits().time_limit_s, memory_limit_mb=memory_limit_mb)
-    result = runs.analyse(run, limits=limits)
+    result = run_analysis.analyse(run, limits=limits)
     if patterns:
         check = log_patterns.search(log_patterns.logs_of_run(run.folder), patterns, run.mask)
-        result = runs.with_checks(result, [check])
+        result = run_analysis.with_checks(result, [check])
     difference = _compare_with_recorded(result, run.folder)
     result = _with_warning(result, difference)
     if difference and not run.has_history:  # the existing files are the only evidence, or belong to the user
         result = _with_warning(result, "the reports were not rewritten, because there is no history")
-    elif any(check.checker == runs.READING for check in result.checks):  # the page needs the history, too
+    elif any(
+        check.checker == run_analysis.READING for check in result.checks
+    ):  # the page needs the history, too
         result = _with_warning(result, "the reports were not rewritten, because the run does not fit")
     elif not os.access(run.folder, os.W_OK):
         result = _with_warning(result, _READ_ONLY)
-    elif failure := _rewrite(run.folder, partial(html.write_run, run, result)):
+    elif failure := _rewrite(run.folder, partial(run_page.write_run, run, result)):
         result = replace(
             result, verdict=merge((result.verdict, Verdict.ERROR)), error=result.error or failure
         )
@@ -93,7 +95,7 @@ def command(
 def _check_batch(folder: Path, *, as_json: bool) -> int:
     result = json_lines.read_record(folder / BATCH_FILE, BatchResult)
     problem: str | None = _READ_ONLY
-    if os.access(folder, os.W_OK) and (problem := _rewrite(folder, partial(batch_reports.write, folder))):
+    if os.access(folder, os.W_OK) and (problem := _rewrite(folder, partial(batch_report.write, folder))):
         result = replace(result, verdict=merge((result.verdict, Verdict.ERROR)))
     lines = [f"{result.verdict.upper()}: {result.headline}", f"  {result.about}"]
     if problem:
@@ -105,7 +107,7 @@ def _check_batch(folder: Path, *, as_json: bool) -> int:
 
 def _rewrite(folder: Path, write: Callable[[], Path]) -> str | None:
     """Write the reports, and return the error message if that fails."""
-    ownership.resume(folder)
+    files.resume(folder)
     return steps.try_saving(write)
 
 

@@ -5,24 +5,24 @@ import asyncio
 import click
 
 from harness import plugins
-from harness.api.machine_kind import MachineKind
-from harness.cli import host_options, options
+from harness.api.backend import MachineKind
+from harness.cli import batch_options, options
 from harness.cli.display import print_result
 from harness.errors import UsageError
-from harness.scenario import defaults
+from harness.scenario import scenario
 from harness.verdict import ExitCode
 
 command = click.Group(help=__doc__, commands=plugins.import_builtin("cluster-commands"))
 
 
 @command.command()
-@click.option("--machines", default=defaults.ON_HOSTS, metavar="KIND", help="Kind of machines.")
-@host_options.options
+@click.option("--machines", default=scenario.HOSTS_BACKEND, metavar="KIND", help="Kind of machines.")
+@batch_options.with_host_options
 @options.as_json
-def clean(*, machines: str, hosts: host_options.HostOptions | None, as_json: bool) -> int:
+def clean(*, machines: str, hosts: batch_options.HostOptions | None, as_json: bool) -> int:
     """Heal the hosts, and remove Acked's processes and files."""
     if hosts is None:
-        raise UsageError(host_options.NO_HOSTS)
+        raise UsageError(batch_options.NO_HOSTS)
     kind = plugins.make(MachineKind, machines)
     if plugins.implements(kind, MachineKind.on_hosts):
         kind = kind.on_hosts(hosts.hosts)

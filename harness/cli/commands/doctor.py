@@ -15,16 +15,16 @@ from pathlib import Path
 import click
 
 from harness import plugins
+from harness.api.backend import MachineKind
 from harness.api.machine import Check
-from harness.api.machine_kind import MachineKind
 from harness.api.system import System
-from harness.batch.host_checks import trial_folder
+from harness.batch.availability import trial_folder
 from harness.cli import options
 from harness.cli.display import Coloured, Display, print_result
 from harness.errors import AckedError
+from harness.files import Scratch
 from harness.installation import pip_command
-from harness.scenario import defaults
-from harness.scratch import Scratch
+from harness.scenario import scenario
 from harness.verdict import ExitCode, Verdict
 
 ENOUGH_FREE_BYTES = 1 << 30
@@ -93,7 +93,7 @@ def _systems() -> Iterator[Check]:
 
 def _trial(results: Path) -> Iterator[Check]:
     """Try local machines as `acked verify` does before its first cell, and measure the disk."""
-    local = plugins.make(MachineKind, defaults.MACHINES)
+    local = plugins.make(MachineKind, scenario.DEFAULT_BACKEND)
     try:
         local.refuse_folder(results)
         scratch = trial_folder(results)

@@ -7,9 +7,9 @@ import click
 from harness.cli import options
 from harness.cli.display import print_result
 from harness.errors import UsageError
-from harness.history.writing.write import FORMATS, export
-from harness.record import run_folder
-from harness.record.recording import Recording
+from harness.history.export import FORMATS, export
+from harness.history.record import run_directory
+from harness.history.record.recording import Recording
 from harness.text import plural
 from harness.verdict import ExitCode
 
@@ -20,8 +20,8 @@ from harness.verdict import ExitCode
 @click.option("--out", type=options.FILE, help="Write to this file. [default: beside the history]")
 @options.as_json
 def command(*, path: Path, target: str, out: Path | None, as_json: bool) -> int:
-    run = Recording(run_folder.find(path))
-    source = run.folder / run_folder.HISTORY_FILE
+    run = Recording(run_directory.find(path))
+    source = run.folder / run_directory.HISTORY_FILE
     file = out or source.with_suffix(f".{target}")
     if not run.has_history:
         raise UsageError(f"{path}: there is no {source.name}; name the directory of a run that has started")

@@ -8,14 +8,15 @@ from typing import Any
 
 import click
 
-from harness.api.planted_bug import BUG
+from harness.api.planning import BUG
+from harness.batch import availability
 from harness.cli import batch_options, batches, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
-from harness.scenario import assembly, defaults
-from harness.search import aims, machines
-from harness.search.drawn_scenarios import NODES
-from harness.search.fuzzing import Fuzzing
+from harness.fuzz.search import Fuzzing
+from harness.scenario import assembly, scenario
+from harness.scenario.generated import target
+from harness.scenario.generated.scenarios import NODES
 
 DEFAULT_SEEDS = 1000
 REAL_SEEDS = 20
@@ -42,12 +43,12 @@ REAL_SEEDS = 20
 @options.config
 @batch_options.add()
 def command(*, batch: BatchOptions, seeds: int | None, first: int, **what: Any) -> int:
-    system = batch.system or defaults.SYSTEM
-    kind = batch.one_kind or defaults.MACHINES
+    system = batch.system or scenario.DEFAULT_SYSTEM
+    kind = batch.one_kind or scenario.DEFAULT_BACKEND
     batch, _ = batches.with_answers(batch, system=system, machines=kind, nodes=what["nodes"] or NODES)
-    aim = aims.aim(system=system, machines=batch.one_kind, changes=batch.changes, **what)
+    aim = target.aim(system=system, machines=batch.one_kind, changes=batch.changes, **what)
     batches.check_kind(aim.machines, batch)
-    aim = machines.fit(aim, what["faults"])
+    aim = availability.fit(aim, what["faults"])
     if seeds is None and batch.budget_s is None:
         seeds = DEFAULT_SEEDS if assembly.is_simulator(aim.machines) else REAL_SEEDS
     bug = f" with the planted bug {aim.settings[BUG]}" if BUG in aim.settings else ""

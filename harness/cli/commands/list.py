@@ -16,19 +16,19 @@ import click
 import msgspec
 
 from harness.api.options import OptionField
-from harness.cli import catalogue, options, schemas
-from harness.cli.catalogue import SYSTEM, CatalogueEntry
+from harness.cli import catalog, options
+from harness.cli.catalog import SYSTEM, CatalogueEntry
 from harness.cli.display import print_result
 
 
 @click.command(help=__doc__, no_args_is_help=True)
-@click.argument("kind", metavar="KIND", type=click.Choice(tuple(catalogue.KINDS)))
+@click.argument("kind", metavar="KIND", type=click.Choice(tuple(catalog.KINDS)))
 @click.argument("name", required=False)
 @options.as_json
 def command(*, kind: str, name: str | None, as_json: bool) -> None:
-    entries = catalogue.KINDS[kind](name)
+    entries = catalog.KINDS[kind](name)
     if name and kind == "schemas":
-        click.echo(msgspec.json.format(msgspec.json.encode(schemas.generate(name)), indent=2))
+        click.echo(msgspec.json.format(msgspec.json.encode(catalog.generate(name)), indent=2))
     else:
         lines = _details(entries[0]) if name and len(entries) == 1 else _overview(kind, entries)
         print_result({kind: entries}, lines, as_json=as_json)

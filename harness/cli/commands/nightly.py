@@ -12,30 +12,28 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from harness.batch import batch_folder
+from harness.batch import batch_directory
 from harness.batch.records import BatchRecord
 from harness.batch.retention import Pruner
 from harness.batch.runner import RunnerSettings
-from harness.batch.units import clock
 from harness.batch.workers import DaskWorkers
 from harness.cli import batch_options, batches, options, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.display import Display, print_result, say
 from harness.cli.progress import BatchProgress
 from harness.errors import FolderError, NodeError, UsageError
-from harness.nights import history_cache, history_page, night_folders, plan_file
-from harness.nights.history import NightHistory
-from harness.nights.night_suite import NightSuite
-from harness.nights.plan import USUAL_SHRINK, CellList, NightPlan
-from harness.record.batch_result import BatchResult
-from harness.record.summary import CommandFailure
+from harness.files import hold
+from harness.history.record.batch_result import BatchResult
+from harness.history.record.summary import CommandFailure
+from harness.nightly import directories, history_cache, history_page
+from harness.nightly.history import NightHistory
+from harness.nightly.plan import USUAL_SHRINK, CellList, NightPlan, load_plan
+from harness.nightly.schedule import NightSuite
 from harness.scenario import fields, overrides
 from harness.scenario.overrides import Override
-from harness.scenario.problems import InvalidValue
 from harness.scenario.scenario import Scenario
-from harness.scenario.yaml_document import YamlNode
-from harness.scratch import hold
-from harness.text import plural
+from harness.scenario.yaml_document import InvalidValue, YamlNode
+from harness.text import clock, plural
 from harness.verdict import ExitCode, Verdict
 
 
@@ -61,15 +59,15 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
     if batch.resume and name:
         raise UsageError("--resume names the night's folder, so leave out --night")
     if batch.resume:
-        batch_folder.refuse_old_format(batch.resume)
-        if batch.resume.resolve() not in night_folders.nights_in(batch.resume.resolve().parent):
+        batch_directory.refuse_old_format(batch.resume)
+        if batch.resume.resolve() not in directories.nights_in(batch.resume.resolve().parent):
             raise UsageError(
                 f"--resume {batch.resume}: not a night; to begin one there, use --results and --night"
             )
         root, name = batch.resume.resolve().parent, batch.resume.resolve().name
     for each in sorted(root.glob("*")):  # skipping an old nightly run would hide its failing seeds
-        batch_folder.refuse_old_format(each)
-    with batch_folder.lock(root) as mine:
+        batch_directory.refuse_old_format(each)
+    with batch_directory.lock(root) as mine:
         if not mine:
             error = f"a night is already running in {root}, so this start does nothing"
             busy = CommandFailure(verdict=Verdict.INCONCLUSIVE, error=error, exit_code=ExitCode.INCONCLUSIVE)
@@ -103,7 +101,7 @@ def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightPlan:
 
     given = {"budget": batch.budget_s and f"{batch.budget_s}s", "jobs": batch.jobs}
     changes = [overrides.of_option(f"--{key}", key, value) for key, value in given.items() if value]
-    plan = plan_file.load(path, changes, batch.all_changes(), ask)
+    plan = load_plan(path, changes, batch.all_changes(), ask)
     return replace(
         plan,
         allow_skipped=batch.allow_skipped,
@@ -115,11 +113,11 @@ def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightPlan:
 def _open(root: Path, plan: NightPlan, name: str | None) -> tuple[Path, BatchRecord]:
     now = datetime.now(UTC)
     try:
-        return night_folders.open_night(root, plan, name, now)
+        return directories.open_night(root, plan, name, now)
     except FolderError:  # the disk is full, perhaps with runs that the plan no longer keeps
-        if nights := night_folders.nights_in(root):
+        if nights := directories.nights_in(root):
             history_cache.recall_and_prune(nights, plan, now)
-        return night_folders.open_night(root, plan, name, now)
+        return directories.open_night(root, plan, name, now)
 
 
 def _run(
@@ -134,7 +132,7 @@ def _run(
     """Run the plan, unless this nightly run has already finished. Then write its reports."""
     hold(folder)
     earlier, pruner = _recall(folder, plan, display)
-    night = batch_folder.read(folder)
+    night = batch_directory.read(folder)
     suite = NightSuite(plan, night, earlier)
     if not record.finished:
         # This page stays if the process is killed. It has no links to runs, which may be deleted at any time.
@@ -162,8 +160,8 @@ def _write_history(root: Path, plan: NightPlan, *, link_runs: bool) -> str | Non
 
 
 def _recall(folder: Path, plan: NightPlan, display: Display) -> tuple[NightHistory, Pruner]:
-    nights = night_folders.nights_in(folder.parent)
-    for path in night_folders.unreadable_in(folder.parent):
+    nights = directories.nights_in(folder.parent)
+    for path in directories.unreadable_in(folder.parent):
         display.say(f"{path} can't be read, so that night is neither compared nor pruned")
     if nights[-1] != folder:
         display.say(f"{nights[-1]} has a later start time, so that night still counts as the newest")

@@ -20,21 +20,22 @@ from harness import files
 from harness.api.system import System
 from harness.api.workload import Workload
 from harness.batch.suite import ListedRuns, PlannedRun
-from harness.cli import batch_options, batches, live, options, steps
+from harness.cli import batch_options, batches, options, progress, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.cli.display import Display
 from harness.errors import KilledError, PluginError, UsageError
-from harness.record.recording import Recording
-from harness.record.run_folder import SCENARIO_FILE
-from harness.report import html
-from harness.run import progress_log, running
-from harness.scenario import assembly, defaults, overrides, scenario_file, yaml_document
+from harness.history.record.recording import Recording
+from harness.history.record.run_directory import SCENARIO_FILE
+from harness.report import run_page
+from harness.run import lifecycle
+from harness.run.progress import record_progress
+from harness.scenario import assembly, overrides, scenario, scenario_file, yaml_document
+from harness.scenario.builtin import known_issues, matrix
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario, files_named
 from harness.text import suggest
 from harness.verdict import FailOn, Verdict, merge
-from harness.verify import calibration, matrix
 
 
 class _Source(NamedTuple):
@@ -68,7 +69,7 @@ def command(
     steered: int | None,
 ) -> int:
     if batch.hosts and not batch.machines:
-        batch = batch._replace(machines=(defaults.ON_HOSTS,))
+        batch = batch._replace(machines=(scenario.HOSTS_BACKEND,))
     changes = [*batch.all_changes(), *([] if seed is None else [overrides.of_option("--seed", "seed", seed)])]
     sources = [_source(path, trust=trust) for path in paths]
     limited = batch.budget_s or batch.max_size
@@ -157,15 +158,15 @@ def _run_here(
     interrupts = steps.catch_signals()
     steering = None if steered is None else socket.socket(fileno=steered)
     display = Display(stderr=True, quiet=as_json)
-    with display, progress_log.recorded(run, lambda warning: display.say(f"acked: {warning}")) as observer:
-        display.follow(lambda: live.run_view(run.folder))
-        result = running.perform(
+    with display, record_progress(run, lambda warning: display.say(f"acked: {warning}")) as observer:
+        display.follow(lambda: progress.run_view(run.folder))
+        result = lifecycle.perform(
             run, hosts=on_hosts, interrupts=interrupts, steering=steering, observer=observer
         )
 
     def save() -> None:
         steps.record_end(folder)
-        html.write_run(run)
+        run_page.write_run(run)
 
     if failure := steps.try_saving(save):
         result = replace(
@@ -178,7 +179,7 @@ def _scenario_path(path: Path) -> Path:
     """Return the file of the case that `path` names. A file of the user's with that name comes first."""
     if path.suffix or path.name != str(path) or (path.exists() and not path.is_dir()):
         return path
-    cases = {file.stem: file for file in (*matrix.textbook_files(), *dict(calibration.catalogue()))}
+    cases = {file.stem: file for file in (*matrix.textbook_files(), *dict(known_issues.catalogue()))}
     if path.name not in cases:
         guess = suggest(path.name, cases) or ";"
         raise UsageError(f"no file or case is called {path.name!r}{guess} `acked list cases` lists all cases")

@@ -11,15 +11,15 @@ from pathlib import Path
 
 import click
 
-from harness import environment, files, plugins
+from harness import files, masking, plugins
 from harness.api import Cluster, ClusterConfig, Death, System
-from harness.cli import host_options, options, steps
+from harness.cli import batch_options, options, steps
 from harness.cli.display import Coloured, Display, print_result, say
 from harness.errors import UsageError
-from harness.run import running
-from harness.scenario import assembly, defaults, overrides, scenario_file
-from harness.scenario.problems import ScenarioError
-from harness.scenario.scenario import Scenario
+from harness.run import lifecycle
+from harness.scenario import assembly, overrides, scenario_file
+from harness.scenario.scenario import DEFAULT_BACKEND, HOSTS_BACKEND, Scenario
+from harness.scenario.yaml_document import ScenarioError
 from harness.text import plural
 from harness.verdict import Verdict, exit_code, merge
 from harness.verify import conformance
@@ -82,7 +82,7 @@ def client(*, args: tuple[str, ...]) -> int:
 @click.argument("name", metavar="SYSTEM")
 @click.option("--mode", help="The mode to run the system in. [default: one in which writes wait]")
 @options.assignments
-@host_options.options
+@batch_options.with_host_options
 @options.results
 @options.as_json
 def check(
@@ -90,7 +90,7 @@ def check(
     name: str,
     mode: str | None,
     assignments: tuple[str, ...],
-    hosts: host_options.HostOptions | None,
+    hosts: batch_options.HostOptions | None,
     results: Path,
     as_json: bool,
 ) -> int:
@@ -99,7 +99,7 @@ def check(
     SYSTEM is a name, ./mine.yaml or ./mine.py:MySystem. The exit code is 1 if a step is wrong, and 2 if one could
     not be tried.
     """
-    fields = {"system": name, "machines": defaults.ON_HOSTS if hosts else defaults.MACHINES}
+    fields = {"system": name, "machines": HOSTS_BACKEND if hosts else DEFAULT_BACKEND}
     changes = [overrides.of_option(f"--{key}", key, value) for key, value in fields.items()]
     changes += map(overrides.of_set, assignments)
     scenario, system = _first_accepted([mode] if mode else _MODES, changes)
@@ -125,7 +125,7 @@ def check(
     async def main() -> list[conformance.StepResult]:
         return await _run_steps(scenario, system, kind.cluster(config), alarms, display)
 
-    checked = running.on_loop_of(kind, main())
+    checked = lifecycle.on_loop_of(kind, main())
     steps.record_end(folder)
     verdict = merge(_VERDICTS.get(each.state, Verdict.HOLDS) for each in checked)
     result = {"verdict": verdict, "steps": [each._asdict() for each in checked], "folder": str(folder)}
@@ -153,7 +153,7 @@ async def _run_steps(
         teardown.push_async_callback(cluster.down)
         await cluster.up()
         if not assembly.is_endpoints(scenario.machines):
-            teardown.enter_context(environment.withhold())
+            teardown.enter_context(masking.withhold())
         async for each in conformance.check_adapter(scenario, system, cluster, alarms):
             checked.append(each)
             state = Coloured(f"{each.state:<10}", _VERDICTS.get(each.state, Verdict.HOLDS))

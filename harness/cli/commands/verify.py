@@ -16,10 +16,10 @@ from harness.cli import batch_options, batches, options, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import PluginError
-from harness.scenario import defaults, scenario_file
-from harness.verify import matrix
-from harness.verify.matrix import Plan
-from harness.verify.probe import PROBE
+from harness.scenario import scenario, scenario_file
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.matrix import Plan
+from harness.scenario.builtin.probe import PROBE
 from harness.verify.verification import Verification
 
 _DURATION = options.Finite(min=1)
@@ -67,8 +67,8 @@ def command(
     what["failures"] = (PROBE,) * probe + what["failures"]
     what |= {name: tuple(dict.fromkeys(what[name])) for name in ("failures", "faults", "cases")}
     asked = Plan(
-        system=batch.system or defaults.SYSTEM,
-        machines=batch.machines or (defaults.ON_HOSTS if batch.hosts else defaults.MACHINES,),
+        system=batch.system or scenario.DEFAULT_SYSTEM,
+        machines=batch.machines or (scenario.HOSTS_BACKEND if batch.hosts else scenario.DEFAULT_BACKEND,),
         modes=tuple(dict.fromkeys(map(Mode, modes))),
         scenarios=tuple(map(scenario_file.load, scenarios)),
         **what,

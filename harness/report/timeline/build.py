@@ -1,26 +1,30 @@
-"""Collects everything that the template `timeline.html` shows."""
+"""Collects everything that the template `timeline.html` shows.
+
+Derives status samples from the nodes' reports, which are more exact than samples and exist in simulations.
+"""
 
 import base64
 import zlib
-from collections.abc import Iterable, Mapping, Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from heapq import merge
 
 import msgspec
 import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.api.episode import Episode
-from harness.api.system import System
-from harness.history.history import History
-from harness.history.operation import Operation
-from harness.record.causes import RootCause, ranges
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.report.timeline import lag, lanes, operations, replay, still, tracks
-from harness.report.timeline.lanes import NodeFacts
+from harness.api import events
+from harness.api.injection import Episode
+from harness.api.observer import StatusSample
+from harness.api.system import Role, System
+from harness.history.history import History, Operation
+from harness.history.record.recording import Recording
+from harness.history.record.result import RootCause, RunResult, ranges
+from harness.report.timeline import lanes, operations, static_picture
+from harness.report.timeline.lanes import NodeFacts, Track, TrackSpan, shown
 from harness.report.timeline.operations import LAYERS, Ints, Plotted
-from harness.report.timeline.still import Panel, TimeAxis
-from harness.report.timeline.tracks import Track, TrackSpan, shown
+from harness.report.timeline.static_picture import Panel, TimeAxis
 from harness.scenario import assembly
 from harness.text import brief
 from harness.verdict import Verdict
@@ -75,9 +79,7 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
         facts = replace(facts, names=names, reported=recording.reports.events)
         if facts.reported:
             ticks_ns = range(every_ns, axis.end_ns, every_ns)
-            facts = replace(
-                facts, samples=list(replay.samples(facts.reported, system.contract().nodes, ticks_ns))
-            )
+            facts = replace(facts, samples=list(samples(facts.reported, system.contract().nodes, ticks_ns)))
     agreed = any(check.checker == "convergence" and check.outcome == Verdict.HOLDS for check in result.checks)
     if agreed and not facts.reported:
         dropped = dict[str, list[int]]()
@@ -121,8 +123,8 @@ def _timeline(
     plotted = Plotted.of(history, _rows(history, (cause.lost for cause in causes)))
     of_nodes = {node: lanes.of_node(node, facts, episodes, axis.end_ns) for node in facts.names}
     story = _story(history, causes)
-    rows = [*story, *of_nodes.values(), *tracks.of_faults(episodes, axis.end_ns)]
-    lags = lag.of(facts.samples, of_nodes, axis.start_ns, axis.end_ns)
+    rows = [*story, *of_nodes.values(), *lanes.of_faults(episodes, axis.end_ns)]
+    lags = lanes.of(facts.samples, of_nodes, axis.start_ns, axis.end_ns)
     cited = _rows(history, (str(cause.operation) for cause in causes if cause.operation is not None))
     singles, texts = operations.singles(
         history,
@@ -143,9 +145,9 @@ def _timeline(
         "unixMs": axis.unix_ms,
         "tracks": rows,
         "lag": lags,
-        "leastLag": still.LEAST_LAG_NS,
+        "leastLag": static_picture.LEAST_LAG_NS,
         "outcomes": list(LAYERS.values()),
-        "decades": still.decades(plotted),
+        "decades": static_picture.decades(plotted),
         "firstSlice": first_slice_ns,
         "slice": slice_ns,
         "levelsADecade": operations.LEVELS_A_DECADE,
@@ -158,9 +160,9 @@ def _timeline(
     return Timeline(
         axis=axis,
         tracks=rows,
-        rates=still.rates(plotted, axis),
-        latency=still.latency(plotted, axis),
-        lag=still.lag(lags, axis) if lags else None,
+        rates=static_picture.rates(plotted, axis),
+        latency=static_picture.latency(plotted, axis),
+        lag=static_picture.lag(lags, axis) if lags else None,
         lagging=lags.nodes if lags else (),
         names=plotted.names,
         outcomes={layer: (name, total) for (layer, name), total in zip(LAYERS.items(), totals, strict=True)},
@@ -205,3 +207,85 @@ def _rows(history: History, packed_ids: Iterable[str]) -> Ints:
     begun = np.searchsorted(sorted(each.start for each in found), ids, side="right")
     ended = np.searchsorted(sorted(each.stop for each in found), ids, side="right")
     return np.flatnonzero(begun > ended)
+
+
+def samples(
+    reported: Sequence[events.NodeEvent], holders: Sequence[str], ticks_ns: range
+) -> Iterator[StatusSample]:
+    """Yield a sample of every node at each tick, and one whenever a node's role or epoch changes.
+
+    A node that is not among the `holders` of data is a witness.
+    """
+    logs = _Logs(holders)
+    both: tuple[Sequence[events.NodeEvent | int], ...] = (reported, ticks_ns)
+    for each in merge(*both, key=lambda each: each if isinstance(each, int) else each.at_ns):
+        if isinstance(each, int):
+            yield from (logs.sample(each, node) for node in logs.states)
+        elif logs.apply(each):
+            yield logs.sample(each.at_ns, each.node)
+
+
+class _Logs:
+    """Follows the role of each node, and how much of the newest primary's log the node has."""
+
+    def __init__(self, holders: Sequence[str]) -> None:
+        self.states: dict[str, tuple[Role, int, bool]] = {}
+        self._ends = dict.fromkeys(holders, 0)
+        self._applied: dict[str, int] = {}
+        """Only for nodes that report it. The others are taken to apply what they store."""
+        self._epoch = self._inherited = 0
+        self._written: list[tuple[int, int]] = []
+        """Offsets of the newest primary's log, each with the time at which a node first had it."""
+
+    def apply(self, event: events.NodeEvent) -> bool:
+        """Take an event into account, and return whether it changed the node's state."""
+        follower = Role.REPLICA if event.node in self._ends else Role.WITNESS
+        before = self.states.get(event.node)
+        role, epoch, degraded = before or (follower, 0, False)
+        match event:
+            case events.Stored():
+                epoch = max(epoch, event.epoch)
+                self._reach(event, event.epoch, max(event.last, self._ends.get(event.node, 0)))
+            case events.Applied():
+                self._applied[event.node] = event.offset
+            case events.Started():
+                self._applied.pop(event.node, None)
+                role, epoch, degraded = follower, event.log_epoch, False
+                self._reach(event, event.log_epoch, event.log_offset)
+            case events.Truncated():
+                epoch = event.follows or epoch
+                self._reach(event, event.epoch, event.first - 1)
+            case events.Elected():
+                role, epoch = Role.PRIMARY, event.epoch
+                self._epoch, self._inherited = event.epoch, event.log_offset
+                self._ends = {node: min(end, event.log_offset) for node, end in self._ends.items()}
+                del self._written[self._after(event.log_offset) :]
+            case events.SteppedDown():
+                role, degraded = follower, False
+            case events.Degraded() | events.Restored():
+                degraded = isinstance(event, events.Degraded)
+        self.states[event.node] = (role, epoch, degraded)
+        return self.states[event.node] != before
+
+    def sample(self, at_ns: int, node: str) -> StatusSample:
+        """Return a node's state. The lag runs from the first entry that the node lacks to the newest entry.
+
+        A node also lacks the entries that it has stored but not applied, once another node has applied them.
+        """
+        (role, epoch, degraded), lag_s = self.states[node], None
+        if role is Role.REPLICA:
+            end, furthest = self._ends[node], max(self._applied.values(), default=0)
+            if (applied := self._applied.get(node, furthest)) < furthest:
+                end = min(end, applied)
+            written, lacking = self._written, self._after(end)
+            lag_s = (written[-1][1] - written[lacking][1]) / 1e9 if lacking < len(written) else 0.0
+        return StatusSample(at_ns=at_ns, node=node, role=role, epoch=epoch, lag_s=lag_s, degraded=degraded)
+
+    def _reach(self, event: events.NodeEvent, epoch: int, offset: int) -> None:
+        if event.node in self._ends:
+            end = self._ends[event.node] = offset if epoch >= self._epoch else min(offset, self._inherited)
+            if not self._written or end > self._written[-1][0]:
+                self._written.append((end, event.at_ns))
+
+    def _after(self, offset: int) -> int:
+        return bisect_right(self._written, offset, key=lambda written: written[0])

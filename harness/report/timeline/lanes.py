@@ -1,6 +1,12 @@
-"""The lane of a node: its role, and whether it is down, cut off, behind or deleting."""
+"""The lane of a node: its role, and whether it is down, cut off, behind or deleting.
 
-from bisect import bisect_right
+The lag of the replicas, on one grid of times.
+
+The rows at the top of the timeline, and the rows of the faults among them.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby, pairwise
 
@@ -8,13 +14,70 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api import events
-from harness.api.episode import Effect, Episode
+from harness.api.injection import Effect, Episode
 from harness.api.machine import CLIENTS, Death
 from harness.api.observer import StatusSample
 from harness.api.system import Role
-from harness.report import node_events
-from harness.report.timeline.tracks import Track, TrackSpan, shown
-from harness.text import plural
+from harness.report import summary_text
+from harness.text import escape_invisible, plural
+
+MOST_KINDS = 8
+"""The most frequent kinds of fault get rows of their own. The others share the row "other"."""
+
+MOST_ROWS_OF_A_KIND = 3
+
+
+class TrackSpan(Struct, frozen=True, array_like=True):
+    """A period or a moment in a row. `look` has CSS classes, and `detail` appears on hover."""
+
+    from_ns: int
+    until_ns: int
+    look: str
+    label: str
+    detail: str = ""
+
+
+class Track(Struct, frozen=True, kw_only=True):
+    """One row of the kind "node", "fault" or "story". Its periods and its moments are sorted by time."""
+
+    kind: str
+    name: str
+    periods: Sequence[TrackSpan] = ()
+    moments: Sequence[TrackSpan] = ()
+
+
+def shown(text: str, most: int = 200) -> str:
+    """Return outside text as one short line without invisible characters."""
+    return escape_invisible(text if len(text) <= most else f"{text[: most - 1]}…")
+
+
+def of_faults(episodes: Sequence[Episode], end_ns: int) -> list[Track]:
+    """Return a row for each kind of fault, and more rows where episodes of one kind overlap."""
+    frequent = dict(Counter(episode.fault for episode in episodes).most_common(MOST_KINDS))
+    by_kind: dict[str, list[list[TrackSpan]]] = {}
+    for episode in sorted(episodes, key=lambda episode: episode.from_ns):
+        rows = by_kind.setdefault(episode.fault if episode.fault in frequent else "other", [])
+        if free := next((row for row in rows if row[-1].until_ns <= episode.from_ns), None):
+            free.append(_band(episode, end_ns))
+        elif len(rows) < MOST_ROWS_OF_A_KIND:
+            rows.append([_band(episode, end_ns)])
+        else:
+            min(rows, key=lambda row: row[-1].until_ns).append(_band(episode, end_ns))
+    return [
+        Track(kind="fault", name=shown(kind), periods=row) for kind, rows in by_kind.items() for row in rows
+    ]
+
+
+def _band(episode: Episode, end_ns: int) -> TrackSpan:
+    doubt = "" if episode.injection_proven else "(idle)" if episode.idle else "(no evidence)"
+    label = " ".join(filter(None, (episode.fault, ", ".join(episode.aimed_at), doubt)))
+    return TrackSpan(
+        episode.from_ns,
+        max(episode.from_ns, end_ns if episode.until_ns is None else episode.until_ns),
+        "tl-band tl-doubted" if doubt else "tl-band",
+        shown(f"{label} · {episode.detail}" if episode.detail else label),
+    )
+
 
 BEHIND_S = 0.25
 """A replica is behind from this lag on."""
@@ -150,8 +213,8 @@ def _rejoins(roles: Sequence[TrackSpan], dropped_ns: Sequence[int]) -> Iterator[
 
 def _reported(reported: Sequence[events.NodeEvent]) -> Iterator[TrackSpan]:
     """Yield the notable reports, without immediate repetitions."""
-    notable = (event for event in reported if not node_events.is_routine(event))
-    for text, same in groupby(notable, key=node_events.describe):
+    notable = (event for event in reported if not summary_text.is_routine(event))
+    for text, same in groupby(notable, key=summary_text.describe):
         event = next(same)
         yield _moment(
             event.at_ns, f"{event.node} {text}", grave=isinstance(event, events.Truncated | events.Damaged)
@@ -181,3 +244,40 @@ def _state(active: Sequence[TrackSpan]) -> tuple[str, str]:
     if not (parts and parts[0].look == DOWN):
         parts += (each for each in active if each.look not in CONDITIONS)
     return " ".join(each.look for each in parts), shown(" · ".join(each.label for each in parts))
+
+
+MOST_TIMES = 4000
+
+
+class LagLines(Struct, frozen=True, kw_only=True):
+    """The lag of each node in nanoseconds at the times `at`. It is None while the node is no running replica."""
+
+    at: Sequence[int]
+    nodes: Sequence[str]
+    lines: Sequence[Sequence[int | None]]
+
+
+def of(
+    samples: Sequence[StatusSample], lanes: Mapping[str, Track], start_ns: int, end_ns: int
+) -> LagLines | None:
+    """Return the lines, or None if no lag is known. A long run keeps the highest lag of each period."""
+    measured = [sample for sample in samples if start_ns <= sample.at_ns <= end_ns and sample.node in lanes]
+    times = sorted({sample.at_ns for sample in measured})
+    times = times[:: -1 - len(times) // MOST_TIMES][::-1]
+    highest: dict[str, dict[int, float]] = {node: {} for node in lanes}
+    for sample in measured:
+        place, found = bisect_left(times, sample.at_ns), highest[sample.node]
+        found[place] = max(found.get(place, -1), -1 if sample.lag_s is None else sample.lag_s)
+    lines = {}
+    for node, found in highest.items():
+        lag_s, line = -1.0, list[int | None]()
+        for place in range(len(times)):
+            lag_s = found.get(place, lag_s)
+            line.append(round(lag_s * 1e4) * 100_000 if 0 <= lag_s < 1e9 else None)
+        for period in lanes[node].periods:
+            if period.look == DOWN:
+                first, end = bisect_left(times, period.from_ns), bisect_left(times, period.until_ns)
+                line[first:end] = [None] * (end - first)
+        if any(lag is not None for lag in line):
+            lines[lanes[node].name] = line
+    return LagLines(at=times, nodes=list(lines), lines=list(lines.values())) if lines else None

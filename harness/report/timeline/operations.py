@@ -15,10 +15,9 @@ import numpy as np
 from msgspec import Struct
 from numpy.typing import NDArray
 
-from harness.history.history import History
-from harness.history.operation import Operation, Outcome
-from harness.history.writing import edn
-from harness.report.timeline.tracks import shown
+from harness.history import export
+from harness.history.history import History, Operation, Outcome
+from harness.report.timeline.lanes import shown
 from harness.text import quoted
 
 Ints = NDArray[np.int64]
@@ -168,4 +167,4 @@ def _value(value: Any, depth: int) -> str:
             return f"[{_values(value, depth - 1) if depth else '…'}]"
         case dict():
             return f"{{{_values([*chain(*value.items())], depth - 1) if depth else '…'}}}"
-    return edn.write(value)
+    return export.write(value)

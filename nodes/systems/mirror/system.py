@@ -1,4 +1,7 @@
-"""Starts the mirror on two sides and a witness, asks for their states, and acts as their operator."""
+"""Starts the mirror on two sides and a witness, asks for their states, and acts as their operator.
+
+What the mirror's adapter must know of an application.
+"""
 
 import asyncio
 import importlib.util
@@ -9,7 +12,7 @@ import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, Protocol
 
 from msgspec import Meta
 from msgspec.structs import replace
@@ -36,19 +39,16 @@ from harness.api import (
     contract_for,
 )
 from harness.api.servers import output_of, until
-from nodes.loading import OWN_CODE
-from nodes.mirror import network, settings, term
-from nodes.mirror.application import CONFINED
-from nodes.mirror.side import CopyState, State
-from nodes.mirror.witness import WitnessRecord
-from nodes.planted import mirror as planted
-from nodes.planted import variant
+from nodes.mirror import bugs as planted
+from nodes.mirror import flush_rules, network, settings
+from nodes.mirror.server import CONFINED
+from nodes.mirror.side import CopyState, State, WitnessRecord
 from nodes.reference.client import Address, NodeConnection, UnknownError
-from nodes.systems import own_code
-from nodes.systems.kept_connections import KeptConnections
-from nodes.systems.mirror.application import Application
-from nodes.systems.sql.settings import require_users
-from nodes.systems.sqlite import application as sqlite
+from nodes.source_code import OWN_CODE
+from nodes.systems import own_code, planting
+from nodes.systems.own_code import KeptConnections
+from nodes.systems.sql.system import require_users
+from nodes.systems.sqlite import system as sqlite
 
 ANSWER_S = 1.0
 FORCE_S = 10.0
@@ -73,7 +73,7 @@ class _Options(sqlite.SqliteOptions, frozen=True):
         "sqlite"
     )
     lease_ms: Annotated[int, Meta(ge=100, le=600_000, description="how long a primary goes on unheard")] = (
-        round(term.Rules().lease_s * 1000)
+        round(flush_rules.Rules().lease_s * 1000)
     )
     alone_after_ms: Annotated[
         int,
@@ -92,7 +92,7 @@ class MirrorSystem(System):
     planted_bugs = planted.BUGS
     unsafe_settings = ()
     switchover_by = ReplicaGroup.OPERATOR
-    modes = tuple(map(Mode, term.MirrorMode))
+    modes = tuple(map(Mode, flush_rules.MirrorMode))
 
     def __init__(self, config: SystemConfig) -> None:
         super().__init__(config)
@@ -103,7 +103,7 @@ class MirrorSystem(System):
         server = sqlite.PORT if options.application == "sqlite" else 5432
         self.ports = options.chosen_ports(mirror=settings.PORT, application=server)
         lease = Timer("lease_ms", options.lease_ms / 1000, 0.001)
-        takeover = Timer("1.5 times lease_ms", round(term.Rules(lease_s=lease.seconds).takeover_s, 3))
+        takeover = Timer("1.5 times lease_ms", round(flush_rules.Rules(lease_s=lease.seconds).takeover_s, 3))
         alone = Timer("alone_after_ms", options.alone_after_ms / 1000, 0.001)
         self.timers = (lease, takeover, alone) if alone.seconds else (lease, takeover)
         self._connections = KeptConnections(self._exchange_proofs)
@@ -126,7 +126,7 @@ class MirrorSystem(System):
     async def setup(self, cluster: Cluster) -> None:
         self._secret = secrets.token_hex(16)
         bug, port = self._options.bug, self.ports["application"]
-        self._code = variant.code_of(bug) if bug else OWN_CODE
+        self._code = planting.code_of(bug) if bug else OWN_CODE
         self._application: Application = sqlite.Sqlite(self._options, port, self._code)
         if self._options.application == "postgresql":
             from nodes.systems.mirror.postgresql import Postgres  # only this needs a driver
@@ -324,3 +324,25 @@ def _check(options: _Options, config: SystemConfig) -> None:
     for name in ("journal", "synchronous"):
         if name in config.settings and options.application != "sqlite":
             raise SettingError(name, f"{name} is a setting of SQLite, not of {options.application}")
+
+
+class Application(Protocol):
+    """A server that keeps its data in one folder. Methods raise NodeError, or MissingError for a program."""
+
+    async def home(self, machine: Machine) -> str:
+        """Return a folder on the machine's disk that the server can enter. Called before each start."""
+
+    async def initialise(self, machine: Machine, folder: str) -> None:
+        """Put the first data into an empty folder."""
+
+    def command(self, machine: Machine, folder: str) -> list[str]:
+        """Return the command that runs the server on the data in a folder."""
+
+    def client(self, machine: Machine) -> Client:
+        """Return a client with `append`, `get` and `peek`."""
+
+    async def version(self, machine: Machine) -> str:
+        """Ask the running server for its version."""
+
+    async def inspect(self, machine: Machine, folder: str) -> Inspection:
+        """Check the files of the server that runs on a folder."""

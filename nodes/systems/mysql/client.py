@@ -12,7 +12,7 @@ import aiomysql
 
 from harness.api import DoesNotExist, OperationFailed, Reply
 from harness.api.servers import cannot_connect
-from nodes.systems.sql.transactions import Conflict, Rows
+from nodes.systems.sql.connections import Conflict, Rows
 
 TABLE = "acked_lists"
 CREATE_TABLE = (

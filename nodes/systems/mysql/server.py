@@ -12,9 +12,8 @@ from harness.api.servers import WAIT_S
 from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
 from nodes.systems.mysql.configuration import for_version, unlisted_options
 from nodes.systems.mysql.settings import CONNECT_RETRY_S, BaseSettings, BinlogSettings
-from nodes.systems.sql.account import ServiceAccount
+from nodes.systems.sql.account import EmptyFolders, ServiceAccount
 from nodes.systems.sql.connections import AdminPool
-from nodes.systems.sql.empty_folder import EmptyFolders
 from nodes.systems.sql.system import SqlServer
 
 _SCHEMA = """FLUSH PRIVILEGES;

@@ -29,7 +29,7 @@ from nodes.systems.mysql.configuration import (
     for_version,
 )
 from nodes.systems.releases import Build, ReleaseOptions
-from nodes.systems.sql.settings import FailoverKind, SqlSettings
+from nodes.systems.sql.system import FailoverKind, SqlSettings
 
 CONNECT_RETRY_S = 1
 

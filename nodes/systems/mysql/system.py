@@ -1,13 +1,25 @@
-"""What the systems `mysql` and `mariadb` share: one primary, and replicas that read its binary log."""
+"""What the systems `mysql` and `mariadb` share: one primary, and replicas that read its binary log.
 
+The system `mysql`. A position is the number of GTIDs in a set.
+
+A new or diverged node starts empty, and replays the primary's whole binary log. That needs no program but the
+server, and it works while the primary's commits wait for a replica.
+
+The system `mariadb`. Positions are sequence numbers of GTIDs, and a node is cloned by a dump.
+"""
+
+import asyncio
+import contextlib
+import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from harness.api import (
     Deployment,
     Effect,
     Machine,
     Mode,
+    NodeError,
     OperationFailed,
     OwnFailure,
     Procedure,
@@ -17,14 +29,13 @@ from harness.api import (
     Strike,
     SystemConfig,
 )
-from harness.api.servers import server_timer, until
-from nodes.systems.mysql.configuration import REFUSAL, Flavor
-from nodes.systems.mysql.remedy import procedure
-from nodes.systems.mysql.risks import LATE_POWER, LATE_RESTART, find_risks
-from nodes.systems.mysql.server import BinlogServer
+from harness.api.servers import WAIT_S, server_timer, until
+from nodes.systems.mysql.configuration import MARIADB, MYSQL, REFUSAL, Flavor
+from nodes.systems.mysql.risks import LATE_POWER, LATE_RESTART, find_risks, procedure
+from nodes.systems.mysql.server import BaseServer, BinlogServer, SettingsT
 from nodes.systems.mysql.settings import BinlogOptions, BinlogSettings
-from nodes.systems.sql.empty_folder import EmptyFolders
-from nodes.systems.sql.system import OperatedSystem
+from nodes.systems.sql.account import EmptyFolders
+from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUpSystem, OperatedSystem
 
 ServerT = TypeVar("ServerT", bound=BinlogServer)
 
@@ -99,3 +110,155 @@ class BinlogSystem(OperatedSystem[ServerT]):
         server = self._server(machine, self._settings, password, self._empty)
         await server.set_up()
         return server
+
+
+_QUICK = (
+    *("--innodb-flush-method=nosync", "--innodb-flush-log-at-trx-commit=0", "--innodb-doublewrite=0"),
+    *("--innodb-redo-log-capacity=32M", "--innodb-log-writer-threads=0", "--auto-generate-certs=0"),
+)
+_MYSQL_APPLIED = "SELECT GTID_SUBSET(%s, @@gtid_executed)"
+
+
+class MySQLServer(BinlogServer):
+    """The server of one node."""
+
+    user = "daemon"  # every Linux has it, and conda-forge's package creates no user
+    programs = ("mysqld",)
+    dry_run = ("--validate-config", "--log-error-verbosity=1")
+
+    async def clone(self, primary: Machine) -> None:
+        await self.account.run("rm", "-rf", "data")  # the disk has no room for two folders
+        await self._unpack_empty()
+        await self.account.replace_data("new")
+
+    async def _initialize(self, *options: str) -> None:
+        schema = f"--init-file={self.account.home}/schema.sql"
+        await self._run("mysqld", "--initialize-insecure", *options, *_QUICK, schema)
+        # Each copy draws its own UUID. The redo log has nothing to recover, and would double the archive.
+        await self.account.run("sh", "-c", "rm new/auto.cnf new/#innodb_redo/*")
+
+    async def _logged(self) -> int:
+        return _count(await self.admin.value("SELECT @@gtid_executed"))
+
+    async def _replicated(self, link: dict[str, Any]) -> tuple[int, int]:
+        applied = await self.admin.value("SELECT @@gtid_executed")
+        waiting = await self.admin.value("SELECT GTID_SUBTRACT(%s, %s)", link["Retrieved_Gtid_Set"], applied)
+        return _count(applied), _count(applied) + _count(waiting)
+
+    async def _apply_relay_log(self) -> None:
+        received = (await self.link())["Retrieved_Gtid_Set"]
+        await self.admin.wait_for("the relay log to be applied", _MYSQL_APPLIED, received)
+
+    def _change_source(self, source: dict[str, Any]) -> str:
+        source = source | {"auto_position": 1, "retry_count": 86400, "ssl": 0}
+        options = ", ".join(f"source_{name} = {value!r}" for name, value in source.items())
+        return f"CHANGE REPLICATION SOURCE TO {options}, get_source_public_key = 1"
+
+
+class MySQLSystem(BinlogSystem[MySQLServer]):
+    """MySQL 8.0.30 or newer. A primary, and replicas that follow it by GTID."""
+
+    name = "mysql"
+    read_config = MYSQL.dialect.read
+    _flavor = MYSQL
+    _server = MySQLServer
+
+
+def _count(gtids: str) -> int:
+    """Return the size of a set of GTIDs, such as `UUID:1-5:7,UUID:1`."""
+    return sum(int(last or first) - int(first) + 1 for first, last in re.findall(r":(\d+)(?:-(\d+))?", gtids))
+
+
+_MARIADB_OPERATIONS = {**BACKUP_OPERATIONS, **BinlogSystem.operations, "use_file_positions": ()}
+
+_LOAD = """
+SET sql_log_bin = 0;
+source {dump}
+SET @position = @@gtid_slave_pos;
+SET GLOBAL gtid_binlog_state = @position;
+"""
+_MARIADB_APPLIED = "SELECT CAST(CONCAT('0', SUBSTRING_INDEX(@@gtid_slave_pos, '-', -1)) AS UNSIGNED) >= %s"
+_IDLE = (
+    "SELECT COUNT(*) = 0 FROM information_schema.processlist"
+    " WHERE command = 'Slave_SQL' AND state NOT LIKE 'Slave has read all relay log%'"
+)
+
+
+class MariaDBPrograms(BaseServer[SettingsT]):
+    """A server that runs MariaDB's programs."""
+
+    user = "mysql"
+    programs = ("mariadbd", "mariadb", "mariadb-dump", "mariadb-install-db")
+    dry_run = ("--help", "--verbose", "--log-warnings=0")
+
+    async def _initialize(self, *options: str) -> None:
+        own = ("--skip-test-db", "--skip-name-resolve", "--extra-file=schema.sql", "--debug-no-sync")
+        await self._run("mariadb-install-db", *options, *own)
+
+
+class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServer):
+    """The server of one node."""
+
+    async def back_up(self, source: Machine, name: str) -> None:
+        snapshot = ("--single-transaction", "--master-data", "--gtid", "--result-file=partial")
+        login = (f"--host={source.address}", f"--port={self._port}", "--user=operator")
+        await self._run("mariadb-dump", *login, *snapshot, "acked")
+        await self.account.run("mv", "partial", name)
+
+    async def restore(self, name: str) -> None:
+        """Load a dump into a new folder, through a server that clients can't reach."""
+        await self._unpack_empty()
+        server = await self._launch("new", "--skip-networking", f"--socket={self.account.home}/socket")
+        client = ("mariadb", "--socket=socket", "--user=operator", "--abort-source-on-error", "acked")
+        while server.returncode is None:
+            await asyncio.sleep(0.2)
+            with contextlib.suppress(NodeError):
+                await self._run(*client, "--execute=DO 1")
+                break
+        await self._run(*client, stdin=_LOAD.format(dump=name))
+        await server.stop(grace_s=WAIT_S)
+        await self.account.replace_data("new")
+        await self.account.run("rm", name)
+
+    async def demote(self, successor: Machine) -> int:
+        position = await super().demote(successor)
+        await self.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
+        return position
+
+    async def _logged(self) -> int:
+        return _sequence(await self.admin.value("SELECT @@gtid_binlog_pos"))
+
+    async def _replicated(self, link: dict[str, Any]) -> tuple[int, int]:
+        applied = _sequence(await self.admin.value("SELECT @@gtid_slave_pos"))
+        return applied, max(applied, _sequence(link["Gtid_IO_Pos"]))
+
+    async def _apply_relay_log(self) -> None:
+        await self.admin.wait_for("the relay log to be applied", _MARIADB_APPLIED, await self.position())
+        await self.admin.wait_for("the end of the relay log", _IDLE)
+
+    def _change_source(self, source: dict[str, Any]) -> str:
+        options = ", ".join(f"master_{name} = {value!r}" for name, value in source.items())
+        return f"CHANGE MASTER TO {options}, master_use_gtid = slave_pos"
+
+
+class MariaDBSystem(BinlogSystem[MariaDBServer], BackedUpSystem[MariaDBServer]):
+    """MariaDB 10.11. A primary, and replicas that follow it by GTID."""
+
+    name = "mariadb"
+    operations = _MARIADB_OPERATIONS
+    read_config = MARIADB.dialect.read
+    _flavor = MARIADB
+    _server = MariaDBServer
+
+    async def use_file_positions(self, node: str) -> str:
+        """Make a replica follow by file and offset until the next failover, so a restart keeps its relay log."""
+        server = self._servers[node]
+        if not await server.link():
+            raise OperationFailed("the node is not a replica")
+        await server.execute("STOP REPLICA", "CHANGE MASTER TO master_use_gtid = no", "START REPLICA")
+        return f"Using_Gtid is {(await server.link())['Using_Gtid']}"
+
+
+def _sequence(gtid: str) -> int:
+    """Return the sequence number of a GTID such as 0-1-17. The cluster has only one replication domain."""
+    return int(gtid.rpartition("-")[2] or 0)

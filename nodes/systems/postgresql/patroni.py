@@ -41,12 +41,11 @@ from harness.api import (
 from harness.api.servers import WAIT_S, endpoint, output_of, timer_s
 from nodes.systems.postgresql import patroni_configuration
 from nodes.systems.postgresql.configuration import NAMES, REFUSAL
+from nodes.systems.postgresql.fixes import patroni_procedure
 from nodes.systems.postgresql.node import HBA, INITDB_OPTIONS, PostgresNode
-from nodes.systems.postgresql.remedy import patroni_procedure
 from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
 from nodes.systems.releases import Build
-from nodes.systems.sql.settings import require_users
-from nodes.systems.sql.system import SqlSystem
+from nodes.systems.sql.system import SqlSystem, require_users
 
 _GET_PATRONI_4 = (
     "Run `/usr/bin/python3 -m venv /opt/patroni && /opt/patroni/bin/pip install 'patroni[etcd3,psycopg3]>=4'`, "

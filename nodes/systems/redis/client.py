@@ -1,14 +1,20 @@
-"""Clients of Redis. A command is sent once, because a retry would hide that its outcome is unknown."""
+"""Clients of Redis. A command is sent once, because a retry would hide that its outcome is unknown.
 
+A connection to Redis: one command, then its answer.
+
+hiredis speaks the protocol. redis-py would add nothing that Acked needs, and takes several times the CPU.
+"""
+
+import asyncio
 import contextlib
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Self
 
+import hiredis
 from msgspec import Struct
 
 from harness.api import Machine, NodeError, OperationFailed, Reply
 from harness.api.servers import asking
-from nodes.systems.redis.connection import ErrorReply, RedisConnection
 
 
 class ReplicaWait(Struct, frozen=True, kw_only=True):
@@ -71,3 +77,60 @@ async def ask(machine: Machine, port: int, *command: str | int, password: str = 
     async with asking(machine.name, ErrorReply):
         with contextlib.closing(await RedisConnection.open(machine.address, port, password)) as connection:
             return await connection.exchange(*command)
+
+
+_INCOMPLETE = object()
+
+
+class ErrorReply(Exception):
+    """The server refused a command. The connection stays usable."""
+
+
+class RedisConnection:
+    """Sends each command once. If a command gets no whole answer, the connection closes for good."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader, self._writer = reader, writer
+        self._parser = hiredis.Reader(replyError=ErrorReply, encoding="utf-8", notEnoughData=_INCOMPLETE)
+        self.closed = False
+
+    @classmethod
+    async def open(cls, address: str, port: int, password: str) -> Self:
+        """Connect, and log in if there is a password. Raises OSError or ErrorReply."""
+        connection = cls(*await asyncio.open_connection(address, port))
+        if password:
+            try:
+                await connection.exchange("AUTH", password)
+            except ErrorReply:
+                connection.close()
+                raise
+        return connection
+
+    async def exchange(self, *command: str | int) -> Any:
+        """Send a command and return its answer. Raises ErrorReply, or OSError if the outcome is unknown."""
+        try:
+            if self._writer.is_closing():
+                raise ConnectionError("the connection is closed")
+            self._writer.write(hiredis.pack_command(command))  # type: ignore[arg-type]  # its stub allows one word
+            answer = await self._read()
+        except BaseException:
+            self.close()  # a late answer must not pass for that of the next command
+            raise
+        if isinstance(answer, ErrorReply):
+            raise answer
+        return answer
+
+    def close(self) -> None:
+        """Hang up at once."""
+        self.closed = True
+        self._writer.transport.abort()
+
+    async def _read(self) -> Any:
+        try:
+            while (answer := self._parser.gets()) is _INCOMPLETE:
+                if not (data := await self._reader.read(1 << 16)):
+                    raise ConnectionError("the server closed the connection")
+                self._parser.feed(data)
+        except (hiredis.ProtocolError, UnicodeDecodeError) as error:
+            raise ConnectionError(f"the answer is not one of Redis: {error}") from error
+        return answer

@@ -37,9 +37,8 @@ from harness.api.servers import (
 from nodes.systems.configuration import Parameters, roles
 from nodes.systems.redis import configuration
 from nodes.systems.redis.client import RedisClient, ReplicaWait
-from nodes.systems.redis.failover import OperatedGroup, SentinelGroup, node_at
-from nodes.systems.redis.remedy import procedure
-from nodes.systems.redis.server import PROCESS, RedisServer
+from nodes.systems.redis.configuration import procedure
+from nodes.systems.redis.server import PROCESS, OperatedGroup, RedisServer, SentinelGroup, node_at
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
 _PRESETS = {"save": "", "appendonly": "yes", "appendfsync": "always"}

@@ -1,9 +1,14 @@
-"""The base of all SQL systems, and of those whose failover, backups and clones are the work of Acked."""
+"""The base of all SQL systems, and of those whose failover, backups and clones are the work of Acked.
+
+The settings and requirements that the SQL systems have in common.
+"""
 
 import abc
+import secrets
 from collections.abc import Collection, Mapping
-from typing import Generic, Protocol, TypeVar
+from typing import Annotated, Generic, Literal, Protocol, TypeVar
 
+from msgspec import Meta
 from msgspec.structs import replace
 
 from harness.api import (
@@ -14,19 +19,41 @@ from harness.api import (
     Effect,
     IsolationLevel,
     Machine,
+    MissingError,
     NodeStatus,
     OperationFailed,
     ReplicaGroup,
     ReplicatedServer,
     Role,
+    UserFolders,
+    sharing,
     together,
 )
 from harness.api.servers import failover_timers
-from nodes.systems.releases import SystemWithBuild
+from nodes.systems.releases import Build, SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
-from nodes.systems.sql.connections import AdminPool, WorkloadClient
-from nodes.systems.sql.settings import SqlSettings, require_users, shared_password
-from nodes.systems.sql.transactions import SqlClient
+from nodes.systems.sql.connections import AdminPool, SqlClient, WorkloadClient
+
+FailoverKind = Annotated[Literal["manual", "automatic"], Meta(description="who replaces a dead primary")]
+
+
+class SqlSettings:
+    """What follows from a scenario's settings."""
+
+    contract: Contract
+    ports: Mapping[str, int]
+    build: Build
+
+
+def require_users(system: str, cluster: Cluster) -> None:
+    """Raise MissingError unless the machines can run a server as another user."""
+    if reason := cluster.missing.get(UserFolders.__name__):
+        raise MissingError(f"{system} runs as a user of its own: {reason}")
+
+
+def shared_password() -> str:
+    """Return the password of all accounts, which only this command's runs know."""
+    return sharing.keep("SQL password", secrets.token_hex(16).encode()).decode()
 
 
 class SqlNode(Protocol):

@@ -7,14 +7,14 @@ import numpy as np
 import pytest
 from recorded_runs import MS, NODES, STOPPED, Script, mixed_script
 
+from checkers.evidence.copy_holders import count_copies
+from checkers.evidence.epochs import Lineage
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.holders import count_copies
 from checkers.evidence.ledger import read_ledger
-from checkers.evidence.lineage import Lineage
 from harness.api.contract import Mode
-from harness.api.episode import Proof
 from harness.api.events import Cause, Degraded, Elected, Medium, Started, Stored
-from harness.history.operation import Outcome
+from harness.api.injection import Proof
+from harness.history.history import Outcome
 
 SEEDS = 300
 

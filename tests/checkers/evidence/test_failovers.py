@@ -6,11 +6,11 @@ from recorded_runs import NODES, Script, ms
 
 from checkers.evidence.failovers import failovers
 from harness.api.contract import Mode
-from harness.api.episode import Proof
 from harness.api.events import Cause
+from harness.api.injection import Proof
 from harness.api.observer import StatusSample
 from harness.api.system import Role
-from harness.history.operation import Outcome
+from harness.history.history import Outcome
 
 
 def failover_pairs(run):

@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import NODES, Script, effects, ms, result_text
 
-from checkers.evidence.steps import fault_step
-from checkers.runs.durability import Durability
-from faults.topology import Direction, Shape, cut_links
+from checkers.durability.lost_writes import Durability
+from checkers.evidence.text import fault_step
+from faults.network import Direction, Shape, cut_links
 from harness.api import Effect, Medium, Mode, Proof, idle
 
 

@@ -1,8 +1,14 @@
 from msgspec.structs import replace
 from recorded_runs import Script, effects, ms
 
-from checkers.evidence.incidents import active_episodes, destructions, lying_disks, proved_during, suspects
-from harness.api.episode import Episode, Proof
+from checkers.evidence.fault_effects import (
+    active_episodes,
+    destructions,
+    lying_disks,
+    proved_during,
+    suspects,
+)
+from harness.api.injection import Episode, Proof
 
 
 def episode(fault, *targets, times, shown=True, id=1):

@@ -6,7 +6,7 @@ import pytest
 from recorded_runs import mixed_script
 
 from checkers.evidence.keys import parts, unanswered_transactions
-from harness.history.operation import Outcome
+from harness.history.history import Outcome
 
 ASKED = [("get", "list-0", None), ("append", "list-1", 5)]
 

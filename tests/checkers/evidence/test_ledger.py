@@ -4,7 +4,7 @@ from recorded_runs import STOPPED, Script, mixed_script
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import read_ledger
-from harness.history.operation import Outcome
+from harness.history.history import Outcome
 
 
 def test_ledger_rows_carry_the_known_facts_of_each_write():

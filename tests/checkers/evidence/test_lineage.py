@@ -1,4 +1,4 @@
-from checkers.evidence.lineage import ENDLESS, Lineage
+from checkers.evidence.epochs import ENDLESS, Lineage
 from harness.api.events import Cause, Elected
 
 

@@ -2,7 +2,7 @@ import numpy as np
 import pytest
 from recorded_runs import Script, ms
 
-from checkers.evidence.reports import NEVER, ReportIndex
+from checkers.evidence.node_events import NEVER, ReportIndex
 from harness.api.events import Degraded, Medium, Started
 
 

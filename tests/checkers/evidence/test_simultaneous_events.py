@@ -3,10 +3,10 @@
 import pytest
 from recorded_runs import NODES, Script, ms
 
+from checkers.evidence.copy_holders import count_copies
+from checkers.evidence.copy_lifetimes import Copy
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fates import Copy
-from checkers.evidence.holders import count_copies
-from checkers.evidence.surviving import SurvivingWrites
+from checkers.evidence.surviving_writes import SurvivingWrites
 from harness.api.contract import Mode
 
 

@@ -4,13 +4,13 @@ import sys
 import pytest
 from recorded_runs import NODES, Script, result_text
 
-from checkers.runs.dirty_read import DirtyReads
-from checkers.runs.durability import Durability
+from checkers.consistency.dirty_reads import DirtyReads
+from checkers.durability.lost_writes import Durability
+from harness.analysis import run_analysis
 from harness.api.contract import Failover, Mode
 from harness.api.events import Applied, Cause, Medium, Started, Waiting
 from harness.errors import SettingError
-from harness.history.operation import Outcome
-from harness.judge import expectations
+from harness.history.history import Outcome
 from harness.scenario import assembly
 from harness.verdict import Verdict
 
@@ -19,7 +19,7 @@ HOLDS, VIOLATED, INCONCLUSIVE = Verdict.HOLDS, Verdict.VIOLATED, Verdict.INCONCL
 
 def check(script, expect, survivor="n1", **fields):
     run = script.run(survivor, **fields)
-    return expectations.check(expect, run, [Durability().check(run), DirtyReads().check(run)])
+    return run_analysis.check_expectations(expect, run, [Durability().check(run), DirtyReads().check(run)])
 
 
 def quiet(**settings):
@@ -131,8 +131,8 @@ def test_only_an_unexpected_loss_is_reported_with_its_story():
 
 def test_without_the_durability_checker_nothing_is_known_of_losses():
     for word in ("shown", "none", "any"):
-        assert expectations.check({"loss": word}, quiet().run(), []).verdict is INCONCLUSIVE
-    assert expectations.check({"dirty_reads": "none"}, quiet().run(), []).verdict is INCONCLUSIVE
+        assert run_analysis.check_expectations({"loss": word}, quiet().run(), []).verdict is INCONCLUSIVE
+    assert run_analysis.check_expectations({"dirty_reads": "none"}, quiet().run(), []).verdict is INCONCLUSIVE
 
 
 @pytest.mark.parametrize(

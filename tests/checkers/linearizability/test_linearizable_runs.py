@@ -3,11 +3,11 @@
 import pytest
 from recorded_runs import Script, mixed_script, result_text
 
+from checkers.consistency.linearizability import MAX_FINDINGS, MAX_LISTED, Linearizable, RegisterModel
 from checkers.evidence.keys import keys
-from checkers.linearizability import MAX_FINDINGS, MAX_LISTED, Linearizable, RegisterModel
 from harness.api.checker import CheckResult, Limits
 from harness.api.contract import Mode
-from harness.history.operation import Outcome
+from harness.history.history import Outcome
 from harness.verdict import Verdict
 
 

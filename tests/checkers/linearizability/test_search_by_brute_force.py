@@ -10,8 +10,8 @@ import pytest
 from effort import size
 from msgspec.structs import replace
 
+from checkers.consistency.linearizability import MODELS, Budget, Call, Model, is_linearizable, shrink
 from checkers.evidence.keys import KeyAction
-from checkers.linearizability import MODELS, Budget, Call, Model, is_linearizable, shrink
 
 UNLIMITED = Budget(started_s=0, time_limit_s=math.inf, memory_limit_mb=math.inf)
 

@@ -10,8 +10,15 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from checkers.consistency.linearizability import (
+    IMPOSSIBLE,
+    Budget,
+    Call,
+    Model,
+    RegisterModel,
+    is_linearizable,
+)
 from checkers.evidence.keys import KeyAction
-from checkers.linearizability import IMPOSSIBLE, Budget, Call, Model, RegisterModel, is_linearizable
 
 BUDGET = Budget(started_s=0, time_limit_s=math.inf, memory_limit_mb=1_000)
 

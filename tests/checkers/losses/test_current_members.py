@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import NODES, Script, ms
 
+from checkers.durability.lost_writes import Durability
+from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.holders import count_copies
-from checkers.runs.durability import Durability
 from harness.api import Mode, Role
 from harness.api.observer import StatusSample
 

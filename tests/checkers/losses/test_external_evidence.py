@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import NODES, Script, ms, result_text
 
-from checkers.losses.by_holders import PROMOTIONS
-from checkers.runs.copies import CopiesAtAck
-from checkers.runs.dirty_read import DirtyReads
-from checkers.runs.durability import Durability
+from checkers.consistency.dirty_reads import DirtyReads
+from checkers.durability.black_box import PROMOTIONS
+from checkers.durability.copies import CopiesAtAck
+from checkers.durability.lost_writes import Durability
 from harness.api import Failover, Mode, Outcome, Proof, Role, Verdict
 from harness.api.observer import StatusSample
 

@@ -3,7 +3,7 @@
 import pytest
 from recorded_runs import Script
 
-from checkers.runs.durability import Durability
+from checkers.durability.lost_writes import Durability
 from harness.api import Failover, Mode
 
 SWITCHOVER = ("switchover", "n2", 300)

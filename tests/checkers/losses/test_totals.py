@@ -6,10 +6,9 @@ from types import SimpleNamespace
 import pytest
 from recorded_runs import NODES, Script
 
-from checkers.losses import classifier
-from checkers.losses.classification import Classification, LossStatus
-from checkers.losses.totals import STORIES, LossTotals
-from checkers.runs.durability import Durability
+from checkers.durability import classifier
+from checkers.durability.classification import Classification, LossStatus
+from checkers.durability.lost_writes import STORIES, Durability, LossTotals
 from harness.api.contract import Mode
 
 

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import NODES, Script, result_text
 
-from checkers.runs.durability import Durability
+from checkers.durability.lost_writes import Durability
 from faults.process import Kill
 from harness.api.contract import Failover, Mode
 from harness.verdict import Verdict

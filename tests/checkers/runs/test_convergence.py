@@ -1,8 +1,8 @@
 import pytest
 from recorded_runs import NODES, Script, mixed_script, result_text
 
-from checkers.runs.convergence import STORIES, Convergence
-from harness.history.operation import Outcome
+from checkers.consistency.convergence import STORIES, Convergence
+from harness.history.history import Outcome
 from harness.verdict import Verdict
 
 

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import Script, result_text
 
-from checkers.runs.copies import STORIES, CopiesAtAck
+from checkers.durability.copies import STORIES, CopiesAtAck
 from harness.api.contract import Mode
 from harness.api.events import Degraded, Medium, Started
 from harness.verdict import Verdict

@@ -1,10 +1,10 @@
 import pytest
 from recorded_runs import NODES, mixed_script, result_text
 
-from checkers.runs.durability import Durability
+from checkers.durability.lost_writes import Durability
 from harness.api.contract import Mode
 from harness.api.events import Cause
-from harness.history.operation import Outcome
+from harness.history.history import Outcome
 from harness.verdict import Verdict
 
 

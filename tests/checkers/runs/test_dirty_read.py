@@ -2,13 +2,13 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import NODES, Script, ms, result_text
 
-from checkers.losses.totals import STORIES
-from checkers.runs.dirty_read import DirtyReads
+from checkers.consistency.dirty_reads import DirtyReads
+from checkers.durability.lost_writes import STORIES
 from harness.api.contract import Failover, Mode, Promise, Visibility
 from harness.api.events import Cause
 from harness.api.observer import StatusSample
 from harness.api.system import Role
-from harness.history.operation import Outcome
+from harness.history.history import Outcome
 from harness.verdict import Verdict
 
 

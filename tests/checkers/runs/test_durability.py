@@ -4,11 +4,10 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import NODES, STOPPED, Script, mixed_script, result_text
 
-from checkers.losses.totals import STORIES
-from checkers.runs.durability import Durability
+from checkers.durability.lost_writes import STORIES, Durability
 from harness.api.contract import Failover, Mode, Promise
 from harness.api.events import Cause, Medium
-from harness.history.operation import Outcome
+from harness.history.history import Outcome
 from harness.verdict import Verdict
 
 

@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from log_model import STEPS, World
 
+from checkers.durability.classifier import LossClassifier
 from checkers.evidence.facts import RunFacts
-from checkers.losses.classifier import LossClassifier
 from harness.api.contract import Mode
 
 MODES = tuple(Mode)

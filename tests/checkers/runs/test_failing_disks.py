@@ -7,9 +7,9 @@ and was not asked, is asked about it as ever.
 import pytest
 from recorded_runs import NODES, Script, result_text
 
-from checkers.evidence.incidents import destructions, lying_disks
-from checkers.runs.copies import CopiesAtAck
-from checkers.runs.durability import Durability
+from checkers.durability.copies import CopiesAtAck
+from checkers.durability.lost_writes import Durability
+from checkers.evidence.fault_effects import destructions, lying_disks
 from harness.api.contract import Mode
 from harness.api.events import Started
 from harness.verdict import Verdict

@@ -4,15 +4,15 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import NODES, Script, effects, result_text
 
-from checkers.runs.dirty_read import DirtyReads
-from checkers.runs.durability import Durability
-from checkers.runs.liveness import Liveness
+from checkers.consistency.dirty_reads import DirtyReads
+from checkers.consistency.liveness import Liveness
+from checkers.durability.lost_writes import Durability
 from faults.power import PowerCut
 from harness import plugins
-from harness.api import Fault, undeclared
+from harness.api import Fault, checker
 from harness.api.contract import Mode
-from harness.api.episode import Effect, idle
 from harness.api.fault import effects_of
+from harness.api.injection import Effect, idle
 from harness.errors import UsageError
 from harness.verdict import Verdict
 
@@ -71,7 +71,7 @@ def test_an_idle_fault_excuses_nothing_whatever_it_could_have_done(declared):
         replace(each, targets=(), spared=each.targets, injected=(idle("nothing there"),))
         for each in script.episodes
     ]
-    result = undeclared.judged(Durability().check, script.run())
+    result = checker.apply_undeclared_faults(Durability().check, script.run())
     assert (result.verdict, result.figures["forbidden"]) == (Verdict.VIOLATED, 1)
 
 
@@ -138,12 +138,14 @@ class TestAFaultWithoutEffects:
         script = rename_faults(lossy(Mode.QUORUM, *NODES, fault="kill"), "mishap", None)
         run = script.run(None, recovered=False, settled=False)
         assert Liveness().check(run).verdict is Verdict.VIOLATED
-        result = undeclared.judged(Liveness().check, run)
+        result = checker.apply_undeclared_faults(Liveness().check, run)
         assert result.verdict is Verdict.INCONCLUSIVE
         assert "mishap" in result.summary
 
     def test_a_value_that_nobody_wrote_is_still_a_violation(self):
         script = lossy(Mode.SYNC, "n1", final=(0, 1, 2, 77))
-        result = undeclared.judged(Durability().check, rename_faults(script, "mishap", None).run())
+        result = checker.apply_undeclared_faults(
+            Durability().check, rename_faults(script, "mishap", None).run()
+        )
         assert result.verdict is Verdict.VIOLATED
         assert "list-0=77 is in the final state, but nobody wrote it" in result_text(result)

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from recorded_runs import Script, result_text
 from test_durability import check, judge
 
-from checkers.runs.durability import Durability
+from checkers.durability.lost_writes import Durability
 from harness.api.contract import Failover, Mode
 from harness.api.events import Cause
 from harness.verdict import Verdict

@@ -4,11 +4,11 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import Script, ms, result_text
 
-from checkers.runs.copies import CopiesAtAck
-from checkers.runs.durability import Durability
-from checkers.runs.waits import Waits, measure
+from checkers.durability.copies import CopiesAtAck
+from checkers.durability.lost_writes import Durability
+from checkers.durability.waits import Waits, measure
 from harness.api import Mode, Outcome, Proof, Role, Verdict
-from harness.api.episode import Hold
+from harness.api.injection import Hold
 from harness.api.observer import StatusSample
 
 

@@ -3,11 +3,11 @@
 from msgspec.structs import replace
 from recorded_runs import NODES, STOPPED, Script, mixed_script, result_text
 
-from checkers.losses.integrity import STORIES
-from checkers.runs.durability import Durability
+from checkers.durability.integrity import STORIES
+from checkers.durability.lost_writes import Durability
 from harness.api.contract import Mode, Visibility
 from harness.api.events import Cause
-from harness.history.operation import Outcome
+from harness.history.history import Outcome
 from harness.verdict import Verdict
 
 

@@ -3,7 +3,7 @@
 import pytest
 from recorded_runs import Script, result_text
 
-from checkers.runs.integrity import Integrity
+from checkers.durability.integrity import Integrity
 from harness.api import Inspection, Verdict
 
 SOUND, DAMAGED = Inspection(by="fsck"), Inspection(by="fsck", damage=("page 7 is never used",))

@@ -6,10 +6,10 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import SHOWN, STOPPED, Script, effects
 
-from checkers.runs.liveness import Liveness
+from checkers.consistency.liveness import Liveness
 from harness.api.contract import Failover, Mode
-from harness.api.episode import Episode
 from harness.api.events import Cause, Damaged, Elected, Started, SteppedDown, Waiting
+from harness.api.injection import Episode
 from harness.api.machine import Death
 from harness.verdict import Verdict
 

@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 from log_model import NODES, STEPS, World
 from msgspec.structs import replace
 
-from checkers.runs.convergence import Convergence
-from checkers.runs.copies import CopiesAtAck
-from checkers.runs.dirty_read import DirtyReads
-from checkers.runs.durability import Durability
-from checkers.runs.truncation import Truncation
+from checkers.consistency.convergence import Convergence
+from checkers.consistency.dirty_reads import DirtyReads
+from checkers.durability.copies import CopiesAtAck
+from checkers.durability.lost_writes import Durability
+from checkers.durability.node_logs import Truncation
 from harness.api.checker import RecordedRun
 from harness.api.contract import Mode
 from harness.api.events import Applied, Elected, NodeEvent

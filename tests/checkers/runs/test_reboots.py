@@ -6,14 +6,14 @@ from pathlib import Path
 import pytest
 from recorded_runs import NODES, Script, ms
 
-from checkers.runs.retention import Retention
+from checkers.durability.node_logs import Retention
 from harness.api.contract import Mode
 from harness.api.machine import ClockSample
 from harness.api.system import SystemConfig
-from harness.history.clock import Origin
-from harness.history.spool import Spool
-from harness.record import node_reports
-from harness.record.node_reports import EvidenceRecorder, Reported
+from harness.history.history import Origin
+from harness.history.record import node_events
+from harness.history.record.node_events import EvidenceRecorder, Reported
+from harness.history.recorder import Spool
 from harness.verdict import Verdict
 from nodes.systems.reference import ReferenceSystem
 
@@ -57,7 +57,7 @@ class Recorded:
                 recorder.take("n2", heard_ns, line)
             recorder.close()
         system = ReferenceSystem(SystemConfig(mode=Mode.QUORUM, nodes=NODES, settings={}, seed=1))
-        return node_reports.read(folder, NODES, system, ORIGIN)
+        return node_events.read(folder, NODES, system, ORIGIN)
 
 
 def judge(reported: Reported) -> tuple[Verdict, str]:

@@ -6,9 +6,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from recorded_runs import Script, effects
 
-from checkers.runs.recency import Recency
+from checkers.consistency.stale_reads import Recency
 from harness.api.contract import Failover, Mode
-from harness.history.operation import Outcome
+from harness.history.history import Outcome
 from harness.verdict import Verdict
 
 

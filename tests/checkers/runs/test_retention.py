@@ -3,7 +3,7 @@
 import pytest
 from recorded_runs import Script, ms
 
-from checkers.runs.retention import Retention
+from checkers.durability.node_logs import Retention
 from harness.api.contract import Mode
 from harness.api.events import Damaged, Medium, Started
 from harness.api.machine import Death

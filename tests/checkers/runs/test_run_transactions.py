@@ -4,14 +4,14 @@ import pytest
 from msgspec.structs import replace
 from recorded_runs import NODES, Script, result_text
 
-from checkers.linearizability import Linearizable
-from checkers.runs.convergence import Convergence
-from checkers.runs.durability import Durability
-from checkers.runs.transfers import Transfers
-from checkers.transactions import RunTransactions
+from checkers.consistency.convergence import Convergence
+from checkers.consistency.linearizability import Linearizable
+from checkers.consistency.transactions import RunTransactions
+from checkers.consistency.transfers import Transfers
+from checkers.durability.lost_writes import Durability
+from harness.analysis.checking import judge_run
 from harness.api import Mode, Outcome, SettingError, Verdict, contract_for
-from harness.judge.checking import judge_run
-from harness.workloads.transactions import bank, list_append
+from harness.scenario.workloads.standard import bank, list_append
 
 
 def script(workload=list_append, mode=Mode.ASYNC, isolation="serializable", reports=False) -> Script:

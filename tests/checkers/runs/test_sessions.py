@@ -6,10 +6,10 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from recorded_runs import Script, result_text
 
-from checkers.runs.sessions import STORIES, Sessions
+from checkers.consistency.sessions import STORIES, Sessions
 from harness.api.contract import Failover, Mode, Visibility
 from harness.api.events import Cause
-from harness.history.operation import Operation, Outcome
+from harness.history.history import Operation, Outcome
 from harness.verdict import Verdict
 
 

@@ -7,9 +7,9 @@ import pytest
 from effort import size
 from recorded_runs import MS, Script
 
-from checkers.runs.sessions import Sessions
+from checkers.consistency.sessions import Sessions
 from harness.api.contract import Mode
-from harness.history.operation import Operation, Outcome
+from harness.history.history import Operation, Outcome
 
 KEYS = ("list-0", "list-1")
 

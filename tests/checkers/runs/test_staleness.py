@@ -5,10 +5,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from recorded_runs import Script
 
-from checkers.runs.staleness import Staleness
+from checkers.consistency.stale_reads import Staleness
 from harness.api.contract import Failover, Mode, Visibility
 from harness.api.events import Cause
-from harness.history.operation import Outcome
+from harness.history.history import Outcome
 from harness.verdict import Verdict
 
 

@@ -7,7 +7,7 @@ from effort import size
 from log_model import STEPS, World
 from recorded_runs import Script, ms, result_text
 
-from checkers.runs.truncation import Truncation
+from checkers.durability.node_logs import Truncation
 from harness.api.contract import Mode
 from harness.api.events import Cause
 from harness.verdict import Verdict

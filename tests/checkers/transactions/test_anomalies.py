@@ -4,7 +4,7 @@ import pytest
 from recorded_runs import result_text
 from small_transactions import FAIL, INFO, a, r, run_of, t
 
-from checkers.transactions import RunTransactions
+from checkers.consistency.transactions import RunTransactions
 from harness.api import SettingError, Verdict
 from harness.api.checker import Limits
 

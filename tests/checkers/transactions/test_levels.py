@@ -8,7 +8,7 @@ from effort import size
 from isolation_definitions import read_committed, serializable, snapshot_isolated
 from small_transactions import draw_transactions, run_of, simulate_database
 
-from checkers.transactions import RunTransactions
+from checkers.consistency.transactions import RunTransactions
 from harness.api import Verdict
 
 ORACLES = {

@@ -4,8 +4,8 @@ from hypothesis import strategies as st
 from workers_in_virtual_time import drive
 
 from harness.api.generator import BLOCKED, EMPTY, Context, Step, lift, stateful
-from harness.draws import Draws
-from harness.history.operation import Invocation
+from harness.history.history import Invocation
+from harness.randomness import Draws
 
 A, B, C = (Invocation(f=name) for name in "abc")
 

@@ -5,15 +5,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 from workers_in_virtual_time import Done, drive
 
-from harness.api.generator import BLOCKED, Context, Source, Wait, lift
-from harness.api.generators import (
+from harness.api.generator import (
+    BLOCKED,
     CATCH_UP_NS,
+    Context,
+    Source,
+    Wait,
     by_turns,
+    lift,
     rate,
     time_limit,
 )
-from harness.draws import Draws
-from harness.history.operation import Invocation
+from harness.history.history import Invocation
+from harness.randomness import Draws
 
 A, B, C = (Invocation(f=name) for name in "abc")
 SECOND = 1_000_000_000

@@ -10,8 +10,7 @@ from msgspec import Meta
 from harness.api import Options, SettingError, Visibility
 from harness.api.options import OptionField, OptionSurvey
 from harness.scenario import fields
-from harness.scenario.problems import InvalidValue
-from harness.scenario.yaml_document import YamlNode
+from harness.scenario.yaml_document import InvalidValue, YamlNode
 
 
 class Mine(Options):

@@ -7,7 +7,7 @@ import pytest
 from fakes import StubSystem
 
 from harness.api import NodeError, NodeStatus, OperationFailed, Reply, Role, UsageError, status_of
-from nodes.simulated.loop import VirtualLoop
+from nodes.backends.sim.loop import VirtualLoop
 
 
 class Told(StubSystem):

@@ -7,8 +7,7 @@ from pathlib import Path
 
 from harness import interpreter
 from harness.api import Completed, sharing
-from nodes.systems.sql.account import ServiceAccount
-from nodes.systems.sql.empty_folder import EmptyFolders
+from nodes.systems.sql.account import EmptyFolders, ServiceAccount
 
 
 class ThisHost:

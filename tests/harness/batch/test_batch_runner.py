@@ -15,7 +15,7 @@ import pytest
 from fake_batch import Watched, planned, states, work
 from waiting import alive, wait_until
 
-from harness.batch import batch_folder, processes
+from harness.batch import batch_directory, workers
 from harness.batch.attempts import Attempts
 from harness.errors import FolderError
 from harness.run import signals
@@ -30,7 +30,7 @@ def errors(folder: Path, *names: str) -> list[str | None]:
 
 
 def journal(folder: Path) -> list[str]:
-    return sorted(run.cell for run in batch_folder.read(folder).runs)
+    return sorted(run.cell for run in batch_directory.read(folder).runs)
 
 
 def test_runs_start_and_are_reported_in_their_order(tmp_path: Path) -> None:
@@ -146,7 +146,7 @@ def test_a_full_disk_ends_the_batch_and_loses_no_violation(
     def fail(*_: object) -> None:
         raise FolderError("No space left on device")
 
-    monkeypatch.setattr(batch_folder, writer, fail)
+    monkeypatch.setattr(batch_directory, writer, fail)
     result = work(tmp_path, name, "slow-holds", jobs=1)
     assert (result.verdict, states(result)["slow-holds"]) == (verdict, "not reached")
     assert "no further runs: No space left on device" in result.gaps
@@ -217,6 +217,6 @@ def test_an_interrupt_also_terminates_a_job_that_is_just_starting(tmp_path: Path
     interrupts = Interrupts()
     interrupts.receive()
     out, err = tmp_path / "out", tmp_path / "err"
-    job = processes.Job(argv=("sleep", "60"), stdout=out, stderr=err, limit_s=30, grace_s=1)
-    ended = asyncio.run(processes.run(job, interrupts))
+    job = workers.Job(argv=("sleep", "60"), stdout=out, stderr=err, limit_s=30, grace_s=1)
+    ended = asyncio.run(workers.run(job, interrupts))
     assert (ended.returncode, ended.timed_out) == (-signal.SIGTERM, False)

@@ -5,7 +5,7 @@ import math
 import pytest
 from fake_batch import record
 
-from harness.batch.budget import Budget
+from harness.batch.suite import Budget
 
 
 @pytest.mark.parametrize(

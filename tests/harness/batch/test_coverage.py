@@ -1,7 +1,7 @@
 """Which states a run has been through, as texts that do not depend on names and numbers."""
 
-from harness.api.episode import Episode, Proof
 from harness.api.events import Cause, Elected, Medium, Started, Stored, Truncated, Waiting
+from harness.api.injection import Episode, Proof
 from harness.batch.coverage import features
 
 

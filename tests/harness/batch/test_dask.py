@@ -20,7 +20,7 @@ from harness.batch.attempts import Attempts
 from harness.batch.simulation import SimulationReply, SimulationRequest, simulate, unjudged
 from harness.batch.suite import PlannedRun
 from harness.batch.workers import DaskWorkers
-from harness.record.summary import summarise
+from harness.history.record.summary import summarise
 from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import Scenario
 

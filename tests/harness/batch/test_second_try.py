@@ -7,17 +7,17 @@ import pytest
 from fake_batch import entry, work
 from msgspec.structs import replace
 
+from harness.analysis import run_analysis
 from harness.api.checker import CheckResult
-from harness.api.episode import Episode, Proof
-from harness.batch import second_try
+from harness.api.injection import Episode, Proof
+from harness.batch import retries
 from harness.batch.records import JournalEntry
-from harness.judge import runs
-from harness.record import starvation
-from harness.record.result import RunResult
-from harness.record.run_state import FILE, RunState
-from harness.record.starvation import Starved
-from harness.record.summary import FirstTry, summarise
-from harness.report import batch_reports, summary_text
+from harness.history.record import starvation
+from harness.history.record.result import RunResult
+from harness.history.record.run_state import STATE_FILE, RunState
+from harness.history.record.starvation import Starved
+from harness.history.record.summary import FirstTry, summarise
+from harness.report import batch_report, summary_text
 from harness.verdict import Verdict
 
 S = 10**9
@@ -51,14 +51,14 @@ def test_only_a_run_without_a_verdict_is_retried_and_both_tries_are_reported(tmp
         "ended as error: " in description
         and "RuntimeError: no answer in time. The host was busy" in description
     )
-    page = batch_reports.render(result, None, ())
+    page = batch_report.render(result, None, ())
     assert "holds, flaky" in page and "0.40 s late" in page and "&lt;module&gt;" in page
 
 
 def test_neither_a_simulation_nor_a_drawn_seed_on_an_idle_host_is_retried(tmp_path: Path) -> None:
-    assert second_try.first_try(inconclusive_entry(), tmp_path)
-    assert not second_try.first_try(inconclusive_entry("sim"), tmp_path)
-    assert not second_try.first_try(replace(inconclusive_entry(), drawn=True), tmp_path)
+    assert retries.first_try(inconclusive_entry(), tmp_path)
+    assert not retries.first_try(inconclusive_entry("sim"), tmp_path)
+    assert not retries.first_try(replace(inconclusive_entry(), drawn=True), tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ def test_a_second_try_that_was_cut_short_counts_only_with_a_violation(
     second: JournalEntry, outcome: str
 ) -> None:
     first = FirstTry(verdict=Verdict.INCONCLUSIVE, why="", folder="")
-    assert second_try.combine(inconclusive_entry(), first, second).summary.outcome == outcome
+    assert retries.combine(inconclusive_entry(), first, second).summary.outcome == outcome
 
 
 def proof(shown: bool) -> tuple[Proof, ...]:
@@ -122,18 +122,18 @@ def test_cpu_starvation_explains_only_errors_at_the_same_time(
 ) -> None:
     starved = Starved(from_ns=starved_s * S, until_ns=starved_s * S + S // 2, late_s=0.5, waiting=1.0)
     (tmp_path / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b'\n{"from')
-    (tmp_path / FILE).write_bytes(msgspec.json.encode(course))
+    (tmp_path / STATE_FILE).write_bytes(msgspec.json.encode(course))
     check = CheckResult(checker="soundness", verdict=Verdict.INCONCLUSIVE, summary="promote went wrong")
     result = RunResult(name="x", verdict=Verdict.INCONCLUSIVE, mode="async", seed=1, episodes=episodes)
-    result = runs.with_checks(result, [check])
+    result = run_analysis.with_checks(result, [check])
     (tmp_path / "results.json").write_bytes(msgspec.json.encode(result))
     summary = replace(summarise(result, folder=None), machines="local")
-    first = second_try.first_try(replace(inconclusive_entry(), summary=summary), tmp_path)
+    first = retries.first_try(replace(inconclusive_entry(), summary=summary), tmp_path)
     assert first.why == "promote went wrong"
     assert ("0.50 s late" in (first.starved or "")) is excused
 
 
 @pytest.mark.parametrize("permitted,again", [(3, True), (2, False)])
 def test_a_run_with_an_unexplained_loss_is_not_retried(tmp_path: Path, permitted: int, again: bool) -> None:
-    first = second_try.first_try(inconclusive_entry(lost=3, permitted=permitted), tmp_path)
+    first = retries.first_try(inconclusive_entry(lost=3, permitted=permitted), tmp_path)
     assert (first and first.lost) == (3 if again else None)

@@ -9,27 +9,26 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
-from harness.batch import attempts, batch_folder, shrinker
+from harness.batch import attempts, batch_directory, shrinker
 from harness.batch.counterexamples import ShrinkOrder
-from harness.batch.records import JournalEntry
+from harness.batch.records import JournalEntry, violated_causes
 from harness.batch.simulation import SimulationRequest, simulate, unjudged
-from harness.batch.states import violated_causes
 from harness.batch.suite import PlannedRun
-from harness.record.causes import RootCause
-from harness.record.recording import Recording
-from harness.record.summary import summarise
-from harness.report import sequence_text
-from harness.run import running
+from harness.files import Scratch
+from harness.history.record.recording import Recording
+from harness.history.record.result import RootCause
+from harness.history.record.summary import summarise
+from harness.report import sequence
+from harness.run import lifecycle
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
+from harness.scenario.generated import scenarios
 from harness.scenario.scenario import FaultStep, Scenario
-from harness.scratch import Scratch
-from harness.search import drawn_scenarios
 from harness.verdict import Verdict
 
 pytestmark = pytest.mark.slow
 
-AIM = drawn_scenarios.Aim(
+AIM = scenarios.Aim(
     workload="append",
     modes=(Mode.QUORUM,),
     settings={"bug": "ack-before-replica-flush"},
@@ -44,7 +43,7 @@ def keys(scenario: Scenario) -> list[str]:
 
 def to_script(scenario: Scenario) -> tuple[Scenario, ...]:
     with Scratch() as folder:
-        running.perform(Recording(folder, scenario))
+        lifecycle.perform(Recording(folder, scenario))
         return shrinker.as_script(scenario, folder)
 
 
@@ -55,12 +54,12 @@ def shrink_scenario(scenario: Scenario, key: str, maker: attempts.Attempts, fold
         await maker.close()
 
     asyncio.run(main())
-    return scenario_file.load(folder / batch_folder.shortest_file("cell", key))
+    return scenario_file.load(folder / batch_directory.shortest_file("cell", key))
 
 
 @pytest.fixture(scope="module")
 def failing() -> Scenario:
-    return next(filter(keys, (drawn_scenarios.scenario(seed, AIM) for seed in range(20))))
+    return next(filter(keys, (scenarios.scenario(seed, AIM) for seed in range(20))))
 
 
 def test_a_run_converted_to_a_script_still_fails_and_round_trips_through_yaml(failing):
@@ -72,7 +71,7 @@ def test_a_run_converted_to_a_script_still_fails_and_round_trips_through_yaml(fa
 
 
 def test_a_run_converted_to_a_script_keeps_its_quiet_periods():
-    scenario = drawn_scenarios.scenario(1, drawn_scenarios.Aim(modes=(Mode.QUORUM,), nodes=3, span_s=4.0))
+    scenario = scenarios.scenario(1, scenarios.Aim(modes=(Mode.QUORUM,), nodes=3, span_s=4.0))
     written = to_script(replace(scenario, faults=(), rate=40.0, quiet_s=1.0))[1]
     assert written.quiet_s == 0
     assert {int(call["at"]) for call in written.workload_options["calls"]} == {0, 2}
@@ -82,7 +81,7 @@ def test_a_run_converted_to_a_script_names_the_nodes_that_its_faults_struck():
     first = FaultStep(fault="pause", target="replica", at_s=0.5, for_s=0.2, bind="f0")
     again = FaultStep(fault="kill", target="$f0", at_s=0.9, for_s=0.3)
     nobody = FaultStep(fault="partition", at_s=1.0, for_s=0.1, options={"shape": "clients-cut-off"})
-    scenario = drawn_scenarios.scenario(1, drawn_scenarios.Aim(modes=(Mode.QUORUM,), nodes=3, span_s=3.0))
+    scenario = scenarios.scenario(1, scenarios.Aim(modes=(Mode.QUORUM,), nodes=3, span_s=3.0))
     steps = to_script(replace(scenario, faults=(first, again, nobody)))[0].faults
     assert steps[0].target == steps[1].target
     assert steps[0].target in ("n1", "n2", "n3")
@@ -97,7 +96,7 @@ def test_a_failing_run_shrinks_to_a_few_operations(failing, tmp_path):
     assert len(small.faults) <= 3
     assert len(small.workload_options["calls"]) <= 10
     assert key in keys(small)
-    chart = sequence_text.drawn(sequence_text.chart_of(tmp_path / batch_folder.shortest_run("cell", key)))
+    chart = sequence.drawn(sequence.chart_of(tmp_path / batch_directory.shortest_run("cell", key)))
     assert f"VIOLATED, says {key.split('/')[0]}: " in chart
     assert ": append " in chart
     assert len(chart.splitlines()) < 150

@@ -7,8 +7,8 @@ import pytest
 
 from harness.batch import simulation
 from harness.batch.simulation import SimulationReply, SimulationRequest
+from harness.scenario.generated.scenarios import Aim, scenario
 from harness.scenario.scenario import Scenario
-from harness.search.drawn_scenarios import Aim, scenario
 from harness.verdict import Verdict
 
 SHORT = scenario(2, Aim(faults=("kill",), nodes=3, span_s=3.0))

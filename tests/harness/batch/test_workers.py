@@ -15,16 +15,17 @@ from waiting import alive, wait_until
 
 from harness import interpreter
 from harness.api import Mode, Verdict
-from harness.batch import processes, simulation
+from harness.batch import simulation
+from harness.batch import workers as processes
 from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.simulation import SimulationRequest
 from harness.batch.suite import PlannedRun
 from harness.batch.workers import LIVES
+from harness.files import in_memory
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Scenario
-from harness.scratch import in_memory
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from waiting import wait_until
 
-from harness.ownership import Manifest
+from harness.files import Manifest
 
 pytestmark = pytest.mark.slow
 

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from harness import plugins
-from harness.cli import catalogue
+from harness.cli import catalog
 from harness.cli.command_line import main
 from harness.scenario import assembly
 from harness.scenario.scenario import Asked
-from nodes.simulated.cluster import SimulatedCluster
+from nodes.backends.sim.backend import SimulatedCluster
 
 pytestmark = pytest.mark.slow
 
@@ -94,7 +94,7 @@ def test_a_misspelt_case_gets_the_nearest_name(capsys: pytest.CaptureFixture[str
 def test_listing_starts_no_machines(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(plugins, "installed", lambda _: ("sim",))
     monkeypatch.delattr(SimulatedCluster, "up")
-    (mode,) = catalogue.KINDS["modes"]("async")
+    (mode,) = catalog.KINDS["modes"]("async")
     assert mode.machines["sim"].works
 
 

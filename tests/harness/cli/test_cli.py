@@ -16,8 +16,8 @@ from fakes import StubSystem
 from msgspec.structs import replace
 
 from harness import files, plugins
+from harness.api.backend import MachineKind
 from harness.api.checker import CheckResult
-from harness.api.machine_kind import MachineKind
 from harness.api.system import System, SystemConfig
 from harness.batch.attempts import Attempts
 from harness.batch.suite import ListedRuns
@@ -25,15 +25,15 @@ from harness.cli import batches, command_line, commands
 from harness.cli.commands import verify
 from harness.cli.display import Display
 from harness.errors import AckedError, FolderError, HarnessError, KilledError, MissingError, UsageError
-from harness.record.batch_result import CellResult, CellState
-from harness.record.recording import Recording
-from harness.record.result import Latency, Rpo, RunResult
-from harness.record.summary import RunSummary
-from harness.report import batch_reports, batch_text, html
-from harness.run import running
+from harness.history.record.batch_result import CellResult, CellState
+from harness.history.record.recording import Recording
+from harness.history.record.result import Latency, Rpo, RunResult
+from harness.history.record.summary import RunSummary
+from harness.report import batch_report, batch_text, run_page
+from harness.run import lifecycle
+from harness.scenario.builtin import matrix
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
-from harness.verify import matrix
 from tests.detection import controls
 
 pytestmark = pytest.mark.slow
@@ -102,7 +102,7 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
         files.write_json(folder / "results.json", result)
         return result
 
-    monkeypatch.setattr(running, "perform", execute)
+    monkeypatch.setattr(lifecycle, "perform", execute)
     return ran
 
 
@@ -178,7 +178,7 @@ def test_an_interrupt_and_a_crash_print_a_json_object_with_json(
         def execute(*_: object, error: BaseException = error, **__: object) -> RunResult:
             raise error
 
-        monkeypatch.setattr(running, "perform", execute)
+        monkeypatch.setattr(lifecycle, "perform", execute)
         found, out, _ = acked("run", "s.yaml", "--json")
         result = json.loads(out)
         assert (found, result["verdict"], result["exit_code"]) == (code, verdict, code)
@@ -333,7 +333,7 @@ def test_each_kind_of_exception_has_its_exit_code_and_message(
     def execute(recording: Recording, **_: object) -> RunResult:
         raise error
 
-    monkeypatch.setattr(running, "perform", execute)
+    monkeypatch.setattr(lifecycle, "perform", execute)
     found, out, err = acked("run", "s.yaml")
     assert (found, out) == (code, "")
     assert message in err
@@ -346,7 +346,7 @@ def test_an_unwritable_report_turns_a_pass_into_an_error_and_keeps_a_violation(
     def fail(folder: Path) -> Path:
         raise FolderError("runs: can't be written: No space left on device")
 
-    monkeypatch.setattr(html, "write_run", fail)
+    monkeypatch.setattr(run_page, "write_run", fail)
     for verdict, code in ((Verdict.HOLDS, 3), (Verdict.VIOLATED, 1)):
         conclude(monkeypatch, verdict=verdict)
         found, out, err = acked("run", "s.yaml", "--json")
@@ -361,14 +361,14 @@ def test_an_unjudged_run_prints_the_command_that_judges_it(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     ran = conclude(monkeypatch, verdict=Verdict.INCONCLUSIVE, acknowledged=0, interrupted=True)
-    execute = running.perform
+    execute = lifecycle.perform
 
     def record(recording: Recording, **options: Any) -> RunResult:
         (recording.folder / "history.jsonl").write_text("")
         return execute(recording, **options)
 
-    monkeypatch.setattr(running, "perform", record)
-    monkeypatch.setattr(html, "write_run", lambda folder: folder)
+    monkeypatch.setattr(lifecycle, "perform", record)
+    monkeypatch.setattr(run_page, "write_run", lambda folder: folder)
     code, out, _ = acked("run", "s.yaml")
     folder = ran[0][1]
     assert code == 130
@@ -582,7 +582,7 @@ def test_a_batch_whose_reports_cannot_be_written_never_exits_with_0(
     def fail(folder: Path) -> Path:
         raise FolderError("No space left on device")
 
-    monkeypatch.setattr(batch_reports, "write", fail)
+    monkeypatch.setattr(batch_report, "write", fail)
     for behaviour, code in (("holds", 3), ("violated", 1)):
         behave(monkeypatch, {"async-none": behaviour})
         assert acked("verify", "--mode", "async", "--failure", "none", "--fail-on", "violated")[0] == code

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from harness.cli import command_line, host_options
+from harness.cli import batch_options, command_line
 
 SCENARIO = "name: x\nmode: sync\nnodes: 3\n"
 
@@ -64,12 +64,12 @@ def test_invalid_host_options_are_refused_before_a_folder_is_created(
 def test_a_password_that_is_asked_for_goes_to_the_environment_only(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("ACKED_SUDO_PASSWORD", raising=False)
     monkeypatch.setenv("ACKED_SSH_PASSWORD", "former")
-    named: list[host_options.HostOptions | None] = []
+    named: list[batch_options.HostOptions | None] = []
     seen: list[str] = []
 
-    @host_options.click.command()
-    @host_options.options
-    def command(hosts: host_options.HostOptions | None) -> None:
+    @batch_options.click.command()
+    @batch_options.with_host_options
+    def command(hosts: batch_options.HostOptions | None) -> None:
         import os
 
         named.append(hosts)
@@ -87,7 +87,7 @@ def test_a_password_that_is_asked_for_goes_to_the_environment_only(monkeypatch: 
 
 def test_cells_get_the_same_hosts(tmp_path: Path) -> None:
     Path("nodes.yaml").write_text("hosts: [a]\n")
-    command = host_options.click.command("x")(host_options.options(lambda hosts: hosts))
+    command = batch_options.click.command("x")(batch_options.with_host_options(lambda hosts: hosts))
     options = command.main(["--nodes-file", "nodes.yaml", "--accept-new-host-keys"], standalone_mode=False)
     assert options is not None
     assert options.hosts.accept_new

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from harness.cli.display import Display, LiveView
 from harness.cli.progress import BatchProgress
-from harness.record.result import FaultTally
+from harness.history.record.result import FaultTally
 from harness.verdict import Verdict
 
 

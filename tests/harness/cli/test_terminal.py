@@ -16,8 +16,9 @@ from pathlib import Path
 import pytest
 from waiting import wait_until
 
-from harness.record import progress, pruning, run_folder
-from harness.record.recording import Recording
+from harness.batch import retention
+from harness.history.record import run_directory, run_state
+from harness.history.record.recording import Recording
 
 pytestmark = pytest.mark.slow
 
@@ -103,7 +104,7 @@ def test_a_run_ends_with_its_finding_and_its_page(lost: tuple[Path, Output]) -> 
     _, ending = output.text.split("VIOLATED: ")
     words = " ".join(ending.split())
     assert output.process.returncode == 1
-    assert '"node":"n3","role":"primary"' in (folder / "kept/latest" / progress.FILE).read_text()
+    assert '"node":"n3","role":"primary"' in (folder / "kept/latest" / run_state.PROGRESS_FILE).read_text()
     assert words.startswith(f"{result['lost']} of {result['acknowledged']} acknowledged writes were lost")
     assert words.count(result["causes"][0]["sentence"]) == 1
     assert b"\x1b[2mnot judged" in output.raw
@@ -137,11 +138,11 @@ def test_a_real_run_is_logged_until_it_is_killed(tmp_path: Path) -> None:
         run.until(*shown)
         assert b"\x1b" not in run.raw
     wait_until(
-        lambda: not run_folder.in_progress((tmp_path / "runs/latest").resolve()), "the killed run ends"
+        lambda: not run_directory.in_progress((tmp_path / "runs/latest").resolve()), "the killed run ends"
     )
     last = {sample.node: sample.role for sample in Recording(tmp_path / "runs/latest").statuses}
     assert (last["n2"], len(last)) == (None, 3)
-    pruning.remove(folder := (tmp_path / "runs/latest").resolve())
+    retention.remove(folder := (tmp_path / "runs/latest").resolve())
     assert not folder.exists()
 
 
@@ -173,5 +174,5 @@ def test_the_help_fits_the_terminal(tmp_path: Path, args: tuple[str, ...]) -> No
 def test_a_torn_or_damaged_progress_file_raises_no_error(
     tmp_path: Path, rest: bytes, phase: str | None
 ) -> None:
-    (tmp_path / progress.FILE).write_bytes(b'{"name":"a","phase":"run"}\n' + rest)
-    assert getattr(progress.latest(tmp_path), "phase", None) == phase
+    (tmp_path / run_state.PROGRESS_FILE).write_bytes(b'{"name":"a","phase":"run"}\n' + rest)
+    assert getattr(run_state.latest(tmp_path), "phase", None) == phase

@@ -13,12 +13,20 @@ from msgspec.structs import replace
 from test_spool import SmallDisk, wait_for
 
 from harness.errors import DamagedError, FolderError, HarnessError
-from harness.history.clock import Origin
-from harness.history.history import FAIL, INFO, OK, OUTCOMES, History
-from harness.history.operation import Invocation, Operation, Outcome, Reply
-from harness.history.reading.read import read_recorded
-from harness.history.recorder import Recorder
-from harness.history.spool import LineFile, Spool
+from harness.history.history import (
+    FAIL,
+    INFO,
+    OK,
+    OUTCOMES,
+    History,
+    Invocation,
+    Operation,
+    Origin,
+    Outcome,
+    Reply,
+)
+from harness.history.reader import read_recorded
+from harness.history.recorder import LineFile, Recorder, Spool
 
 ORIGIN = Origin(utc="2026-01-02T03:04:05.678Z", monotonic_ns=123)
 
@@ -258,10 +266,10 @@ def test_a_killed_harness_leaves_a_readable_history(path: Path) -> None:
     script = f"""
 import itertools
 from pathlib import Path
-from harness.history.clock import Origin
-from harness.history.operation import Invocation, Reply
+from harness.history.history import Origin
+from harness.history.history import Invocation, Reply
 from harness.history.recorder import Recorder
-from harness.history.spool import Spool
+from harness.history.recorder import Spool
 with Spool() as spool:
     recorder = Recorder(spool.open(Path({str(path)!r})), Origin.now())
     for number in itertools.count():

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.errors import FolderError
-from harness.history.spool import MOST_PENDING, LineFile, Spool
+from harness.history.recorder import MOST_PENDING, LineFile, Spool
 
 
 class SmallDisk:

@@ -6,6 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from harness.analysis import checking, run_analysis
+from harness.analysis.grouping import fold
 from harness.api import (
     Checker,
     CheckResult,
@@ -21,10 +23,7 @@ from harness.api import (
     undecided,
     violation,
 )
-from harness.judge import checking, expectations
-from harness.judge.folding import fold
-from harness.record.causes import RootCause, packed, ranges
-from harness.record.result import RunResult
+from harness.history.record.result import RootCause, RunResult, packed, ranges
 from harness.scenario import assembly
 from tests.checkers.recorded_runs import NODES, Script, ms
 
@@ -51,7 +50,7 @@ def failover(mode=Mode.SEMI_SYNC, holders=("n1", "n2"), final=(0, 3), **options)
 def causes_of(script, **expect):
     run = script.run("n3")
     checks = checking.judge_run(run, (), ())
-    return fold([*checks, expectations.check(expect, run, checks)])[1]
+    return fold([*checks, run_analysis.check_expectations(expect, run, checks)])[1]
 
 
 def test_lost_writes_the_reads_that_saw_them_and_the_broken_list_are_one_cause():

@@ -11,12 +11,12 @@ from fakes import Appends
 from recorded_runs import Script, mixed_script
 
 from harness import plugins
+from harness.analysis import checking
 from harness.api import Inspection
 from harness.cli.command_line import main
-from harness.judge import checking
 from harness.scenario import overrides, scenario_file
-from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import Asked
+from harness.scenario.yaml_document import ScenarioError
 from harness.verdict import ExitCode
 from nodes import reference
 

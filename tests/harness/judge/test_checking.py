@@ -3,8 +3,8 @@
 import pytest
 from recorded_runs import Script
 
+from harness.analysis import checking
 from harness.api import Checker, CheckResult, Verdict
-from harness.judge import checking
 from harness.scenario import assembly
 from harness.scenario.scenario import Asked
 

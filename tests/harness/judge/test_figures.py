@@ -7,10 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from harness.api.episode import Episode, Proof, idle
-from harness.history.history import History
-from harness.history.operation import Operation, Outcome
-from harness.judge.figures import Figures, measure
+from harness.analysis.statistics import Figures, measure
+from harness.api.injection import Episode, Proof, idle
+from harness.history.history import History, Operation, Outcome
 from harness.report import summary_text
 
 MS = 1_000_000

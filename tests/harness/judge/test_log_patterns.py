@@ -1,8 +1,8 @@
 import pytest
 
+from harness.analysis.log_patterns import compiled, logs_in, logs_of_run, search
 from harness.api.machine import LOG_CUT
 from harness.errors import UsageError
-from harness.judge.log_patterns import compiled, logs_in, logs_of_run, search
 from harness.masking import Mask
 from harness.verdict import Verdict
 

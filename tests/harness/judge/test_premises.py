@@ -3,15 +3,15 @@
 import pytest
 from msgspec.structs import replace
 
-from harness.api.episode import Effect, Episode, Proof, idle
+from harness.analysis.step_preconditions import Observed, establish
+from harness.api.injection import Effect, Episode, Proof, idle
 from harness.api.observer import StatusSample
 from harness.api.system import Role
-from harness.history.operation import Operation, Outcome
-from harness.judge.premises import Observed, establish
-from harness.record.result import Fact
+from harness.history.history import Operation, Outcome
+from harness.history.record.result import Fact
 from harness.scenario import scenario_file
-from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import Claim, Premise
+from harness.scenario.yaml_document import ScenarioError
 
 S = 10**9
 SHOWN = (Proof(what="seen", shown=True),)

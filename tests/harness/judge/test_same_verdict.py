@@ -6,8 +6,8 @@ import pytest
 
 from harness.api.contract import Mode
 from harness.cli import command_line
-from harness.record.recording import Recording
-from harness.run import running
+from harness.history.record.recording import Recording
+from harness.run import lifecycle
 from harness.scenario import overrides, scenario_file
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
@@ -40,7 +40,7 @@ def recorded(tmp_path, capsys, check):
     def made(scenario):
         folder = tmp_path / "run"
         folder.mkdir()
-        run = running.perform(Recording(folder, scenario))
+        run = lifecycle.perform(Recording(folder, scenario))
         assert check(folder) is check(folder / "history.jsonl") is run.verdict
         command_line.main(("check", str(folder), "--json"))
         again = json.loads(capsys.readouterr().out)["checks"]

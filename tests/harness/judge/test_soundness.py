@@ -1,9 +1,9 @@
 from msgspec.structs import replace
 
-from harness.api.episode import Episode, Proof, idle
-from harness.judge.soundness import judge, tally
-from harness.record.result import FaultTally
-from harness.record.run_state import RunState
+from harness.analysis.preconditions import judge, tally
+from harness.api.injection import Episode, Proof, idle
+from harness.history.record.result import FaultTally
+from harness.history.record.run_state import RunState
 from harness.scenario.scenario import FaultStep
 from harness.verdict import Verdict
 

@@ -7,14 +7,13 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import files
-from harness.batch import batch_folder
+from harness.batch import batch_directory
 from harness.batch.records import Batch, BatchRecord, JournalEntry, NightCell
-from harness.nights.history import NightHistory, history_of
-from harness.record.batch_result import BATCH_FILE
-from harness.record.causes import RootCause
-from harness.record.result import RunResult
-from harness.record.summary import summarise
-from harness.report import batch_reports
+from harness.history.record.batch_result import BATCH_FILE
+from harness.history.record.result import RootCause, RunResult
+from harness.history.record.summary import summarise
+from harness.nightly.history import NightHistory, history_of
+from harness.report import batch_report
 from harness.verdict import Verdict
 
 
@@ -57,16 +56,16 @@ def save(root, number, *runs, commit="", **more):
     """Save the records of the nightly run `nNUMBER`, without the directories of its runs."""
     folder = root / f"n{number}"
     folder.mkdir(parents=True, exist_ok=True)
-    batch_folder.save_record(folder, night(folder.name, *runs, started=day(number), **more).record)
+    batch_directory.save_record(folder, night(folder.name, *runs, started=day(number), **more).record)
     lines = msgspec.json.Encoder().encode_lines(replace(run, commit=commit) for run in runs)
-    (folder / batch_folder.JOURNAL).write_bytes(lines)
+    (folder / batch_directory.JOURNAL).write_bytes(lines)
     return folder
 
 
 def write_reports(folder, result):
     """Write the reports of a night, and return its summary."""
     files.write_json(folder / BATCH_FILE, result)
-    batch_reports.write(folder)
+    batch_report.write(folder)
     return (folder / "summary.md").read_text()
 
 

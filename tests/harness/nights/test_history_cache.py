@@ -7,10 +7,10 @@ import pytest
 from msgspec.structs import replace
 from night_records import day, past, run, save
 
-from harness.batch import batch_folder
-from harness.nights import history_cache, night_folders
-from harness.nights.history import history_of, new_seeds
-from harness.nights.plan import NightPlan
+from harness.batch import batch_directory
+from harness.nightly import directories, history_cache
+from harness.nightly.history import history_of, new_seeds
+from harness.nightly.plan import NightPlan
 
 PLAN = NightPlan(name="plan", budget_s=60, cells=())
 
@@ -23,7 +23,7 @@ def root(tmp_path):
     save(root, 1, run("a", "new", seed=9), run("b"))
     save(root, 2, run("a", "new", seed=9), run("b", seed=8))
     save(root, 3, run("a"), run("b"))
-    history_cache.recall_and_prune(night_folders.nights_in(root), PLAN, day(3))
+    history_cache.recall_and_prune(directories.nights_in(root), PLAN, day(3))
     return root
 
 
@@ -76,8 +76,8 @@ def put_a_folder_there(root):
 def test_a_night_reads_only_what_has_changed_and_misses_nothing(root, monkeypatch, change, plan, journals):
     change(root)
     save(root, 4, cells="ab")
-    nights, read, seen = night_folders.nights_in(root), batch_folder.read, []
-    monkeypatch.setattr(batch_folder, "read", lambda folder: seen.append(folder.name[1]) or read(folder))
+    nights, read, seen = directories.nights_in(root), batch_directory.read, []
+    monkeypatch.setattr(batch_directory, "read", lambda folder: seen.append(folder.name[1]) or read(folder))
     earlier, _ = history_cache.recall_and_prune(nights, plan, day(4))
     assert earlier == past(*map(read, nights[:-1]))
     assert "".join(seen) == journals
@@ -85,4 +85,4 @@ def test_a_night_reads_only_what_has_changed_and_misses_nothing(root, monkeypatc
 
 def test_the_cache_stores_fixed_seeds_and_omits_new_ones(tmp_path):
     runs = [run("a", seed=seed) for _, seed in zip(range(50), new_seeds("n0", "a"), strict=False)]
-    assert history_of(batch_folder.read(save(tmp_path, 0, run("a", seed=7), *runs))).repeated == {"a": {7}}
+    assert history_of(batch_directory.read(save(tmp_path, 0, run("a", seed=7), *runs))).repeated == {"a": {7}}

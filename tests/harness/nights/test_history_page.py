@@ -7,10 +7,10 @@ import pytest
 from msgspec.structs import replace
 from night_records import day, run, save
 
-from harness.batch.known import KnownFinding
+from harness.batch.known_findings import KnownFinding
 from harness.errors import UsageError
-from harness.nights import history_cache, history_page, night_folders
-from harness.nights.plan import NightPlan
+from harness.nightly import directories, history_cache, history_page
+from harness.nightly.plan import NightPlan
 from harness.verdict import Verdict
 
 PLAN = NightPlan(name="plan", budget_s=60, cells=())
@@ -80,7 +80,7 @@ def test_a_failing_test_case_shows_its_last_good_and_first_bad_commit(tmp_path, 
     save_nights(tmp_path, letters)
     page = page_of(tmp_path)
     assert commits(page) == expected
-    history_cache.recall_and_prune(night_folders.nights_in(tmp_path), PLAN, day(9))
+    history_cache.recall_and_prune(directories.nights_in(tmp_path), PLAN, day(9))
     assert page_of(tmp_path) == page, "the cache must give the same page"
 
 

@@ -5,9 +5,9 @@ from msgspec.structs import replace
 from night_records import night, past, run, write_reports
 
 from harness.api import ServerOrigin
-from harness.api.measurement import Copy, MeasuredCopy, Measurement
-from harness.batch.known import KnownFinding
-from harness.nights.outcome import conclude
+from harness.api.configuration import Copy, MeasuredCopy, Measurement
+from harness.batch.known_findings import KnownFinding
+from harness.nightly.outcome import conclude
 from harness.verdict import Verdict
 
 KNOWN = (KnownFinding(finding="lost/async", issue="DB-1", reason="by design", cells=("a",)),)

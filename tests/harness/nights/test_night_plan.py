@@ -4,13 +4,13 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from harness.api.machine_kind import MachineKind
+from harness.api.backend import MachineKind
 from harness.api.planning import DefaultMatrix
-from harness.batch import known
+from harness.batch import availability, known_findings
 from harness.errors import UsageError
-from harness.nights import plan_file
-from harness.verify import availability, matrix, timers
-from harness.verify.failures import FAILURES, usual
+from harness.nightly import plan
+from harness.scenario.builtin import matrix, timeouts
+from harness.scenario.builtin.fault_scenarios import FAILURES, usual
 from harness.verify.verification import Verification
 
 
@@ -19,7 +19,7 @@ def load(tmp_path):
     def load(entry="", top="budget: 1h"):
         (tmp_path / "s.yaml").write_text("name: s\nmode: async\n")
         (tmp_path / "plan.yaml").write_text(f"{top}\nmatrix:\n- {{scenarios: s*.yaml, {entry}}}\n")
-        return plan_file.load(tmp_path / "plan.yaml")
+        return plan.load_plan(tmp_path / "plan.yaml")
 
     return load
 
@@ -63,7 +63,7 @@ def test_slow_machines_set_the_pace_of_a_night_as_they_do_in_the_matrix(load, mo
     scenario = load(entry).cells[1].scenario
     same, _ = matrix.fit_to_machines(matrix.Plan(**{key: (name,)}, modes=(scenario.mode,)), configured=False)
     assert scenario == replace(Verification(same).runs[0].scenario, name=scenario.name)
-    assert (timers.longest_s(scenario) >= 11) is (key == "failures")
+    assert (timeouts.longest_s(scenario) >= 11) is (key == "failures")
     assert load(entry + ", set: {workload.rate: 7}").cells[1].scenario.rate == 7
 
 
@@ -201,15 +201,17 @@ def test_a_known_finding_needs_an_issue_and_a_reason(tmp_path):
     path = tmp_path / "known.yaml"
     path.write_text("known:\n- {finding: lost, issue: 12}\n")
     with pytest.raises(UsageError, match=r"known.yaml:2:3: known.0.reason: missing"):
-        known.load(path)
+        known_findings.load(path)
     path.write_text("known:\n- {finding: lost, issue: 12, reason: why, cells: a*}\n")
-    assert known.load(path) == (known.KnownFinding(finding="lost", issue="#12", reason="why", cells=("a*",)),)
+    assert known_findings.load(path) == (
+        known_findings.KnownFinding(finding="lost", issue="#12", reason="why", cells=("a*",)),
+    )
 
 
 def test_a_wildcard_in_a_key_is_refused_because_it_would_match_nothing(tmp_path):
     (path := tmp_path / "known.yaml").write_text("known: [{finding: lost/*, issue: 12, reason: why}]")
     with pytest.raises(UsageError, match=r"known.0.finding: 'lost/\*' has a wildcard"):
-        known.load(path)
+        known_findings.load(path)
 
 
 @pytest.mark.parametrize(
@@ -223,6 +225,6 @@ def test_a_wildcard_in_a_key_is_refused_because_it_would_match_nothing(tmp_path)
 def test_a_key_of_a_renamed_check_is_refused_with_its_new_spelling(tmp_path, old, new):
     (path := tmp_path / "known.yaml").write_text(f"known: [{{finding: {old}, issue: 12, reason: why}}]")
     with pytest.raises(UsageError, match=f"known.0.finding: '{old}' is a key of Acked 0.2; write '{new}'"):
-        known.load(path)
+        known_findings.load(path)
     path.write_text(path.read_text().replace(old, new))
-    assert known.load(path)[0].finding == new
+    assert known_findings.load(path)[0].finding == new

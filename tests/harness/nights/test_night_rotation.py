@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from night_records import cell, night, past, run, write_reports
 
 from harness.api.contract import Mode
-from harness.nights.outcome import conclude
-from harness.nights.plan import PlannedCell
-from harness.nights.schedule import NightSchedule
+from harness.nightly.outcome import conclude
+from harness.nightly.plan import PlannedCell
+from harness.nightly.schedule import NightSchedule
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 

@@ -5,8 +5,8 @@ from msgspec.structs import replace
 from night_records import cell, night, past, run
 
 from harness.api.contract import Mode
-from harness.nights.plan import PlannedCell
-from harness.nights.schedule import NightSchedule
+from harness.nightly.plan import PlannedCell
+from harness.nightly.schedule import NightSchedule
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 

@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 from night_records import day, night
 
-from harness.batch import batch_folder
+from harness.batch import batch_directory
 from harness.batch.simulation import SimulationRequest, simulate
 from harness.cli.command_line import main
 from harness.errors import FolderError
@@ -84,13 +84,13 @@ def test_a_killed_night_resumes_and_the_next_night_finds_a_planted_bug():
             assert "already running" in nightly(code=2)["error"]
         finally:
             first.kill()
-    (finished,) = batch_folder.read(Path("nights/latest")).runs
+    (finished,) = batch_directory.read(Path("nights/latest")).runs
     assert "INCONCLUSIVE" in Path("nights/index.html").read_text()
     Path("hang").unlink()
     good = nightly(code=0)
     assert (good["runs"], states(good)) == (2, ["passing", "passing"])
     assert "resumed 1 time" in good["about"]
-    assert batch_folder.read(Path("nights/latest")).runs[0] == finished
+    assert batch_directory.read(Path("nights/latest")).runs[0] == finished
 
     planted = {"settings": {"bug": "ack-before-replica-flush"}}
     plan(planted, keep={"passed": "0s"})
@@ -131,7 +131,7 @@ def test_a_cell_that_can_never_fit_is_named_and_strange_nights_do_no_harm():
     for name, on in (("\udcff", -9_000), ("future", 90_000)):
         (home := Path("nights", name, "cells/a-s1")).mkdir(parents=True)
         os.mkfifo(home / "run.json")
-        batch_folder.save_record(home.parents[1], night(name, started=day(on)).record)
+        batch_directory.save_record(home.parents[1], night(name, started=day(on)).record)
     plan("reference", budget="1s")
     done = subprocess.run(NIGHTLY, capture_output=True, text=True, timeout=600, check=False)
     assert done.returncode == 2 and "s.reference.semi_sync.sim can't run" in done.stderr
@@ -141,17 +141,17 @@ def test_a_cell_that_can_never_fit_is_named_and_strange_nights_do_no_harm():
 def test_a_violation_outlives_a_crash_and_a_full_disk_is_pruned(monkeypatch):
     plan({"settings": {"bug": "ack-before-replica-flush"}}, shrink=0)
     folder = Path("nights", nightly(code=1)["night"])
-    (history,), record = folder.glob("cells/*/history.jsonl"), batch_folder.read(folder).record
+    (history,), record = folder.glob("cells/*/history.jsonl"), batch_directory.read(folder).record
     written = history.stat().st_mtime_ns
     (folder / "journal.jsonl").unlink()  # the night died before it could note the run
-    batch_folder.save_record(folder, replace(record, finished=False, runs=0))
+    batch_directory.save_record(folder, replace(record, finished=False, runs=0))
     assert nightly(code=1)["runs"] == 1
     assert history.stat().st_mtime_ns == written
 
     def full(*_):
         raise FolderError("No space left on device")
 
-    monkeypatch.setattr(batch_folder, "save_record", full)
+    monkeypatch.setattr(batch_directory, "save_record", full)
     plan("reference", keep={"size": "0M"})
     assert main(["nightly", "plan.yaml"]) == 3
     assert not history.exists()
@@ -248,7 +248,7 @@ def search(entry, **seeds):
 def test_a_drawn_seed_that_failed_runs_again_beside_a_new_seed_with_new_faults():
     search({"drawn": "pause", "systems": {"settings": {"bug": "log-never-flushed"}}}, fixed=[], new=1)
     first, second = (nightly("--night", name, code=1) for name in "12")
-    (failed,), (repeated, new) = (batch_folder.read(Path("nights", name)).runs for name in "12")
+    (failed,), (repeated, new) = (batch_directory.read(Path("nights", name)).runs for name in "12")
     assert failed.summary.seed == repeated.summary.seed != new.summary.seed
     drawn = [
         scenario_file.load(Path("nights", night, "cells", f"{each.summary.name}.yaml")).faults
@@ -277,9 +277,9 @@ def test_the_options_replace_what_the_plan_says():
     options += ["--resume", "mine/7"]
     assert [cell["name"] for cell in result["cells"]] == ["s.reference.async.sim"]
     assert Path("mine/7/report.html").exists() and not any(Path("mine/7/cells").iterdir())
-    (first,) = batch_folder.read(Path("mine/7")).runs
+    (first,) = batch_directory.read(Path("mine/7")).runs
     nightly(*options, code=0)
-    assert batch_folder.read(Path("mine/7")).runs == (first,)
+    assert batch_directory.read(Path("mine/7")).runs == (first,)
     for other in (("--set", "mode=sync"), ("--night", "8")):
         assert main(["nightly", "plan.yaml", *options, *other]) == 64
 
@@ -288,7 +288,7 @@ def test_a_night_of_an_earlier_version_is_compared_and_shown():
     shutil.copytree(Path(__file__).with_name("old_night"), "nights/old")
     plan("reference")
     result = nightly("--night", "new", code=0)
-    assert [each.summary.seed for each in batch_folder.read(Path("nights/new")).runs] == [2, 1]
+    assert [each.summary.seed for each in batch_directory.read(Path("nights/new")).runs] == [2, 1]
     assert {"finding gone", "better"} <= {each["kind"] for each in result["changes"]}
     assert 'title="failed: ' in Path("nights/index.html").read_text()
 

@@ -13,10 +13,10 @@ from urllib.parse import unquote
 import pytest
 import yaml
 
-from harness.nights import plan_file
-from harness.scenario.planned_faults import in_matrix
-from harness.verify.failures import FAILURES, usual
-from harness.verify.matrix import Plan
+from harness.nightly import plan
+from harness.scenario.assembly import in_matrix
+from harness.scenario.builtin.fault_scenarios import FAILURES, usual
+from harness.scenario.builtin.matrix import Plan
 from harness.verify.verification import Verification
 
 pytestmark = pytest.mark.slow
@@ -82,11 +82,11 @@ def test_a_workflow_follows_its_schema(schema, paths):
     "path", [READY / "nightly.yaml", READY / "nightly-vms.yaml", ROOT / ".ci/nightly.yaml"]
 )
 def test_a_ready_plan_is_valid(path):
-    assert plan_file.load(path).cells
+    assert plan.load_plan(path).cells
 
 
 def test_our_plan_for_vms_has_every_mode_and_every_cell_of_the_matrix():
-    cells = plan_file.load(ROOT / ".ci/nightly-vms.yaml").cells
+    cells = plan.load_plan(ROOT / ".ci/nightly-vms.yaml").cells
     every = Verification(Plan(failures=usual(FAILURES), faults=tuple(in_matrix()))).runs
     assert {f"{each.scenario.mode}-{each.scenario.name}" for each in cells} == {each.name for each in every}
     assert {each.scenario.name for each in cells if not each.cell.rotation} == set(usual(FAILURES))

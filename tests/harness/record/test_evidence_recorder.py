@@ -8,10 +8,10 @@ from test_spool import SmallDisk
 from harness.api.events import NodeEvent, Waiting
 from harness.api.machine import ClockSample
 from harness.errors import DamagedError
-from harness.history.clock import Origin
-from harness.history.spool import Spool
-from harness.record import node_reports
-from harness.record.node_reports import EvidenceRecorder
+from harness.history.history import Origin
+from harness.history.record import node_events
+from harness.history.record.node_events import EvidenceRecorder
+from harness.history.recorder import Spool
 
 ORIGIN = Origin(utc="2026-01-02T03:04:05.678Z", monotonic_ns=1000)
 NODES = ("n1", "n2")
@@ -45,7 +45,7 @@ def test_lines_become_events_sorted_by_the_nodes_own_times(tmp_path: Path) -> No
         tmp_path,
         [("n1", b"1030 c"), ("n2", b"1020 b"), ("n2", b"1010 a"), ("n1", b"9 noise"), ("n1", b"1030 d")],
     )
-    events = node_reports.read(tmp_path, NODES, Timed(), ORIGIN).events
+    events = node_events.read(tmp_path, NODES, Timed(), ORIGIN).events
     assert [(event.node, event.at_ns, event.reason) for event in waiting(events)] == [
         ("n2", 10, "a"),
         ("n2", 20, "b"),
@@ -62,12 +62,12 @@ def waiting(events: tuple[NodeEvent, ...]) -> Iterator[Waiting]:
 
 def test_a_system_that_does_not_report_has_no_events(tmp_path: Path) -> None:
     keep(tmp_path, [("n1", b"1 a")])
-    assert node_reports.read(tmp_path, NODES, FakeSystem(), ORIGIN).events == ()
+    assert node_events.read(tmp_path, NODES, FakeSystem(), ORIGIN).events == ()
 
 
 def test_bytes_that_are_no_text_are_kept(tmp_path: Path) -> None:
     keep(tmp_path, [("n1", b"1005 \xff\x00end")])
-    (event,) = waiting(node_reports.read(tmp_path, NODES, Timed(), ORIGIN).events)
+    (event,) = waiting(node_events.read(tmp_path, NODES, Timed(), ORIGIN).events)
     assert event.reason == "\\xff\x00end"
 
 
@@ -76,19 +76,19 @@ def test_a_truncated_line_is_left_out_and_other_damage_is_reported(tmp_path: Pat
     path = tmp_path / "evidence" / "n2.jsonl"
     whole = path.read_bytes()
     path.write_bytes(whole[:-3])
-    assert len(node_reports.read(tmp_path, NODES, Timed(), ORIGIN).events) == 1
+    assert len(node_events.read(tmp_path, NODES, Timed(), ORIGIN).events) == 1
     path.write_bytes(b"{}\n" + whole)
     with pytest.raises(DamagedError, match=r"n2.jsonl:1: damaged line"):
-        node_reports.read(tmp_path, NODES, Timed(), ORIGIN)
+        node_events.read(tmp_path, NODES, Timed(), ORIGIN)
     path.unlink()
     with pytest.raises(DamagedError, match=r"n2.jsonl: No such file"):
-        node_reports.read(tmp_path, NODES, Timed(), ORIGIN)
+        node_events.read(tmp_path, NODES, Timed(), ORIGIN)
 
 
 def test_a_report_that_its_system_cannot_read_is_named(tmp_path: Path) -> None:
     keep(tmp_path, [("n1", b"1001 a"), ("n1", b"odd")])
     with pytest.raises(DamagedError, match=r"n1.jsonl:2: the system can't read its own report: ValueError"):
-        node_reports.read(tmp_path, NODES, Timed(), ORIGIN)
+        node_events.read(tmp_path, NODES, Timed(), ORIGIN)
 
 
 def test_a_full_disk_is_remembered_and_raises_nothing(
@@ -121,8 +121,8 @@ def test_evidence_is_truncated_at_its_size_limit_and_refused_for_judging(tmp_pat
         "the whole run is judged as for a system that reports nothing",
     ]
     assert (tmp_path / "evidence" / "n1.jsonl").stat().st_size < 1 << 20
-    assert node_reports.read(tmp_path, ("n2",), Timed(), ORIGIN).complete
-    cut = node_reports.read(tmp_path, ("n2", "n1"), Timed(), ORIGIN)
+    assert node_events.read(tmp_path, ("n2",), Timed(), ORIGIN).complete
+    cut = node_events.read(tmp_path, ("n2", "n1"), Timed(), ORIGIN)
     assert (cut.events, cut.complete, cut.cut_ns, len(cut.before_cut)) == ((), False, 1000, 11)
 
 
@@ -136,7 +136,7 @@ def test_node_times_are_converted_to_the_clock_of_the_harness(tmp_path: Path) ->
         recorder.take("n1", 1200, b"6350 late")
         recorder.take("n2", 1190, b"850 second")
         recorder.close()
-    reported = node_reports.read(tmp_path, NODES, Timed(), ORIGIN)
+    reported = node_events.read(tmp_path, NODES, Timed(), ORIGIN)
     assert reported.clock_error_ns == 50
     assert [(event.at_ns, event.reason) for event in waiting(reported.events)] == [
         (100, "first"),
@@ -158,7 +158,7 @@ def test_a_clock_that_restarts_after_a_power_cut_is_aligned_separately(tmp_path:
         recorder.take("n1", 3170, b"5150 started with 9")
         recorder.take_clock("n1", ClockSample(at_ns=3200, ahead_ns=2000, error_ns=30, start="second"))
         recorder.close()
-    reported = node_reports.read(tmp_path, NODES, Timed(), ORIGIN)
+    reported = node_events.read(tmp_path, NODES, Timed(), ORIGIN)
     assert [(event.at_ns, event.reason) for event in waiting(reported.events)] == [
         (150, "flushed 9"),
         (250, "elected"),

@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness import files, ownership
-from harness.record import pruning, run_folder
-from harness.scratch import hold
+from harness import files
+from harness.batch import retention
+from harness.files import hold
+from harness.history.record import run_directory
 
 NOW = datetime.now(UTC)
 
@@ -22,9 +23,9 @@ def make_run(root: Path, name: str, *, days: int, outcome: Mapping[str, Any] | N
     began = NOW - timedelta(days=days)
     folder = root / f"{began:%Y%m%dT%H%M%SZ}-{name}-s1"
     (folder / "evidence").mkdir(parents=True)
-    ownership.begin(folder)
+    files.begin(folder)
     files.write(folder / "evidence" / "n1.jsonl", b"x" * size)
-    files.write_json(folder / "run.json", run_folder.describe(1, ["acked"], began))
+    files.write_json(folder / "run.json", run_directory.describe(1, ["acked"], began))
     if outcome is not None:
         files.write_json(folder / "results.json", outcome)
     return folder
@@ -45,7 +46,7 @@ def remaining_runs(root: Path) -> list[str]:
 
 def prune(root: Path) -> None:
     for folder in root.iterdir():
-        pruning.remove(folder)
+        retention.remove(folder)
 
 
 @pytest.mark.parametrize(
@@ -60,9 +61,9 @@ def prune(root: Path) -> None:
 def test_expired_runs_are_chosen_first_and_violations_last(
     root: Path, expired: str, most_bytes: int, chosen: list[str]
 ) -> None:
-    runs = [pruning.describe(path, datetime.fromisoformat(path.name[:16])) for path in root.iterdir()]
+    runs = [retention.describe(path, datetime.fromisoformat(path.name[:16])) for path in root.iterdir()]
     runs = [replace(run, failure=run.folder) for run in runs]
-    surplus = pruning.choose_surplus(
+    surplus = retention.choose_surplus(
         runs, expired=lambda run: f"-{expired}-" in run.folder, most_bytes=most_bytes
     )
     assert [run.folder.split("-")[1] for run in surplus] == chosen
@@ -112,8 +113,8 @@ def test_copies_stay_but_a_restored_folder_is_pruned(
 
 def test_a_run_that_was_killed_while_it_wrote_is_pruned(root: Path) -> None:
     killed = next(root.glob("*-killed-*"))
-    ownership.claim(killed / "results.json").with_name(".results.json.part").touch()
-    ownership.claim(killed / "cells/begun").mkdir(parents=True)
+    files.claim(killed / "results.json").with_name(".results.json.part").touch()
+    files.claim(killed / "cells/begun").mkdir(parents=True)
     prune(root)
     assert remaining_runs(root) == []
 

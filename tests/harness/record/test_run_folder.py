@@ -10,24 +10,24 @@ from pathlib import Path
 
 import pytest
 
-from harness import files, ownership
+from harness import files
 from harness.errors import DamagedError, FolderError, UsageError
-from harness.record import run_folder
+from harness.history.record import run_directory
 
 NOW = datetime(2026, 1, 31, 10, 15, 0, tzinfo=UTC)
 
 
 def test_a_folder_is_named_by_time_name_and_seed(tmp_path: Path) -> None:
     east = NOW.astimezone(timezone(timedelta(hours=9)))
-    folder = run_folder.create(tmp_path / "runs", "kill", 7, east)
+    folder = run_directory.create(tmp_path / "runs", "kill", 7, east)
     assert folder == tmp_path / "runs" / "20260131T101500Z-kill-s7"
     assert folder.is_dir()
     assert (tmp_path / "runs" / "latest").readlink() == Path(folder.name)
 
 
 def test_two_runs_of_one_second_get_two_folders(tmp_path: Path) -> None:
-    first = run_folder.create(tmp_path, "kill", 7, NOW)
-    second = run_folder.create(tmp_path, "kill", 7, NOW)
+    first = run_directory.create(tmp_path, "kill", 7, NOW)
+    second = run_directory.create(tmp_path, "kill", 7, NOW)
     assert second.name == f"{first.name}-2"
     assert (tmp_path / "latest").resolve() == second
 
@@ -36,7 +36,7 @@ RACE = """
 import sys
 from datetime import UTC, datetime
 from pathlib import Path
-from harness.record import run_folder as results
+from harness.history.record import run_folder as results
 root = Path(sys.argv[1])
 for _ in range(20):
     print(results.create(root, "race", 1, datetime(2026, 1, 31, tzinfo=UTC)))
@@ -60,7 +60,7 @@ def test_a_real_folder_called_latest_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "latest").mkdir()
     (tmp_path / "latest" / "mine.txt").write_text("keep")
     with pytest.raises(UsageError) as caught:
-        run_folder.create(tmp_path, "kill", 7, NOW)
+        run_directory.create(tmp_path, "kill", 7, NOW)
     assert str(caught.value) == (
         f"{tmp_path}/latest: not a link to the latest run; move it or name another --results"
     )
@@ -69,15 +69,15 @@ def test_a_real_folder_called_latest_is_left_alone(tmp_path: Path) -> None:
 
 def test_a_link_that_points_nowhere_is_replaced(tmp_path: Path) -> None:
     (tmp_path / "latest").symlink_to("gone")
-    folder = run_folder.create(tmp_path, "kill", 7, NOW)
+    folder = run_directory.create(tmp_path, "kill", 7, NOW)
     assert (tmp_path / "latest").resolve() == folder
 
 
 def test_disks_of_killed_runs_are_removed_by_the_next_one(tmp_path: Path) -> None:
     def begun(folder: Path) -> Path:
-        ownership.claim(folder).mkdir(parents=True, exist_ok=True)
-        ownership.begin(folder)
-        ownership.claim(folder / "machines/n1", contents=True).mkdir(parents=True)
+        files.claim(folder).mkdir(parents=True, exist_ok=True)
+        files.begin(folder)
+        files.claim(folder / "machines/n1", contents=True).mkdir(parents=True)
         (folder / "machines/n1/disk.img").write_text("big")
         (folder / "machines/n1/link").symlink_to(tmp_path / "mine")
         return folder / "machines"
@@ -86,8 +86,8 @@ def test_disks_of_killed_runs_are_removed_by_the_next_one(tmp_path: Path) -> Non
     (tmp_path / "mine" / "machines").mkdir(parents=True)
     (tmp_path / "verify/machines/notes.txt").touch()
     copy = shutil.copytree(tmp_path / "verify", tmp_path / "saved")
-    going_on = begun(run_folder.create(tmp_path, "kill", 7, NOW))
-    run_folder.create(tmp_path, "kill", 7, NOW)
+    going_on = begun(run_directory.create(tmp_path, "kill", 7, NOW))
+    run_directory.create(tmp_path, "kill", 7, NOW)
     assert [[path.name for path in disks.glob("*")] for disks in killed] == [[], ["notes.txt"], []]
     assert (tmp_path / "mine" / "machines").exists()
     assert (going_on / "n1" / "disk.img").exists()
@@ -102,7 +102,7 @@ def test_links_and_pipes_in_a_foreign_run_folder_are_not_followed(tmp_path: Path
     os.mkfifo(tmp_path / "pipes" / "evidence" / "n1.jsonl")
     for name in ("links", "pipes"):
         with pytest.raises(DamagedError, match="not a regular file or folder"):
-            run_folder.find(tmp_path / name)
+            run_directory.find(tmp_path / name)
     files.write(tmp_path / "links" / "report.html", b"a page")
     assert (tmp_path / "secret").read_text() == "of the reader"
 
@@ -110,7 +110,7 @@ def test_links_and_pipes_in_a_foreign_run_folder_are_not_followed(tmp_path: Path
 def test_a_place_that_cannot_be_written_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(UsageError) as caught:
-        run_folder.create(tmp_path / "file" / "runs", "kill", 7, NOW)
+        run_directory.create(tmp_path / "file" / "runs", "kill", 7, NOW)
     assert str(caught.value) == (
         f"{tmp_path}/file/runs: can't be written: Not a directory; name another place with --results"
     )
@@ -136,20 +136,20 @@ def test_a_file_that_cannot_be_written_leaves_nothing(
 
 
 def test_a_run_folder_that_is_not_empty_is_refused(tmp_path: Path) -> None:
-    assert run_folder.create_exactly(tmp_path / "a" / "b").is_dir()
+    assert run_directory.create_exactly(tmp_path / "a" / "b").is_dir()
     (tmp_path / "a" / "b" / "results.json").write_text("{}")
     with pytest.raises(UsageError, match="not empty; a run needs a folder of its own"):
-        run_folder.create_exactly(tmp_path / "a" / "b")
+        run_directory.create_exactly(tmp_path / "a" / "b")
 
 
 def test_a_run_is_found_by_its_folder_a_link_or_a_file_in_it(tmp_path: Path) -> None:
-    folder = run_folder.create(tmp_path, "kill", 7, NOW)
+    folder = run_directory.create(tmp_path, "kill", 7, NOW)
     (folder / "results.json").write_text("{}")
-    assert run_folder.find(folder) == folder
-    assert run_folder.find(tmp_path / "latest") == folder
-    assert run_folder.find(folder / "results.json") == folder
+    assert run_directory.find(folder) == folder
+    assert run_directory.find(tmp_path / "latest") == folder
+    assert run_directory.find(folder / "results.json") == folder
     with pytest.raises(UsageError, match="there is no such run folder"):
-        run_folder.find(tmp_path / "gone")
+        run_directory.find(tmp_path / "gone")
 
 
 def test_a_file_is_never_seen_half_written(tmp_path: Path) -> None:
@@ -161,10 +161,10 @@ def test_a_file_is_never_seen_half_written(tmp_path: Path) -> None:
 
 
 def test_the_run_info_records_the_host_and_the_versions() -> None:
-    info = run_folder.describe(7, ["acked", "run", "s.yaml"], NOW)
+    info = run_directory.describe(7, ["acked", "run", "s.yaml"], NOW)
     assert info.started == "2026-01-31T10:15:00+00:00"
     assert info.ended is None
     assert {"click", "numpy", "msgspec"} <= info.packages.keys()
     assert info.python == sys.version.split()[0]
     assert info.kernel.startswith("Linux ")
-    assert run_folder.ended(info, NOW + timedelta(seconds=9)).ended == "2026-01-31T10:15:09+00:00"
+    assert run_directory.ended(info, NOW + timedelta(seconds=9)).ended == "2026-01-31T10:15:09+00:00"

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from harness.history.clock import Clock, Origin
-from harness.history.spool import Spool
-from harness.record import starvation
-from harness.record.starvation import CpuPressure
+from harness.history.history import Clock, Origin
+from harness.history.record import starvation
+from harness.history.record.starvation import CpuPressure
+from harness.history.recorder import Spool
 
 
 @pytest.fixture

@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
+from harness.analysis import preconditions
 from harness.api.checker import not_judged, result_of
-from harness.api.episode import Episode, Proof, idle
-from harness.judge import soundness
-from harness.record.result import RunResult
-from harness.record.summary import FirstTry, summarise
-from harness.report import certainty
+from harness.api.injection import Episode, Proof, idle
+from harness.history.record.result import RunResult
+from harness.history.record.summary import FirstTry, summarise
+from harness.report import confidence
 from harness.scenario.scenario import FaultStep
 from harness.verdict import Verdict
 
@@ -23,7 +23,7 @@ def run(**changes):
 
 
 def test_the_risk_bound_follows_the_rule_of_three():
-    sure = certainty.of([run()])
+    sure = confidence.of([run()])
     assert sure.sentence == (
         "0 of 48,211 writes lost over 37 failovers: if failovers like these are independent, "
         "fewer than one in 12 loses a write (95 % confidence)"
@@ -33,7 +33,7 @@ def test_the_risk_bound_follows_the_rule_of_three():
 
 def test_the_bound_never_claims_more_than_the_exact_binomial_bound():
     for failovers in range(10, 500):
-        sentence = certainty.of([run(failovers=failovers)]).sentence
+        sentence = confidence.of([run(failovers=failovers)]).sentence
         one_in = int(sentence.partition("one in ")[2].split()[0])
         assert (1 - 1 / one_in) ** failovers < 0.05
 
@@ -50,7 +50,7 @@ def test_the_bound_never_claims_more_than_the_exact_binomial_bound():
     ],
 )
 def test_too_little_evidence_gives_a_reason_and_no_bound(runs, weakness):
-    sure = certainty.of(runs)
+    sure = confidence.of(runs)
     assert sure.sentence is None
     assert weakness in " ".join(sure.weaknesses)
 
@@ -66,11 +66,11 @@ def test_too_little_evidence_gives_a_reason_and_no_bound(runs, weakness):
     ],
 )
 def test_one_run_with_a_loss_or_violation_rules_out_the_bound(other):
-    assert certainty.of([run(machines="sim"), other]).sentence is None
+    assert confidence.of([run(machines="sim"), other]).sentence is None
 
 
 def test_real_runs_count_with_any_seed_and_simulated_runs_with_distinct_seeds():
-    assert certainty.of([run(), run(), run(machines="sim"), run(machines="sim", seed=2)]).failovers == 4 * 37
+    assert confidence.of([run(), run(), run(machines="sim"), run(machines="sim", seed=2)]).failovers == 4 * 37
 
 
 def test_faults_and_checks_that_showed_nothing_are_named():
@@ -82,8 +82,8 @@ def test_faults_and_checks_that_showed_nothing_are_named():
     ]
     planned = [FaultStep(fault=name, otherwise="kill", at_s=0) for name in ("power-cut", "pause", "slow")]
     checks = not_judged("copies", "no reports"), result_of("durability", "")
-    assert certainty.of(
-        [run(faults=soundness.tally(planned, episodes), checks=checks, clients_s=4)]
+    assert confidence.of(
+        [run(faults=preconditions.tally(planned, episodes), checks=checks, clients_s=4)]
     ).weaknesses == (
         "The clients worked for only 4.0 s. Defects that need more time or data stay hidden.",
         "1 fault was skipped: power-cut.",
@@ -95,8 +95,8 @@ def test_faults_and_checks_that_showed_nothing_are_named():
 
 def test_a_verification_keeps_modes_systems_and_cases_apart():
     cell, case = replace(run(), fault="kill"), run(name="both-disks", lost=5, permitted=5)
-    found = certainty.by_mode([cell, case, run(mode="async", lost=2)])
+    found = confidence.by_mode([cell, case, run(mode="async", lost=2)])
     assert found["sync"].sentence and "both-disks" in found["sync"].weaknesses[-1]
     assert found["async"].tally == "2 of 48,211 writes lost over 37 failovers"
-    assert certainty.by_mode([cell, replace(case, verdict=Verdict.VIOLATED)])["sync"].sentence is None
-    assert list(certainty.by_mode([run(system="a"), run(system="b")])) == ["sync (a)", "sync (b)"]
+    assert confidence.by_mode([cell, replace(case, verdict=Verdict.VIOLATED)])["sync"].sentence is None
+    assert list(confidence.by_mode([run(system="a"), run(system="b")])) == ["sync (a)", "sync (b)"]

@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
+from harness.analysis.run_analysis import analyse
 from harness.errors import NodeError
-from harness.judge.runs import analyse
-from harness.record.recording import Recording
-from harness.report import html, summary_text
-from harness.run import running
+from harness.history.record.recording import Recording
+from harness.report import run_page, summary_text
+from harness.run import lifecycle
 from harness.scenario import scenario_file
 
 
@@ -21,26 +21,26 @@ def test_a_system_that_does_not_start_has_only_its_error(tmp_path, monkeypatch):
 
     run = recording(tmp_path)
     monkeypatch.setattr(run.system, "form", form)
-    result = running.perform(run)
+    result = lifecycle.perform(run)
     assert "no licence" in result.headline
     assert result.causes == ()
 
 
 def test_a_killed_harness_is_one_cause(tmp_path):
-    running.perform(recording(tmp_path))
+    lifecycle.perform(recording(tmp_path))
     (tmp_path / "course.json").unlink()
     (cause,) = analyse(Recording(tmp_path)).causes
     assert cause.title == "the harness was killed before the run was over"
 
 
 def test_a_skipped_run_has_no_figures(tmp_path):
-    assert running.perform(
+    assert lifecycle.perform(
         recording(tmp_path, "faults: [{failover-command: {command: [echo]}, at_s: 1}]")
     ).skipped
-    assert "<dt>Acknowledged" not in html.write_run(Recording(tmp_path)).read_text()
+    assert "<dt>Acknowledged" not in run_page.write_run(Recording(tmp_path)).read_text()
 
 
 def test_a_loss_that_is_permitted_but_not_expected_is_explained_once(tmp_path):
     cut = "faults: [{partition: {shape: primary-isolated}, at_s: 0.5, for_s: 2}]"
-    result = running.perform(recording(tmp_path, f"time_limit_s: 3, expect: {{loss: none}}, {cut}"))
+    result = lifecycle.perform(recording(tmp_path, f"time_limit_s: 3, expect: {{loss: none}}, {cut}"))
     assert "\n".join(summary_text.finding(result)).count(result.causes[1].sentence) == 1

@@ -12,16 +12,15 @@ from msgspec.structs import replace
 from timelines import timeline_of
 
 from harness import files
+from harness.analysis.grouping import fold
 from harness.api import StoryStep, sharing
 from harness.api.checker import CheckResult, Finding
 from harness.api.contract import Mode, contract_for
-from harness.api.episode import Episode, Proof
+from harness.api.injection import Episode, Proof
 from harness.errors import DamagedError
-from harness.history.history import History
-from harness.history.operation import Operation, Outcome
-from harness.judge.folding import fold
-from harness.record import summary
-from harness.record.batch_result import (
+from harness.history.history import History, Operation, Outcome
+from harness.history.record import summary
+from harness.history.record.batch_result import (
     BatchFinding,
     BatchResult,
     CellResult,
@@ -30,14 +29,13 @@ from harness.record.batch_result import (
     LossesByMode,
     Section,
 )
-from harness.record.causes import RootCause
-from harness.record.recording import Recording
-from harness.record.result import Latency, Rpo, RunResult
-from harness.record.run_folder import RunInfo
-from harness.report import batch_reports, html, junit, overview, summary_text
+from harness.history.record.recording import Recording
+from harness.history.record.result import Latency, RootCause, Rpo, RunResult
+from harness.history.record.run_directory import RunInfo
+from harness.report import batch_report, junit, overview, run_page, summary_text
 from harness.report import pages as templates
-from harness.report.html import RunPage
 from harness.report.pages import SYMBOLS
+from harness.report.run_page import RunPage
 from harness.report.sequence import Chart, Gap, Row
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
@@ -182,8 +180,8 @@ class Tags(HTMLParser):
 def pages(text: str) -> dict[str, str]:
     links = {verification(text).cells[0].example.folder}
     return {
-        "run": html.render_run(page(text)),
-        "verify": batch_reports.render(verification(text), info(text), links),
+        "run": run_page.render_run(page(text)),
+        "verify": batch_report.render(verification(text), info(text), links),
     }
 
 
@@ -213,7 +211,7 @@ def test_a_page_loads_nothing_from_the_network(kind: str) -> None:
 
 @pytest.mark.parametrize("verdict", Verdict)
 def test_the_page_of_a_run_shows_its_verdict_figures_and_promise(verdict: Verdict) -> None:
-    text = Tags(html.render_run(page("plain", verdict))).text
+    text = Tags(run_page.render_run(page("plain", verdict))).text
     for expected in (
         verdict.upper(), SYMBOLS[verdict], "812", "2 permitted, 1 forbidden",
         "0.25 s", "3 operations, 60 bytes", "1.50 s", "2.0 ms", "30.0 ms", "What was promised",
@@ -223,16 +221,16 @@ def test_the_page_of_a_run_shows_its_verdict_figures_and_promise(verdict: Verdic
 
 
 def test_the_page_of_a_violation_has_a_sequence_chart() -> None:
-    text = Tags(html.render_run(page("plain"))).text
+    text = Tags(run_page.render_run(page("plain"))).text
     assert "Step by step" in text
     assert "3 rows left out" in text
     assert "PRIMARY plain" in text
-    assert "Step by step" not in html.render_run(replace(page("plain"), sequence=None))
+    assert "Step by step" not in run_page.render_run(replace(page("plain"), sequence=None))
 
 
 def test_a_page_is_rendered_although_its_sequence_chart_fails() -> None:
     without_chart = replace(page("plain"), sequence=None, sequence_error="no workload is called 'x'")
-    text = Tags(html.render_run(without_chart)).text
+    text = Tags(run_page.render_run(without_chart)).text
     assert "The sequence chart is not available: no workload is called 'x'" in text
 
 
@@ -243,7 +241,7 @@ def test_long_lines_of_errors_are_not_shortened() -> None:
         replace(check, findings=(Finding(verdict=verdict, title=verdict, lines=(long,)),))
         for check, verdict in zip(result.checks, (Verdict.ERROR, Verdict.VIOLATED), strict=True)
     )
-    text = Tags(html.render_run(replace(
+    text = Tags(run_page.render_run(replace(
         page("plain"), result=replace(result, checks=checks)
     ))).text  # fmt: skip
     assert text.count(long) == 1
@@ -261,14 +259,14 @@ def test_an_unmet_expectation_alone_is_not_shown_as_a_broken_promise() -> None:
     only_expected = replace(result, checks=(kept, unmet))
     both = replace(result, checks=(broken, unmet))
     remark = "An expectation of the scenario was not met"
-    assert remark in html.render_run(replace(page(), result=only_expected))
-    assert remark not in html.render_run(replace(page(), result=both))
+    assert remark in run_page.render_run(replace(page(), result=only_expected))
+    assert remark not in run_page.render_run(replace(page(), result=both))
 
 
 def test_the_page_of_a_verification_shows_its_counts_gaps_and_findings() -> None:
     result = verification()
     headline = "; ".join((overview.kept(result.cells), *overview.troubles(result.cells)))
-    text = Tags(batch_reports.render(replace(result, headline=headline, gaps=("a", "a gap")), None, ())).text
+    text = Tags(batch_report.render(replace(result, headline=headline, gaps=("a", "a gap")), None, ())).text
     for expected in (
         "12 of 3,248 acknowledged",
         "8 permitted, 4 forbidden",
@@ -299,13 +297,13 @@ def test_results_of_one_case_on_several_kinds_of_machines_are_shown_side_by_side
             outcome.cells, ("sim", "ssh"), (Verdict.HOLDS, Verdict.VIOLATED), strict=False
         )
     )
-    text = batch_reports.render(replace(outcome, cells=cells), info("plain"), {"cells/ssh"})
+    text = batch_report.render(replace(outcome, cells=cells), info("plain"), {"cells/ssh"})
     (table,) = [part for part in text.split("<h2>") if part.startswith("Side by side")]
     shown = Tags(table.split("</table>")[0])
     places = [shown.text.index(word) for word in ("sim", "ssh", "a-case", "▼", "✘")]
     assert places == sorted(places)
     assert ("href", "cells/ssh/report.html") in shown.attributes
-    assert "Side by side" not in batch_reports.render(replace(outcome, cells=cells[:1]), info("plain"), {})
+    assert "Side by side" not in batch_report.render(replace(outcome, cells=cells[:1]), info("plain"), {})
 
 
 def test_a_run_with_only_an_error_still_has_a_page() -> None:
@@ -313,12 +311,12 @@ def test_a_run_with_only_an_error_still_has_a_page() -> None:
     bare = RunPage(
         result=result, scenario=None, info=None, contract=None, timeline=None, started_ns=None, commands=()
     )
-    assert "n1 did not start" in html.render_run(bare)
+    assert "n1 did not start" in run_page.render_run(bare)
 
 
 def test_reports_are_written_from_a_folder(tmp_path: Path) -> None:
     files.write_json(tmp_path / "results.json", page().result)
-    assert html.write_run(Recording(tmp_path)) == tmp_path / "report.html"
+    assert run_page.write_run(Recording(tmp_path)) == tmp_path / "report.html"
     assert "VIOLATED" in (tmp_path / "report.html").read_text()
     assert b'<failure type="violated"' not in (tmp_path / "junit.xml").read_bytes()
     assert b"<skipped" in (tmp_path / "junit.xml").read_bytes()
@@ -328,10 +326,10 @@ def test_a_verification_links_the_pages_of_its_cells(tmp_path: Path) -> None:
     files.write_json(tmp_path / "batch.json", verification())
     cell = tmp_path / "cells" / "plain"
     cell.mkdir(parents=True)
-    batch_reports.write(tmp_path)
+    batch_report.write(tmp_path)
     assert 'href="cells' not in (tmp_path / "report.html").read_text()
     (cell / "report.html").write_text("")
-    batch_reports.write(tmp_path)
+    batch_report.write(tmp_path)
     assert 'href="cells/plain/report.html"' in (tmp_path / "report.html").read_text()
 
 
@@ -347,7 +345,7 @@ def test_a_folder_without_results_is_named(tmp_path: Path, content: bytes | None
     if content is not None:
         (tmp_path / "results.json").write_bytes(content)
     with pytest.raises(DamagedError) as caught:
-        html.write_run(Recording(tmp_path))
+        run_page.write_run(Recording(tmp_path))
     assert str(tmp_path) in str(caught.value)
     assert str(caught.value).endswith(message)
 
@@ -388,7 +386,7 @@ def test_junit_of_a_batch_has_a_case_for_each_cell_and_fails_for_each_gap() -> N
 def test_only_the_first_run_of_a_command_compiles_the_templates(monkeypatch: pytest.MonkeyPatch) -> None:
     with sharing.share():
         templates._engine.cache_clear()
-        first = html.render_run(page("<b>\x1b"))
+        first = run_page.render_run(page("<b>\x1b"))
         templates._engine.cache_clear()
         monkeypatch.setattr(templates._engine(), "compile", None)
-        assert html.render_run(page("<b>\x1b")) == first
+        assert run_page.render_run(page("<b>\x1b")) == first

@@ -11,22 +11,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from harness.analysis import run_analysis
 from harness.api import Episode, Role, StatusSample, StoryStep
 from harness.api.events import Waiting
 from harness.errors import UsageError
-from harness.history.history import History
-from harness.history.operation import Operation, Outcome
-from harness.judge import runs
-from harness.record.causes import RootCause
-from harness.record.recording import Recording
-from harness.report import html, sequence, sequence_rows, sequence_text
-from harness.report.sequence import Chart, Gap, around, fold_repeats, marked
-from harness.report.sequence_rows import CLIENTS, Row
-from harness.run import running
+from harness.history.history import History, Operation, Outcome
+from harness.history.record.recording import Recording
+from harness.history.record.result import RootCause
+from harness.report import run_page, sequence
+from harness.report.sequence import CLIENTS, Chart, Gap, Row, around, fold_repeats, marked
+from harness.run import lifecycle
 from harness.scenario import scenario_file
+from harness.scenario.workloads.standard import append
 from harness.text import brief
 from harness.verdict import Verdict
-from harness.workloads.store import append
 
 S = 1_000_000_000
 
@@ -60,7 +58,7 @@ LOSS = RootCause(
 
 def chart_of(folder: Path) -> Chart:
     recording = Recording(folder)
-    return sequence.of(recording, runs.analyse(recording).causes)
+    return sequence.of(recording, run_analysis.analyse(recording).causes)
 
 
 def make_row(at_s: float, text: str, *, who: str | None = "n1", kind: str = "routine") -> Row:
@@ -69,7 +67,7 @@ def make_row(at_s: float, text: str, *, who: str | None = "n1", kind: str = "rou
 
 def lines_of(rows: Iterable[Row | Gap], columns: tuple[str, ...] = ("n1",)) -> list[str]:
     chart = Chart(columns=(CLIENTS, *columns), rows=tuple(rows), violations=())
-    return sequence_text.drawn(chart).splitlines()
+    return sequence.drawn(chart).splitlines()
 
 
 @pytest.fixture(scope="module")
@@ -78,7 +76,7 @@ def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for seed in range(20):
         scenario = replace(scenario_file.parse(UNFENCED, "unfenced"), seed=seed)
         folder = tmp_path_factory.mktemp("recorded")
-        if running.perform(Recording(folder, scenario)).verdict is Verdict.VIOLATED:
+        if lifecycle.perform(Recording(folder, scenario)).verdict is Verdict.VIOLATED:
             return folder
     raise AssertionError("the planted bug was not found with 20 seeds")
 
@@ -167,15 +165,13 @@ def test_every_lost_write_is_labelled_as_lost() -> None:
 
 
 def test_a_fault_is_shown_at_its_start_and_not_when_a_probe_confirmed_it() -> None:
-    (row,) = sequence_rows.faults(
-        [Episode(id=4, fault="kill", targets=("n1",), from_ns=S, injected_ns=2 * S)]
-    )
+    (row,) = sequence.fault_rows([Episode(id=4, fault="kill", targets=("n1",), from_ns=S, injected_ns=2 * S)])
     assert (row.at_ns, row.episode) == (S, 4)
 
 
 def test_a_system_without_reports_shows_its_changes_of_role() -> None:
     roles = (Role.REPLICA, Role.REPLICA, None, Role.PRIMARY)
-    rows = sequence_rows.role_changes(
+    rows = sequence.role_changes(
         StatusSample(at_ns=at, node="n2", role=role) for at, role in enumerate(roles)
     )
     assert {row.at_ns: row.text for row in rows} == {
@@ -247,7 +243,7 @@ def operation(**fields: object) -> Operation:
 
 
 def texts(*operations: Operation) -> list[str]:
-    rows = sequence_rows.operations(History.of(operations), append({}), None)
+    rows = sequence.operation_rows(History.of(operations), append({}), None)
     return [row.text for row in sorted(rows, key=lambda row: row.at_ns)]
 
 
@@ -300,7 +296,7 @@ def test_final_reads_in_parts_are_compared_node_by_node() -> None:
         for part, keys in enumerate((range(20, 40), range(7, 8)))
     ]
     rows = [
-        row for row in sequence_rows.operations(History.of(reads), append({}), 5 * S) if row.kind == "read"
+        row for row in sequence.operation_rows(History.of(reads), append({}), 5 * S) if row.kind == "read"
     ]
     assert [(row.who, row.text) for row in rows] == [
         ("n1", "final read: 20 values common to all, k7=7"),
@@ -314,7 +310,7 @@ def test_final_reads_in_parts_are_compared_node_by_node() -> None:
 )
 def test_a_waiting_node_shows_its_reason(reason: str, text: str) -> None:
     event = Waiting(node="n1", at_ns=S, epoch=1, reason=reason)
-    (row,) = sequence_rows.node_rows([event])
+    (row,) = sequence.node_rows([event])
     assert (row.who, row.kind, row.text) == ("n1", "major", text)
 
 
@@ -347,13 +343,13 @@ def test_calls_and_answers_share_a_number_and_those_of_the_harness_are_named(rec
 
 def test_only_the_first_three_violations_are_listed() -> None:
     violations = [replace(LOSS, title=f"write {number}") for number in range(5)]
-    text = sequence_text.drawn(Chart(columns=(CLIENTS,), rows=(), violations=tuple(violations)))
+    text = sequence.drawn(Chart(columns=(CLIENTS,), rows=(), violations=tuple(violations)))
     assert [f"write {number}" in text for number in range(5)] == [True, True, True, False, False]
     assert "2 more violations" in text
 
 
 def test_the_page_of_a_violated_run_includes_the_sequence_chart(recorded: Path) -> None:
-    assert html.load(Recording(recorded)).sequence == chart_of(recorded)
+    assert run_page.load(Recording(recorded)).sequence == chart_of(recorded)
 
 
 def test_a_page_says_why_it_has_no_sequence_chart(recorded: Path, tmp_path: Path) -> None:
@@ -366,7 +362,7 @@ def test_a_page_says_why_it_has_no_sequence_chart(recorded: Path, tmp_path: Path
     ):
         changed = {**saved, "workload": workload, "workload_options": options}
         (folder / "scenario.json").write_bytes(msgspec.json.encode(changed))
-        page = html.load(Recording(folder))
+        page = run_page.load(Recording(folder))
         assert page.sequence is None
         assert page.sequence_error is not None
         assert message in page.sequence_error
@@ -391,7 +387,7 @@ def test_a_very_long_run_has_the_same_marks(recorded: Path, monkeypatch: pytest.
 
 
 def test_the_story_of_a_primary_without_a_fence_can_be_read_in_a_minute(recorded: Path) -> None:
-    lines = sequence_text.drawn(sequence_text.chart_of(recorded)).splitlines()
+    lines = sequence.drawn(sequence.chart_of(recorded)).splitlines()
     assert len(lines) < 200
     assert any("left out)" in line for line in lines)
     assert any(line.startswith("VIOLATED, says ") for line in lines)

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from harness import plugins
-from harness.api import Fault, controls, disks
+from harness.api import Fault, capabilities
 from harness.api.machine import Elsewhere
-from harness.run.abilities import feasible, lacking, needed
+from harness.run.capabilities import feasible, lacking, needed
 from harness.scenario.scenario import FaultStep
 
 
@@ -35,7 +35,9 @@ def test_missing_abilities_of_a_fault_are_described_without_class_names(name: st
     assert why is not None
     assert why.startswith((f"{name} needs machines ", f"{name} needs a network ", f"{name} needs a system "))
     assert "the ability" not in why
-    what = "they have no plug" if controls.PowerControl in fault.needs else "neither the paper machines nor"
+    what = (
+        "they have no plug" if capabilities.PowerControl in fault.needs else "neither the paper machines nor"
+    )
     assert f", but {what}" in why
 
 
@@ -75,4 +77,4 @@ def test_only_machines_on_which_the_system_runs_are_advised(
 def test_a_plan_needs_the_abilities_of_its_fallbacks_too() -> None:
     step = FaultStep(fault="pause", otherwise="slow-disk", at_s=0)
     plan = [(step, plugins.load(Fault, "pause")({}))]
-    assert needed(plan, NoAbilities()) == {controls.Pausable, disks.FaultyDisk}
+    assert needed(plan, NoAbilities()) == {capabilities.Pausable, capabilities.FaultyDisk}

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from harness.run.call_timer import CallTimer
-from nodes.simulated.loop import VirtualLoop
+from harness.run.session import CallTimer
+from nodes.backends.sim.loop import VirtualLoop
 
 pytestmark = pytest.mark.parametrize("reuse", [True, False])
 

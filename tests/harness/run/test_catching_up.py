@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from harness.api import Contract, Mode, NodeError, NodeStatus, Role, contract_for
 from harness.run import readiness
-from harness.run.catching_up import NodeProgress
-from nodes.simulated.loop import VirtualLoop
+from harness.run.readiness import NodeProgress
+from nodes.backends.sim.loop import VirtualLoop
 
 NODES = ("n1", "n2", "n3")
 HEAD = 1000

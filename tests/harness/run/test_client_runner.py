@@ -10,14 +10,12 @@ from fakes import StubSystem, open_run, with_clients
 from msgspec.structs import replace
 from test_spool import SmallDisk
 
-from harness.api.generator import BLOCKED, Context, Source, Step
-from harness.api.generators import rate, time_limit
+from harness.api.generator import BLOCKED, Context, Source, Step, rate, time_limit
 from harness.api.observer import Observer
 from harness.errors import FolderError, OperationFailed, UsageError
-from harness.history.operation import Invocation, Operation, Outcome, Reply
-from harness.history.reading.read import read_recorded
-from harness.history.recorder import Recorder
-from harness.history.spool import Spool
+from harness.history.history import Invocation, Operation, Outcome, Reply
+from harness.history.reader import read_recorded
+from harness.history.recorder import Recorder, Spool
 from harness.run.clients import LONGEST_BACKOFF_S, ClientRunner
 
 Behaviour = Callable[..., Awaitable[Reply]]

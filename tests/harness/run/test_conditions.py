@@ -6,12 +6,12 @@ from typing import Any
 import pytest
 
 from harness.api.contract import Mode
-from harness.api.episode import Episode
 from harness.api.events import Applied, Elected
-from harness.history.operation import Outcome
-from harness.record.recording import Recording
-from harness.record.result import FaultTally
-from harness.run import running
+from harness.api.injection import Episode
+from harness.history.history import Outcome
+from harness.history.record.recording import Recording
+from harness.history.record.result import FaultTally
+from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Condition, FaultStep, Scenario
 from harness.verdict import Verdict
@@ -27,7 +27,7 @@ def simulate(folder: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **settin
         name="x", mode=mode, machines="sim", rate=40, time_limit_s=3, faults=steps, settings=settings
     )
     recording = Recording(folder, scenario)
-    assert running.perform(recording).verdict is Verdict.HOLDS
+    assert lifecycle.perform(recording).verdict is Verdict.HOLDS
     return recording
 
 
@@ -78,7 +78,7 @@ def test_an_optional_step_whose_condition_never_comes_is_skipped_and_alone_is_in
      faults: [{kill: {}, target: n2, at_s: 0.5, when: new-primary, wait_s: 1, optional: true}]}
     """
     scenario = scenario_file.parse(scenario_file.dump(scenario_file.parse(text, "x")), "x")
-    result = running.perform(Recording(tmp_path, scenario))
+    result = lifecycle.perform(Recording(tmp_path, scenario))
     assert (result.verdict, result.faults.skipped) == (Verdict.INCONCLUSIVE, ("kill",))
     assert result.headline == "no fault had any effect while the clients ran"
 
@@ -105,6 +105,6 @@ def test_an_optional_kill_of_a_dead_node_is_not_reported_as_missing(tmp_path: Pa
     {name: x, mode: quorum, machines: sim, time_limit_s: 6, workload: {rate: 20},
      faults: [{kill: {}, target: n2, at_s: 0.3}, {kill: {}, target: n2, at_s: 0.6, optional: true}]}
     """
-    result = running.perform(Recording(tmp_path, scenario_file.parse(text, "x")))
+    result = lifecycle.perform(Recording(tmp_path, scenario_file.parse(text, "x")))
     assert result.episodes[1].idle
     assert (result.verdict, result.faults) == (Verdict.HOLDS, FaultTally(proved=1))

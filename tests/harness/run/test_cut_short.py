@@ -5,10 +5,10 @@ import asyncio
 import pytest
 from effort import size
 
+from harness.analysis.run_analysis import analyse
 from harness.api.observer import Observer
-from harness.judge.runs import analyse
-from harness.record.recording import Recording
-from harness.run import recovery, running
+from harness.history.record.recording import Recording
+from harness.run import lifecycle, recovery
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
 from harness.verdict import Verdict
@@ -43,7 +43,7 @@ def verdicts(folder, text, phase=None, after_s=0, signals=1):
     """Return the verdicts of the run and of a later `acked check`."""
     user = Interrupter(phase, after_s, signals)
     recording = Recording(folder, scenario_file.parse(COMMON + text, "s.yaml"))
-    result = running.perform(recording, interrupts=user.interrupts, observer=user)
+    result = lifecycle.perform(recording, interrupts=user.interrupts, observer=user)
     assert user.interrupts.stop.is_set() is bool(phase)
     return {result.verdict, analyse(Recording(folder)).verdict}
 

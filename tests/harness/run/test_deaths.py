@@ -8,15 +8,15 @@ from fakes import FakeSystem, open_run
 from msgspec.structs import replace
 from test_lifecycle import RESERVED, FakeRun
 
+from harness.analysis import run_analysis
+from harness.analysis.preconditions import judge
 from harness.api.machine import MACHINE, Death, Machine, describe_deaths
-from harness.history.operation import Reply
-from harness.history.spool import Spool
-from harness.judge import runs
-from harness.judge.soundness import judge
-from harness.record import summary
-from harness.record.recording import Recording
-from harness.record.run_state import RunState
-from harness.report import html, summary_text
+from harness.history.history import Reply
+from harness.history.record import summary
+from harness.history.record.recording import Recording
+from harness.history.record.run_state import RunState
+from harness.history.recorder import Spool
+from harness.report import run_page, summary_text
 from harness.verdict import Verdict, exit_code
 
 DEATH = Death(
@@ -90,8 +90,8 @@ def test_a_death_during_the_run_is_reported_and_does_not_change_the_verdict(tmp_
     assert line.endswith(WORDS)
     assert f"  died: {line}" in list(summary_text.lines(result))
     assert summary.summarise(result, folder=None).deaths == result.deaths
-    assert WORDS in html.write_run(Recording(tmp_path)).read_text()
-    again = runs.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    assert WORDS in run_page.write_run(Recording(tmp_path)).read_text()
+    again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert again.deaths == result.deaths, "it is on record"
 
 

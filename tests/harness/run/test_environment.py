@@ -11,7 +11,7 @@ import pytest
 from fakes import FakeSystem
 from test_lifecycle import FakeRun
 
-from harness import environment
+from harness import masking
 from harness.api import ClientProgram, NodeError, NodeStatus, Verdict
 
 pytestmark = pytest.mark.slow
@@ -32,7 +32,7 @@ def test_only_clients_of_an_external_database_see_the_callers_variables(
     fake, found = FakeRun(tmp_path, machines=machines), set()
 
     async def look(client: Any, value: int) -> None:
-        found.add((os.environ.get("ANY_DRIVERS_OPTION"), environment.read_original()["ANY_DRIVERS_OPTION"]))
+        found.add((os.environ.get("ANY_DRIVERS_OPTION"), masking.read_original()["ANY_DRIVERS_OPTION"]))
 
     fake.system.before_append = look  # type: ignore[assignment]
     fake.execute()

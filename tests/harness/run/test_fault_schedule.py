@@ -5,22 +5,22 @@ from pathlib import Path
 import pytest
 from fakes import FakeCluster, FakeSystem, KillFault
 
-from harness.api.episode import Effect, Episode, Proof, idle
 from harness.api.fault import World
+from harness.api.injection import Effect, Episode, Proof, idle
 from harness.api.machine import ClusterConfig
 from harness.api.observer import Observer
 from harness.api.system import NodeStatus
-from harness.draws import Draws
 from harness.errors import DamagedError, NodeError
-from harness.history.clock import Clock, Origin
-from harness.history.spool import Spool
+from harness.history.history import Clock, Origin
+from harness.history.record import recording
+from harness.history.record.recording import EpisodeLog
+from harness.history.recorder import Spool
 from harness.masking import Mask
-from harness.record import episode_log
-from harness.record.episode_log import EpisodeLog
+from harness.randomness import Draws
 from harness.run import targets
-from harness.run.faults import FaultSchedule
+from harness.run.fault_coordinator import RunWorld
+from harness.run.nemesis import FaultSchedule
 from harness.run.targets import ResolvedTargets, Suits, Targets
-from harness.run.world import RunWorld
 from harness.scenario.scenario import Condition, FaultStep
 
 
@@ -82,7 +82,7 @@ def run_schedule(
             return fake.log.episodes
 
     episodes = asyncio.run(main())
-    assert episode_log.read(folder / "episodes.jsonl") == episodes
+    assert recording.read_episodes(folder / "episodes.jsonl") == episodes
     return episodes
 
 
@@ -264,7 +264,7 @@ def test_a_fault_whose_injection_or_evidence_fails_is_still_healed(tmp_path: Pat
 def test_a_stray_cancellation_in_a_fault_is_an_error_and_the_heal_is_attempted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stage_name: str
 ) -> None:
-    monkeypatch.setattr("harness.run.faults.HEAL_PAUSE_S", 0.0)
+    monkeypatch.setattr("harness.run.nemesis.HEAL_PAUSE_S", 0.0)
     fault = KillFault()
     fault.fail[stage_name] = asyncio.CancelledError()
     (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
@@ -323,7 +323,7 @@ def test_an_episode_that_is_cancelled_is_healed_first(tmp_path: Path, moment: st
 
 
 def test_a_heal_is_tried_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("harness.run.faults.HEAL_PAUSE_S", 0.01)
+    monkeypatch.setattr("harness.run.nemesis.HEAL_PAUSE_S", 0.01)
     fault = KillFault()
     fault.fail["heal"] = RuntimeError("odd")
 
@@ -338,7 +338,7 @@ def test_a_heal_is_tried_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_a_heal_that_fails_for_good_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("harness.run.faults.HEAL_PAUSE_S", 0.0)
+    monkeypatch.setattr("harness.run.nemesis.HEAL_PAUSE_S", 0.0)
     fault = KillFault()
     fault.fail["heal"] = RuntimeError("odd")
     (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
@@ -347,8 +347,8 @@ def test_a_heal_that_fails_for_good_is_an_error(tmp_path: Path, monkeypatch: pyt
 
 
 def test_a_heal_that_hangs_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("harness.run.faults.HEAL_S", 0.01)
-    monkeypatch.setattr("harness.run.faults.HEAL_PAUSE_S", 0.0)
+    monkeypatch.setattr("harness.run.nemesis.HEAL_S", 0.01)
+    monkeypatch.setattr("harness.run.nemesis.HEAL_PAUSE_S", 0.0)
     fault = KillFault()
     fault.heal_gate = asyncio.Event()
     (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
@@ -417,12 +417,12 @@ def test_damage_in_the_episode_log_is_reported_with_its_line(tmp_path: Path) -> 
     run_schedule([(step(for_s=0.0), KillFault())], tmp_path, to_the_end)
     lines = path.read_bytes().splitlines(keepends=True)
     path.write_bytes(b"".join(lines[:-1]) + lines[-1][:-5])
-    assert [episode.until_ns for episode in episode_log.read(path)] == [None]
+    assert [episode.until_ns for episode in recording.read_episodes(path)] == [None]
     path.write_bytes(lines[0] + b"x\n" + lines[1])
     with pytest.raises(DamagedError, match=r"episodes.jsonl:2: damaged line"):
-        episode_log.read(path)
+        recording.read_episodes(path)
     with pytest.raises(DamagedError, match="No such file"):
-        episode_log.read(tmp_path / "none")
+        recording.read_episodes(tmp_path / "none")
 
 
 class SlowFault(KillFault):

@@ -7,13 +7,13 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from checkers.runs.durability import Durability
+from checkers.durability.lost_writes import Durability
+from harness.analysis.run_analysis import analyse
 from harness.api import Mode, Verdict
 from harness.history.history import History
-from harness.judge.runs import analyse
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.run import final_reads, running
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.run import final_reads, lifecycle
 from harness.scenario.scenario import FaultStep, Scenario
 from tests.detection import blind
 
@@ -25,7 +25,7 @@ CUT = Scenario(
 def simulate(folder: Path, mode: Mode, *faults: FaultStep, cut: bool = True, **settings: Any) -> RunResult:
     scenario = replace(CUT, mode=mode, settings=settings, faults=faults, final_power_cut=cut)
     folder.mkdir(exist_ok=True)
-    return running.perform(Recording(folder, scenario))
+    return lifecycle.perform(Recording(folder, scenario))
 
 
 @pytest.mark.parametrize("mode", Mode)
@@ -62,7 +62,7 @@ def test_reads_from_before_the_cut_are_not_final(tmp_path: Path, monkeypatch: py
 
 
 def test_a_run_does_not_hold_without_its_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(running, "_holds_so_far", mock.AsyncMock(return_value=False))
+    monkeypatch.setattr(lifecycle, "_holds_so_far", mock.AsyncMock(return_value=False))
     result = simulate(tmp_path, Mode.QUORUM)
     assert result.verdict is Verdict.INCONCLUSIVE
     assert result.checks[0].summary == "the final power cut did not take place"
@@ -71,7 +71,7 @@ def test_a_run_does_not_hold_without_its_cut(tmp_path: Path, monkeypatch: pytest
 @pytest.mark.parametrize("seed", [0, 3])
 def test_the_election_after_the_cut_is_no_failover(seed: int, tmp_path: Path) -> None:
     recording = Recording(tmp_path, replace(CUT, seed=seed, expect={"failover": "none"}))
-    result = running.perform(recording)
+    result = lifecycle.perform(recording)
     assert recording.state and recording.state.survivor != recording.state.first_primary
     assert (result.verdict, result.failovers) == (Verdict.HOLDS, 0)
 
@@ -113,7 +113,7 @@ def test_a_fault_excuses_no_write_that_outlived_it(
 def test_no_cut_follows_an_interrupt_during_the_first_judging(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    state = running._completed_state
-    monkeypatch.setattr(running, "_completed_state", lambda run: run.interrupts.stop.set() or state(run))
+    state = lifecycle._completed_state
+    monkeypatch.setattr(lifecycle, "_completed_state", lambda run: run.interrupts.stop.set() or state(run))
     result = simulate(tmp_path, Mode.QUORUM)
     assert (result.verdict, result.episodes, result.interrupted) == (Verdict.INCONCLUSIVE, (), True)

@@ -11,10 +11,10 @@ from test_lifecycle import KILL, FakeRun
 
 from harness.api.workload import RESERVED
 from harness.errors import DoesNotExist, OperationFailed
-from harness.history.operation import Operation, Outcome, Reply
-from harness.history.reading.read import read_recorded
-from harness.record import run_state
-from harness.record.result import RunResult
+from harness.history.history import Operation, Outcome, Reply
+from harness.history.reader import read_recorded
+from harness.history.record import run_state
+from harness.history.record.result import RunResult
 from harness.report import summary_text
 from harness.run import final_reads
 from harness.run.session import SURE

@@ -10,7 +10,7 @@ from fakes import FakeClient, FakeSystem
 from test_lifecycle import FakeRun
 
 from harness.api import NodeError, NodeStatus
-from harness.record import run_state
+from harness.history.record import run_state
 from harness.run import clients, final_reads, hangs, recovery
 from harness.verdict import Verdict
 

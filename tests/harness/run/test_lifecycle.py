@@ -14,24 +14,24 @@ from own_signals import received_by
 from test_spool import SmallDisk
 
 from harness import files
+from harness.analysis import run_analysis
+from harness.api.capabilities import Killable, PowerControl
 from harness.api.contract import Contract, Failover, Mode, contract_for
-from harness.api.controls import Killable, PowerControl
 from harness.api.machine import ClusterConfig
 from harness.api.observer import Observer
 from harness.api.system import NodeStatus, Role
 from harness.api.workload import RESERVED
 from harness.errors import DamagedError, FolderError, MissingError, NodeError, UsageError
-from harness.history.operation import Outcome, Reply
-from harness.history.reading.read import read_recorded
-from harness.history.spool import LineFile, Spool
-from harness.judge import runs
-from harness.record import run_state
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.run import final_reads, phases, recovery, running, sampling, signals
+from harness.history.history import Outcome, Reply
+from harness.history.reader import read_recorded
+from harness.history.record import run_state
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.history.recorder import LineFile, Spool
+from harness.run import final_reads, lifecycle, phases, progress, recovery, signals
 from harness.run.context import RunContext
-from harness.run.faults import FaultSchedule
 from harness.run.interrupts import Interrupts
+from harness.run.nemesis import FaultSchedule
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.verdict import Verdict
 
@@ -85,7 +85,7 @@ class FakeRun:
             async with asyncio.timeout(60):
                 recording = Recording(self.folder, self.scenario, self.system, self.workload)
                 context = RunContext(recording, machines, self.faults, interrupts, self.observer)
-                run = asyncio.create_task(running.execute(context))
+                run = asyncio.create_task(lifecycle.execute(context))
                 if self.beside is not None:
                     await self.beside(run)
                 return await run
@@ -139,7 +139,7 @@ def test_the_record_can_be_judged_again(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, KILL)
     fake.system.lose = {RESERVED + 5}
     result = fake.execute()
-    again = runs.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert result.verdict is Verdict.VIOLATED
     assert (again.verdict, again.checks, again.episodes) == (result.verdict, result.checks, result.episodes)
 
@@ -263,7 +263,7 @@ def test_a_run_with_truncated_evidence_is_still_judged_and_warns(tmp_path: Path)
     assert warnings == [*result.warnings], "the observer gets each warning"
     assert (result.verdict, result.failovers) == (Verdict.HOLDS, 0)
     assert any("the evidence of n1 ends at its limit of 1 MB" in warning for warning in result.warnings)
-    again = runs.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert again.verdict is Verdict.HOLDS
 
 
@@ -394,7 +394,7 @@ def test_a_recovery_that_was_broken_off_is_unknown(tmp_path: Path, expected: boo
     went = run_state.read(tmp_path)
     assert went is not None
     assert (went.recovered, went.interrupted) == (None, True)
-    again = runs.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert again.verdict is Verdict.INCONCLUSIVE
     assert "expectations" in [check.checker for check in again.checks]
 
@@ -627,7 +627,9 @@ def test_the_second_interrupt_heals_and_stops(tmp_path: Path) -> None:
     assert fake.faults[0].heals >= 1
     assert fake.cluster.machines["n2"].running
     assert fake.cluster.downs == 1
-    (episode,) = runs.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload)).episodes  # type: ignore[arg-type]
+    (episode,) = run_analysis.analyse(
+        Recording(tmp_path, system=fake.system, workload=fake.workload)
+    ).episodes  # type: ignore[arg-type]
     assert episode.heal_proven
 
 
@@ -637,7 +639,7 @@ def test_two_interrupts_abort_the_checkers(tmp_path: Path, monkeypatch: pytest.M
         interrupt()
         raise AssertionError("the second interrupt breaks this off")
 
-    monkeypatch.setattr(running, "analyse", slow)
+    monkeypatch.setattr(lifecycle, "analyse", slow)
     fake = FakeRun(tmp_path)
     result = fake.execute()
     assert (result.verdict, result.interrupted, result.error) == (Verdict.INCONCLUSIVE, True, None)
@@ -709,7 +711,7 @@ def test_being_cancelled_heals_tears_down_and_keeps_the_record(tmp_path: Path, p
     went = run_state.read(tmp_path)
     assert went is not None
     assert went.interrupted
-    again = runs.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert again.verdict is Verdict.INCONCLUSIVE
 
 
@@ -790,7 +792,7 @@ def test_a_killed_harness_leaves_a_record_that_does_not_pass(tmp_path: Path) -> 
     fake = FakeRun(tmp_path, KILL)
     fake.execute()
     (tmp_path / "course.json").unlink()
-    result = runs.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    result = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert result.verdict in (Verdict.INCONCLUSIVE, Verdict.VIOLATED)
     assert "the harness was killed before the run was over" in fake.found(result)
     assert not result.interrupted, "nobody asked it to stop"
@@ -800,7 +802,7 @@ def test_a_harness_that_was_killed_while_it_judged_leaves_no_pass(tmp_path: Path
     fake = FakeRun(tmp_path, KILL)
     assert fake.execute().verdict is Verdict.HOLDS
     (tmp_path / "results.json").unlink()
-    result = runs.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    result = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert result.verdict is Verdict.INCONCLUSIVE
     assert "the harness was killed before it had judged the run" in fake.found(result)
 
@@ -810,23 +812,23 @@ def test_a_truncated_history_is_judged_with_a_warning(tmp_path: Path) -> None:
     fake.execute()
     path = tmp_path / "history.jsonl"
     path.write_bytes(path.read_bytes()[:-4])
-    result = runs.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    result = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert result.warnings == ("the last line of the history was cut off and is left out",)
     path.write_bytes(path.read_bytes().replace(b'"call"', b'"cull"', 1))
     with pytest.raises(DamagedError, match=r"history.jsonl:\d+: damaged line"):
-        runs.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+        run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
 
 
 def test_judging_refuses_a_folder_without_a_run_and_a_damaged_run(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"not the folder of a run: there is no scenario.json in it"):
-        runs.analyse(Recording(tmp_path))
+        run_analysis.analyse(Recording(tmp_path))
     fake = FakeRun(tmp_path)
     fake.execute()
     for name in ("scenario.json", "course.json"):
         whole = (tmp_path / name).read_bytes()
         (tmp_path / name).write_bytes(whole[:-10])
         with pytest.raises(DamagedError, match=f"{name}: damaged"):
-            runs.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+            run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
         (tmp_path / name).write_bytes(whole)
 
 
@@ -928,7 +930,7 @@ def test_an_exception_in_a_sample_of_the_status_is_a_warning(
     async def broken(*_: object) -> None:
         raise error
 
-    monkeypatch.setattr(sampling, "ask_when_free", broken)
+    monkeypatch.setattr(progress, "ask_when_free", broken)
     (warning,) = (each for each in FakeRun(tmp_path).execute().warnings if "`status`" in each)
     assert type(error).__name__ in warning
     assert (tmp_path / "error.txt").read_text().count("in broken") == 1
@@ -948,7 +950,7 @@ def test_a_node_without_a_status_in_the_end_is_named_with_the_reason(
     monkeypatch.setattr(recovery, "STILL_S", 0.1)
     monkeypatch.setattr(fake.system, "status", status)
     fake.execute()
-    assert "no status from n3: wrong password" in (tmp_path / run_state.FILE).read_text()
+    assert "no status from n3: wrong password" in (tmp_path / run_state.STATE_FILE).read_text()
 
 
 class SlowToJoin(FakeSystem):

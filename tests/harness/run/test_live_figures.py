@@ -1,7 +1,7 @@
 """The figures of the live view claim no more than the answers of the system show."""
 
 from harness.api import NodeStatus, Role
-from harness.run.sampling import LagMeter
+from harness.run.progress import LagMeter
 
 
 def test_lag_is_the_age_of_the_oldest_data_that_a_replica_lacks() -> None:

@@ -8,8 +8,8 @@ from fakes import StubSystem
 
 from harness.api.contract import Contract, Mode, contract_for
 from harness.api.system import NodeStatus, Role
-from harness.draws import Draws
 from harness.errors import NodeError
+from harness.randomness import Draws
 from harness.run import targets as targets_module
 from harness.run.targets import Targets
 

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from harness.api.contract import Mode
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.report import html
-from harness.run import recovery, running
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.report import run_page
+from harness.run import lifecycle, recovery
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.verdict import Verdict
 
@@ -32,7 +32,7 @@ def simulate(folder: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **settin
         settings=settings,
     )
     (folder / "run").mkdir()
-    return running.perform(Recording(folder / "run", scenario))
+    return lifecycle.perform(Recording(folder / "run", scenario))
 
 
 def lose(*nodes: str, at_s: float = 2.0) -> tuple[FaultStep, ...]:
@@ -71,7 +71,7 @@ def test_an_operator_promotes_the_most_advanced_node(tmp_path: Path, mode: Mode,
 
 def test_the_page_reports_the_promotion_by_the_operator(tmp_path: Path) -> None:
     simulate(tmp_path, *lose("n1", "n2"))
-    page = html.write_run(Recording(tmp_path / "run")).read_text()
+    page = run_page.write_run(Recording(tmp_path / "run")).read_text()
     assert "An election needs: a majority (2 of 3 nodes)" in page
     assert "An operator compared the logs of n1, n2, n3, and promoted n3 at" in page
 

@@ -11,10 +11,9 @@ from harness.api.machine import ClusterConfig, Death
 from harness.api.system import NodeStatus, Role, set_up
 from harness.api.workload import reserve
 from harness.errors import NodeError, OperationFailed, UsageError
-from harness.history.history import History
-from harness.history.operation import Invocation, Reply
-from harness.history.reading.read import read_recorded
-from harness.history.spool import Spool
+from harness.history.history import History, Invocation, Reply
+from harness.history.reader import read_recorded
+from harness.history.recorder import Spool
 from harness.run import readiness
 from harness.run.session import own_session
 

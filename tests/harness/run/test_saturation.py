@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 from test_lifecycle import FakeRun
 
-from harness.record.recording import Recording
-from harness.record.summary import summarise
-from harness.report import html, markdown, summary_text
-from harness.run import saturation
-from harness.run.saturation import Usage
+from harness.history.record.recording import Recording
+from harness.history.record.summary import summarise
+from harness.report import markdown, run_page, summary_text
+from harness.run import clients
+from harness.run.clients import Usage
 
 SENTENCE = "Acked, not the system, limited the rate to 500 operations/s"
 
@@ -36,12 +36,12 @@ def test_the_terminal_the_page_and_the_json_name_a_saturated_harness_only(
     cpu: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     readings = (Usage(seconds=at, calls=500 * at, cpu_s=cpu * at, queued_s=0) for at in itertools.count())
-    monkeypatch.setattr(saturation, "_read", lambda _: next(readings))
-    monkeypatch.setattr(saturation, "WINDOW_S", 0)
+    monkeypatch.setattr(clients, "_read", lambda _: next(readings))
+    monkeypatch.setattr(clients, "WINDOW_S", 0)
     run = FakeRun(tmp_path, rate=1000.0)
     result = run.execute()
     summary = summarise(result, folder=None)
     assert (summary.saturation is not None) == (cpu == 1)
-    page = html.render_run(html.load(Recording(tmp_path, run.scenario, run.system, run.workload)))
+    page = run_page.render_run(run_page.load(Recording(tmp_path, run.scenario, run.system, run.workload)))
     for text in ("\n".join(summary_text.lines(result)), markdown.of_run(summary).decode(), page):
         assert (SENTENCE in text) == (cpu == 1)

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from harness.api.contract import Contract, Failover, Mode, contract_for
 from harness.api.system import NodeStatus, Role, primary_of
-from harness.draws import Draws
 from harness.errors import NodeError
+from harness.randomness import Draws
 from harness.run import targets as targets_module
 from harness.run.targets import ResolvedTargets, Targets
 

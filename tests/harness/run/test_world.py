@@ -7,7 +7,7 @@ from fakes import FakeCluster, FakeMachine, FakeSystem
 from harness.api.fault import World
 from harness.api.machine import ClusterConfig, Machine
 from harness.errors import HarnessError, NodeError
-from harness.run.world import RunWorld
+from harness.run.fault_coordinator import RunWorld
 
 
 def world_of(system: FakeSystem) -> RunWorld:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.api.hosts import Host
+from harness.api.backend import Host
 from harness.errors import UsageError
 from harness.scenario import hosts_file
 

@@ -35,8 +35,8 @@ FAULTS = "as-kill = theirs:AsKill\nonly-named = theirs:OnlyNamed\nout-of-memory 
 SHOW = """\
 import json
 from harness.scenario import planned_faults
-from harness.search import fault_plans, fault_steps
-from harness.search.drawn_scenarios import Aim, scenario
+from harness.fuzz import fault_plans, fault_steps
+from harness.scenario.generated.scenarios import Aim, scenario
 from harness.verify import matrix
 
 columns = matrix.columns(matrix.Plan(faults=("as-kill:all", "out-of-memory")))

@@ -12,14 +12,14 @@ from msgspec import Struct
 
 from checkers.expectations import table
 from harness import plugins
+from harness.api.checker import Expectation, met
 from harness.api.contract import Mode
-from harness.api.expectation import Expectation, met
 from harness.api.system import SystemConfig
 from harness.errors import SettingError, UsageError
 from harness.scenario import overrides, scenario_file
-from harness.scenario.problems import ScenarioError
 from harness.scenario.scenario import FaultStep, Scenario
-from nodes.local import LocalMachines
+from harness.scenario.yaml_document import ScenarioError
+from nodes.backends.local import LocalMachines
 
 MODES = "async, semi_sync, semi_sync_memory, sync, quorum, hybrid"
 FAULTS = "kill, partition, pause, promote"

@@ -6,9 +6,9 @@ import pytest
 
 from harness.api import Mode
 from harness.scenario import assembly
+from harness.scenario.builtin import matrix
+from harness.scenario.generated import scenarios, target
 from harness.scenario.scenario import Scenario
-from harness.search import aims, drawn_scenarios
-from harness.verify import matrix
 
 THEIRS = """\
 from pathlib import Path
@@ -36,17 +36,17 @@ def theirs(tmp_path: Path) -> Path:
 
 def test_the_bugs_cases_and_search_space_of_a_third_party_system_are_used(theirs: Path) -> None:
     system = f"{theirs}:Rich"
-    assert assembly.can_simulate(system) and list(aims.bugs(system)) == ["lazy"]
+    assert assembly.can_simulate(system) and list(target.bugs(system)) == ["lazy"]
     assert [file.name for file in matrix.textbook_files(system)] == ["case.yaml"]
-    drawn = [drawn_scenarios.scenario(seed, drawn_scenarios.Aim(system=system)) for seed in range(10)]
+    drawn = [scenarios.scenario(seed, scenarios.Aim(system=system)) for seed in range(10)]
     assert {(each.nodes, *each.settings.items()) for each in drawn} == {(4, ("pages", 1)), (4, ("pages", 2))}
 
 
 def test_a_system_that_offers_nothing_gets_faults_and_keeps_its_settings(theirs: Path) -> None:
     system = f"{theirs}:Plain"
-    assert not assembly.can_simulate(system) and not aims.bugs(system)
+    assert not assembly.can_simulate(system) and not target.bugs(system)
     for seed in range(10):
-        drawn = drawn_scenarios.scenario(seed, drawn_scenarios.Aim(system=system, settings={"pages": 7}))
+        drawn = scenarios.scenario(seed, scenarios.Aim(system=system, settings={"pages": 7}))
         assert drawn.faults and (drawn.system, drawn.settings) == (system, {"pages": 7})
 
 

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.scenario import scenario_file, yaml_document
-from harness.scenario.problems import ScenarioError
+from harness.scenario.yaml_document import ScenarioError
 from harness.text import escape_invisible
 
 GOOD = """name: cut

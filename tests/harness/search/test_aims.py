@@ -4,21 +4,21 @@ import pytest
 
 from harness.api.contract import Mode
 from harness.errors import UsageError
-from harness.scenario.planned_faults import in_search
-from harness.search import aims
-from harness.search.drawn_scenarios import Aim, scenario
-from nodes.planted import BUGS
+from harness.scenario.assembly import in_search
+from harness.scenario.generated import target
+from harness.scenario.generated.scenarios import Aim, scenario
+from nodes.reference.bugs import BUGS
 
 
 def test_an_aim_without_options_is_the_default_aim() -> None:
-    assert aims.aim() == Aim()
+    assert target.aim() == Aim()
 
 
 def test_explicit_options_override_the_aim_of_a_planted_bug() -> None:
-    fits = aims.aim(bug="count-one-replica-twice")
-    assert fits == aims.planted(BUGS["count-one-replica-twice"])
+    fits = target.aim(bug="count-one-replica-twice")
+    assert fits == target.planted(BUGS["count-one-replica-twice"])
     assert fits.settings["bug"] == "count-one-replica-twice"
-    aim = aims.aim(bug="count-one-replica-twice", modes=("sync",), faults=("kill",), nodes=4)
+    aim = target.aim(bug="count-one-replica-twice", modes=("sync",), faults=("kill",), nodes=4)
     assert (aim.modes, aim.faults, aim.nodes) == ((Mode.SYNC,), ("kill",), 4)
 
 
@@ -35,15 +35,15 @@ def test_explicit_options_override_the_aim_of_a_planted_bug() -> None:
 )
 def test_an_unknown_name_is_refused_with_a_suggestion(named: dict[str, object], message: str) -> None:
     with pytest.raises(UsageError, match=message):
-        aims.aim(**named)  # type: ignore[arg-type]
+        target.aim(**named)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("bug", BUGS.values(), ids=lambda bug: bug.name)
 def test_there_is_a_scenario_for_every_planted_bug(bug: object) -> None:
-    from harness.api.planted_bug import Bug
+    from harness.api.planning import Bug
 
     assert isinstance(bug, Bug)
-    aim = aims.planted(bug)
+    aim = target.planted(bug)
     assert set(aim.faults) <= set(in_search())
     for seed in range(5):
         drawn = scenario(seed, aim)

@@ -12,14 +12,14 @@ from harness.api.events import Elected
 from harness.api.fault import Fault
 from harness.api.options import OptionSurvey
 from harness.batch.shrinker import as_script
-from harness.draws import Draws
-from harness.record.recording import Recording
-from harness.run import running
+from harness.history.record.recording import Recording
+from harness.randomness import Draws
+from harness.run import lifecycle
 from harness.scenario import scenario_file
-from harness.scenario.planned_faults import in_search
+from harness.scenario.assembly import in_search
+from harness.scenario.generated import fault_steps, target
+from harness.scenario.generated.scenarios import Aim, scenario
 from harness.scenario.scenario import Condition, Scenario
-from harness.search import aims, fault_steps
-from harness.search.drawn_scenarios import Aim, scenario
 from harness.verdict import Verdict
 
 NOT_VARIED = {
@@ -90,7 +90,7 @@ def test_no_chain_is_drawn_from_faults_that_take_no_node_away() -> None:
 
 
 def test_a_chain_promotes_the_most_advanced_replica_only_after_a_primary_crash() -> None:
-    aim, kills = aims.aim(system="redis"), ("kill", "stop", "power-cut", "disk-loss")
+    aim, kills = target.aim(system="redis"), ("kill", "stop", "power-cut", "disk-loss")
     plans = [each.faults for each in draw_chains(aim)]
     assert any(sum(step.fault == "promote" for step in plan) > 1 for plan in plans)
     for plan in plans:
@@ -104,7 +104,7 @@ def test_a_chain_promotes_the_most_advanced_replica_only_after_a_primary_crash()
 def test_in_some_chain_the_former_primary_leads_again(tmp_path: Path) -> None:
     def leads_again(drawn: Scenario) -> bool:
         (folder := tmp_path / drawn.name).mkdir()
-        running.perform(recording := Recording(folder, drawn))
+        lifecycle.perform(recording := Recording(folder, drawn))
         elected = (event.node for event in recording.reports.events if isinstance(event, Elected))
         primaries = [node for node, _ in itertools.groupby(elected)]
         return len(primaries) > 3 and primaries[0] == primaries[2]
@@ -116,10 +116,10 @@ def test_in_some_chain_the_former_primary_leads_again(tmp_path: Path) -> None:
 def test_a_chain_is_written_out_with_its_real_times_and_keeps_its_clients(tmp_path: Path) -> None:
     drawn = replace(successions()[0], keep_clients=True)
     (first := tmp_path / "first").mkdir()
-    running.perform(Recording(first, drawn))
+    lifecycle.perform(Recording(first, drawn))
     by_name, by_role = as_script(drawn, first)
     assert by_role.keep_clients and by_name.keep_clients
     assert scenario_file.parse(scenario_file.dump(by_name), "written out") == by_name
     assert [step.longest_wait_s for step in by_name.faults] == [0, 0, 0]
-    assert running.perform(recording := Recording(tmp_path, by_name)).verdict is Verdict.HOLDS
+    assert lifecycle.perform(recording := Recording(tmp_path, by_name)).verdict is Verdict.HOLDS
     assert sum(isinstance(event, Elected) for event in recording.reports.events) > 2

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from harness.api.contract import Mode
 from harness.scenario import assembly, scenario_file
+from harness.scenario.generated import fault_plans, fault_steps
+from harness.scenario.generated import scenarios as drawn_scenarios
 from harness.scenario.scenario import FaultStep, Scenario
-from harness.search import drawn_scenarios, fault_plans, fault_steps
 from nodes.reference.settings import MS, NodeSettings
 
 SEEDS = range(size(100, 400))

@@ -16,12 +16,12 @@ from stand_ins import FAILED, LOST, UNDECIDED, RuledRuns
 from waiting import alive, wait_until
 
 from harness.cli import batches, command_line
-from harness.record import run_folder
+from harness.history.record import run_directory
 from harness.run import signals
 from harness.scenario import scenario_file
+from harness.scenario.generated.scenarios import Aim, scenario
 from harness.scenario.scenario import Scenario
-from harness.search.drawn_scenarios import Aim, scenario
-from nodes.planted import BUGS
+from nodes.reference.bugs import BUGS
 from tests.detection import planted_bugs
 
 pytestmark = pytest.mark.slow
@@ -84,7 +84,7 @@ def test_a_resumed_search_may_take_more_seeds_but_no_other_aim(
     acked: Acked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     maker = answer(monkeypatch, {})
-    monkeypatch.setattr(run_folder, "in_progress", lambda folder: False)  # this process keeps the lock
+    monkeypatch.setattr(run_directory, "in_progress", lambda folder: False)  # this process keeps the lock
     for seeds in ("2", "2", "3"):
         code, out, _ = acked("fuzz", "--resume", "search", "--seeds", seeds, "--json")
         assert (code, json.loads(out)["runs"]) == (0, int(seeds))

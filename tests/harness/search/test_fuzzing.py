@@ -9,17 +9,16 @@ import pytest
 from stand_ins import FAILED, LOST, UNDECIDED, RuledRuns, run_suite
 
 from harness.api import Mode
-from harness.batch import batch_folder
+from harness.batch import batch_directory
 from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
-from harness.record.causes import RootCause
+from harness.fuzz.search import ROUND, Fuzzing, FuzzResult
+from harness.history.record.result import RootCause
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
-from harness.search import drawn_scenarios
-from harness.search.drawn_scenarios import Aim
-from harness.search.fuzzing import Fuzzing, FuzzResult
-from harness.search.search import ROUND
+from harness.scenario.generated import scenarios
+from harness.scenario.generated.scenarios import Aim
 from harness.verdict import Verdict
 
 AIM = Aim(nodes=3, faults=("kill", "partition"))
@@ -67,7 +66,7 @@ def test_a_search_sums_up_and_groups_violations_by_their_key(tmp_path: Path) -> 
 def test_a_search_that_ran_too_few_seeds_does_not_pass(tmp_path: Path) -> None:
     suite = Fuzzing(AIM, first=1, limit=5)
     run_suite(Fuzzing(AIM, first=1, limit=2), tmp_path, RuledRuns(lambda planned: {}))
-    result = suite.conclude(batch_folder.read(tmp_path))
+    result = suite.conclude(batch_directory.read(tmp_path))
     assert (result.verdict, result.gaps) == (Verdict.INCONCLUSIVE, ("only 2 of 5 seeds ran",))
 
 
@@ -93,7 +92,7 @@ def test_the_first_seed_of_each_finding_is_shrunk_whichever_ends_first(tmp_path:
     shrunk = [scenario_file.load(tmp_path / each.shortest.file) for each in result.findings]
     assert [(each.seed, each.faults) for each in shrunk] == [(3, ()), (6, ())]
     assert all(each.shortest.complete for each in result.findings)
-    assert len(batch_folder.read(tmp_path).shortest) == 2
+    assert len(batch_directory.read(tmp_path).shortest) == 2
 
 
 def test_a_finding_that_does_not_recur_is_still_reported(tmp_path: Path) -> None:
@@ -101,7 +100,7 @@ def test_a_finding_that_does_not_recur_is_still_reported(tmp_path: Path) -> None
     result = fuzz(tmp_path, maker, 1, shrink=math.inf)
     (finding,) = result.findings
     assert (result.verdict, finding.shortest.complete) == (Verdict.VIOLATED, False)
-    assert scenario_file.load(tmp_path / finding.shortest.file) == drawn_scenarios.scenario(1, AIM)
+    assert scenario_file.load(tmp_path / finding.shortest.file) == scenarios.scenario(1, AIM)
 
 
 @pytest.mark.parametrize(
@@ -139,7 +138,7 @@ def test_a_resumed_search_tries_the_same_scenarios_as_one_that_never_stopped(
         RuledRuns(rule),
     )
     whole = fuzz(tmp_path / "whole", straight, seeds)
-    assert any(each.scenario != drawn_scenarios.scenario(each.scenario.seed, AIM) for each in straight.made)
+    assert any(each.scenario != scenarios.scenario(each.scenario.seed, AIM) for each in straight.made)
     assert fuzz(tmp_path / "part", before, seeds, jobs=3).interrupted
     rest = fuzz(tmp_path / "part", after, seeds, jobs=2)
     assert before.made + after.made == straight.made

@@ -11,22 +11,22 @@ from stand_ins import LOST, RuledRuns, run_suite
 from harness.api import Mode, Promise
 from harness.batch.counterexamples import REPEATS
 from harness.batch.suite import PlannedRun
+from harness.fuzz.search import Fuzzing
 from harness.report import batch_text
 from harness.scenario import assembly, overrides, scenario_file
+from harness.scenario.generated import fault_plans, scenarios, target
+from harness.scenario.generated.scenarios import Aim
 from harness.scenario.scenario import Scenario
-from harness.search import aims, drawn_scenarios, fault_plans
-from harness.search.drawn_scenarios import Aim
-from harness.search.fuzzing import Fuzzing
-from nodes.local.cluster import ELSEWHERE
+from nodes.backends.local.backend import ELSEWHERE
 
 
 def aim_with(*assignments: str, **named: Any) -> Aim:
-    return aims.aim(changes=[overrides.of_set(each) for each in assignments], **named)
+    return target.aim(changes=[overrides.of_set(each) for each in assignments], **named)
 
 
 def draw_scenarios(*assignments: str, system: str = "redis", seeds: int = 40) -> list[Scenario]:
     aim = replace(aim_with(*assignments, system=system), lacking=tuple(ELSEWHERE))
-    return [drawn_scenarios.scenario(seed, aim) for seed in range(seeds)]
+    return [scenarios.scenario(seed, aim) for seed in range(seeds)]
 
 
 def test_the_modes_are_those_that_the_system_accepts_with_the_settings() -> None:
@@ -53,7 +53,7 @@ def test_drawn_scenarios_keep_the_overrides_of_the_user(system: str) -> None:
 def test_no_drawn_setting_of_the_store_contradicts_one_of_the_user(name: str, value: int) -> None:
     aim = aim_with(f"settings.{name}={value}", modes=["semi_sync"], nodes=3)
     for seed in range(100):
-        each = drawn_scenarios.scenario(seed, aim)
+        each = scenarios.scenario(seed, aim)
         assert each.settings[name] == value and assembly.system(each)
 
 
@@ -75,7 +75,7 @@ def test_some_plans_isolate_the_primary_beyond_a_time_out_and_then_fail_over(
     assert len(plans) >= 4
     for cut, crash, promotion, *_ in plans:
         assert (cut.target, crash.target, promotion.fault) == ("primary", "primary", "promote")
-        assert cut.at_s + min(drawn_scenarios.TIMERS_S) < crash.at_s < cut.at_s + cut.for_s
+        assert cut.at_s + min(scenarios.TIMERS_S) < crash.at_s < cut.at_s + cut.for_s
 
 
 def test_faults_last_as_long_as_the_timers_of_the_system() -> None:
@@ -84,9 +84,9 @@ def test_faults_last_as_long_as_the_timers_of_the_system() -> None:
     assert {step.wait_s for each in slow for step in each.faults} == {None, 21}
     lengths = [step.for_s for each in slow for step in each.faults]
     assert max(lengths) > 28 and any(abs(length - 14) <= 0.6 for length in lengths)
-    aim = aims.aim(system="redis")
+    aim = target.aim(system="redis")
     for parent in slow:
-        child = drawn_scenarios.mutated(parent, 1, aim)
+        child = scenarios.mutated(parent, 1, aim)
         assert len({step.at_s for step in parent.faults} - {step.at_s for step in child.faults}) <= 1
 
 
@@ -100,7 +100,7 @@ def test_a_real_finding_is_shrunk_and_repeated(repeated: int, tmp_path: Path) ->
         lost = next(repeats) if any(kept) else planned.scenario.faults
         return LOST if lost else {}
 
-    suite = Fuzzing(replace(aims.aim(system="redis"), lacking=tuple(ELSEWHERE)), first=1, limit=1)
+    suite = Fuzzing(replace(target.aim(system="redis"), lacking=tuple(ELSEWHERE)), first=1, limit=1)
     (finding,) = run_suite(suite, tmp_path, RuledRuns(rule), shrink=math.inf).findings
     assert f"recurred in {repeated} of 5 further runs" in batch_text.shrinking(finding.shortest)
     assert bool(finding.shortest.run) is bool(repeated)

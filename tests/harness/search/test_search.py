@@ -9,10 +9,10 @@ from stand_ins import outcome
 from harness.batch.coverage import overlap
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun
+from harness.fuzz.search import MOST_FAULTS, Search
+from harness.scenario.generated import scenarios
+from harness.scenario.generated.scenarios import Aim
 from harness.scenario.scenario import FaultStep
-from harness.search import drawn_scenarios
-from harness.search.drawn_scenarios import Aim
-from harness.search.search import MOST_FAULTS, Search
 
 SIZE = 10
 
@@ -52,7 +52,7 @@ def test_a_search_is_independent_of_the_number_and_speed_of_workers() -> None:
 
 def test_scenarios_with_new_features_are_mutated_from_the_third_round_on() -> None:
     tries, _ = run_search(Search(Aim(), first=0, limit=400, size=SIZE), 4)
-    fresh = [planned.scenario == drawn_scenarios.scenario(planned.scenario.seed, Aim()) for planned in tries]
+    fresh = [planned.scenario == scenarios.scenario(planned.scenario.seed, Aim()) for planned in tries]
     assert all(fresh[: 2 * SIZE])
     varied = fresh[2 * SIZE :].count(False) / len(fresh[2 * SIZE :])
     assert 0.3 < varied < 0.5
@@ -90,7 +90,7 @@ def test_a_scenario_with_many_faults_is_not_mutated() -> None:
     while (planned := search.next()) is not None:
         found = outcome(planned, features=(f"feature {planned.scenario.seed}",))
         search.take(replace(planned, scenario=replace(planned.scenario, faults=many)), found)
-        assert planned.scenario == drawn_scenarios.scenario(planned.scenario.seed, Aim())
+        assert planned.scenario == scenarios.scenario(planned.scenario.seed, Aim())
 
 
 def test_a_search_draws_towards_the_overlap_that_earlier_rounds_have_not_shown() -> None:

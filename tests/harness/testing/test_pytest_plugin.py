@@ -12,9 +12,9 @@ import pytest
 from waiting import wait_until
 
 from harness.history import json_lines
-from harness.record import run_folder
-from harness.record.recording import Recording
-from harness.record.result import RunResult
+from harness.history.record import run_directory
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
 from harness.scenario import scenario_file
 
 DOCS = Path(__file__).parents[3] / "docs/how-to/use-pytest.md"
@@ -191,7 +191,7 @@ def test_a_cluster_finishes_if_pytest_is_killed(tmp_path: Path) -> None:
         "    cluster.wait(600)\n",
     )
     folder = run_of(tmp_path, "killed")
-    wait_until(lambda: not run_folder.in_progress(folder), "the run ends")
+    wait_until(lambda: not run_directory.in_progress(folder), "the run ends")
     assert json_lines.read_record(folder / "results.json", RunResult).verdict == "holds"
 
 

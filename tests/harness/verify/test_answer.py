@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
 from harness.api.contract import Mode
-from harness.api.episode import Effect, Episode
-from harness.record.batch_result import BatchResult
-from harness.record.result import FaultTally, Outage
-from harness.report import batch_reports, batch_text
+from harness.api.injection import Effect, Episode
+from harness.history.record.batch_result import BatchResult
+from harness.history.record.result import FaultTally, Outage
+from harness.report import batch_report, batch_text
+from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
-from harness.verify.matrix import Plan
 from harness.verify.verification import Verification
 
 PLAN = Plan(modes=(Mode.ASYNC,), failures=("none", "primary-restarts", "primary-lost"))
@@ -174,7 +174,7 @@ def test_a_tile_says_what_happened_with_its_own_sign_and_colour(
     last: dict[str, Any], classes: str, text: str
 ) -> None:
     checks = (CheckResult(checker="durability", verdict=Verdict.HOLDS, summary=""),)
-    page = batch_reports.render(conclude({"checks": checks, **last}), None, set())
+    page = batch_report.render(conclude({"checks": checks, **last}), None, set())
     found, markup = re.findall(r'<div class="tile ([^"]*)"[^>]*>(.*?)</div>', page, re.DOTALL)[-1]
     assert (found, " ".join(re.sub("<[^>]*>", " ", markup).split())) == (classes, text)
 
@@ -185,7 +185,7 @@ SWITCHOVER = Episode(id=0, fault="switchover", targets=("n2",), effects=(Effect.
 def test_the_rows_are_grouped_and_a_loss_in_planned_work_is_named_apart() -> None:
     plan = replace(PLAN, failures=("disk-fills", "primary-lost", "switchover"))
     result = conclude({"lost": 3, "permitted": 3, "episodes": (SWITCHOVER,)}, plan)
-    page = batch_reports.render(result, None, set())
+    page = batch_report.render(result, None, set())
     assert re.findall('scope="rowgroup"[^>]*>([^<]+)', page) == ["Crashes", "Disks", "Planned work"]
     headings = [row[0] for row in batch_text.all_cells(result).rows if not row[1]]
     assert headings == ["CRASHES", "DISKS", "PLANNED WORK"]
@@ -194,7 +194,7 @@ def test_the_rows_are_grouped_and_a_loss_in_planned_work_is_named_apart() -> Non
 
 
 def test_failures_and_single_faults_have_a_table_each() -> None:
-    page = batch_reports.render(conclude({}, replace(PLAN, faults=("kill:all",))), None, set())
+    page = batch_report.render(conclude({}, replace(PLAN, faults=("kill:all",))), None, set())
     tables = re.findall(r'<table class="tiles matrix".*?</table>', page, re.DOTALL)
     assert [re.findall('scope="row">([^<]+)', each) for each in tables] == [
         [

@@ -4,11 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
-from harness.record.recording import Recording
-from harness.run import running
+from harness.history.record.recording import Recording
+from harness.run import lifecycle
+from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
 from harness.verify import comparison, verification
-from harness.verify.matrix import Plan
 
 pytestmark = pytest.mark.slow
 
@@ -22,7 +22,10 @@ def done(tmp_path_factory):
         if cell.fault in ("primary-lost", "flush-pending")
     ]
     return [
-        (cell, running.perform(Recording(tmp_path_factory.mktemp("run"), replace(cell.scenario, rate=40.0))))
+        (
+            cell,
+            lifecycle.perform(Recording(tmp_path_factory.mktemp("run"), replace(cell.scenario, rate=40.0))),
+        )
         for cell in (*cells, *comparison.cells(plan))
     ]
 

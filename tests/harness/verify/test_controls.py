@@ -14,17 +14,17 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api import Mode, UsageError, Verdict
-from harness.batch import attempts, batch_folder, second_try
+from harness.batch import attempts, batch_directory, retries
 from harness.batch.suite import PlannedRun
-from harness.nights import plan_file
-from harness.nights.history import NightHistory
-from harness.nights.night_suite import NightSuite
-from harness.record.recording import Recording
-from harness.run import running
+from harness.history.record.recording import Recording
+from harness.nightly.history import NightHistory
+from harness.nightly.plan import load_plan
+from harness.nightly.schedule import NightSuite
+from harness.run import lifecycle
 from harness.run.interrupts import Interrupts
+from harness.scenario.builtin import fault_scenarios
+from harness.scenario.builtin.matrix import Plan
 from harness.scenario.scenario import Scenario
-from harness.verify import failures
-from harness.verify.matrix import Plan
 from harness.verify.verification import Verification, VerifyResult
 from tests.detection.controls import ControlRuns, ControlsResult
 from tests.detection.known_bad import BY_SYSTEM, STORE, KnownBad
@@ -34,10 +34,14 @@ ROOT = Path(__file__).parents[3]
 
 
 def test_every_failure_of_every_system_has_a_control_that_the_nights_run() -> None:
-    offered = {name for system in plugins.installed("acked.systems") for name in failures.of_system(system)}
+    offered = {
+        name for system in plugins.installed("acked.systems") for name in fault_scenarios.of_system(system)
+    }
     controls = [each for system in controls_page.SYSTEMS for each in BY_SYSTEM[system]]
-    assert {each.failure for each in controls} == offered - {failures.NONE}
-    assert {each.failure for each in STORE} == failures.of_system("reference").keys() - {failures.NONE}
+    assert {each.failure for each in controls} == offered - {fault_scenarios.NONE}
+    assert {each.failure for each in STORE} == fault_scenarios.of_system("reference").keys() - {
+        fault_scenarios.NONE
+    }
     assert f"[{', '.join(controls_page.SYSTEMS)}]" in (ROOT / ".github/workflows/nightly.yml").read_text()
 
 
@@ -53,7 +57,7 @@ def test_each_control_of_the_store_is_caught_in_simulation(tmp_path: Path, contr
     assert runs
     for run in runs:
         (tmp_path / run.name).mkdir()
-        result = running.perform(Recording(tmp_path / run.name, run.scenario))
+        result = lifecycle.perform(Recording(tmp_path / run.name, run.scenario))
         assert result.verdict is VIOLATED and (result.lost or not control.loses), result.headline
 
 
@@ -150,24 +154,24 @@ def test_a_night_tries_a_missed_control_again_and_heeds_it(
 ) -> None:
     cells = "{failures: primary-lost, modes: [async, sync], machines: local, seeds: {fixed: [0, 1], new: 0}}"
     (tmp_path / "plan.yaml").write_text(f"budget: 1m\nmatrix: [{cells}]")
-    plan = plan_file.load(tmp_path / "plan.yaml")
+    plan = load_plan(tmp_path / "plan.yaml")
     record = replace(batch().record, cells=tuple(each.cell for each in plan.cells))
-    batch_folder.save_record(tmp_path, record)
-    suite = NightSuite(plan, batch_folder.read(tmp_path), NightHistory())
+    batch_directory.save_record(tmp_path, record)
+    suite = NightSuite(plan, batch_directory.read(tmp_path), NightHistory())
     while run := suite.next(1000, ()):
         assert (run.limit_s or 0) > sum(step.longest_wait_s for step in run.scenario.faults)
         weak = run.scenario.mode is Mode.ASYNC
         lost = losses[run.scenario.seed] * weak
         summary = replace(entry(run.cell, lost=lost).summary, seed=run.scenario.seed)
         made = attempts.entry_of(run, summary, tmp_path, 1)
-        assert bool(second_try.first_try(made, tmp_path)) is (weak and not lost)
-        batch_folder.add_run(tmp_path, suite.take(run, made))
-    states = {cell.name: cell.state for cell in suite.conclude(batch_folder.read(tmp_path)).cells}
+        assert bool(retries.first_try(made, tmp_path)) is (weak and not lost)
+        batch_directory.add_run(tmp_path, suite.take(run, made))
+    states = {cell.name: cell.state for cell in suite.conclude(batch_directory.read(tmp_path)).cells}
     assert states["primary-lost.reference.sync.local"] == state
 
 
 def test_a_second_try_may_show_that_a_failure_does_not_apply(tmp_path: Path) -> None:
     missed = entry("full", INCONCLUSIVE, machines="local")
     roomy = entry("full", INCONCLUSIVE, skipped="it needed no new space", applies=False)
-    first = second_try.first_try(missed, tmp_path)
-    assert first and not second_try.combine(missed, first, roomy).summary.applies
+    first = retries.first_try(missed, tmp_path)
+    assert first and not retries.combine(missed, first, roomy).summary.applies

@@ -8,14 +8,14 @@ from fake_batch import batch, entry
 from msgspec.structs import replace
 
 from harness.api import ConfigLine, Configuration, Mode, ServerSetting
-from harness.api.measurement import Copy, MeasuredCopy, Measurement
-from harness.record.batch_result import Blame
-from harness.record.result import Fact
-from harness.report import batch_reports, batch_text
-from harness.run.config_answers import describe_refusal
+from harness.api.configuration import Copy, MeasuredCopy, Measurement
+from harness.history.record.batch_result import Blame
+from harness.history.record.result import Fact
+from harness.report import batch_report, batch_text
+from harness.run.server_settings import describe_refusal
 from harness.scenario import overrides
+from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
-from harness.verify.matrix import Plan
 from harness.verify.verification import Verification
 
 CONFIG = Configuration(
@@ -74,7 +74,7 @@ def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
         "\nfsync = 'on'\nsynchronous_standby_names = 'ANY 1 (*)'\n"
     )
     assert (result.verdict, len(result.cells)) == (Verdict.VIOLATED, 3)
-    page = batch_reports.render(result, None, ())
+    page = batch_report.render(result, None, ())
     assert "&lt;i&gt;torn" in page and "<b>.conf" not in page
 
 
@@ -115,7 +115,7 @@ def test_terminal_page_and_snippet_have_the_steps_and_the_bare_snippet_erases_no
     snippet = result.configuration.snippet.text
     for text in (
         str(list(batch_text.answer(result, tmp_path))),
-        batch_reports.render(result, None, ()),
+        batch_report.render(result, None, ()),
         snippet,
     ):
         assert "CONFIG SET appendonly yes" in text and "NO PROOF: primary-cut-off" in text
@@ -125,7 +125,7 @@ def test_terminal_page_and_snippet_have_the_steps_and_the_bare_snippet_erases_no
 def test_an_untried_remedy_has_its_steps_too(tmp_path):
     result, _ = verify(tmp_path, {}, system="redis", config=file_with())
     assert "(only by the steps in remedy-all.conf)" in result.configuration.not_tested[0]
-    for text in (result.configuration.full_snippet.text, batch_reports.render(result, None, ())):
+    for text in (result.configuration.full_snippet.text, batch_report.render(result, None, ())):
         assert "CONFIG SET appendonly yes" in text
 
 
@@ -240,7 +240,7 @@ def test_the_cluster_is_printed_and_a_warning_stands_beside_the_verdict(tmp_path
     config = replace(CONFIG, taken=(ConfigLine("synchronous_standby_names", "barman", "<b>.conf:1"),))
     result, _ = verify(tmp_path, {}, mode=Mode.SEMI_SYNC, config=config)
     assert "n2 (as barman)" in next(batch_text.answer(result, tmp_path)).lines[1]
-    verdict = batch_reports.render(result, None, ()).partition('class="verdict')[2].partition("</div>")[0]
+    verdict = batch_report.render(result, None, ()).partition('class="verdict')[2].partition("</div>")[0]
     assert "&lt;b&gt;.conf:1" in verdict and "WAL archiver" in verdict
 
 
@@ -273,7 +273,7 @@ def test_the_probe_blames_only_a_setting_that_skips_the_missing_copy(tmp_path):
     (explained,) = result.configuration.explanations
     assert [cause.setting for cause in explained.causes] == ["fsync = off (<b>.conf:3)"]
     assert explained.trial.startswith("the server behaves as async")
-    page = batch_reports.render(result, None, ())
+    page = batch_report.render(result, None, ())
     assert (
         page.count('class="lacking"') == 3 and page.count("not prove it") == 1 and "with the remedy" in page
     )

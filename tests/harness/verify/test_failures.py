@@ -7,20 +7,20 @@ import pytest
 from effort import sample, size
 from msgspec.structs import replace
 
+from harness.analysis import run_analysis
 from harness.api.contract import Failover, Mode, contract_for
-from harness.api.episode import Episode
 from harness.api.events import Elected
-from harness.history.operation import Outcome
-from harness.judge import runs
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.run import running
+from harness.api.injection import Episode
+from harness.history.history import Outcome
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.run import lifecycle
 from harness.scenario.assembly import node_names
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.fault_scenarios import FAILURES
+from harness.scenario.builtin.matrix import MatrixColumn
 from harness.scenario.scenario import Claim, FaultStep, Scenario
 from harness.verdict import Verdict
-from harness.verify import matrix
-from harness.verify.failures import FAILURES
-from harness.verify.matrix import MatrixColumn
 
 SECOND = 1_000_000_000
 FAILOVERS = ("automatic", "manual")
@@ -37,7 +37,7 @@ def cell(mode: str, failure: str, nodes: int = 3, **settings: Any) -> Scenario:
 
 
 def simulate(folder: Path, scenario: Scenario) -> RunResult:
-    result = running.perform(Recording(folder, scenario))
+    result = lifecycle.perform(Recording(folder, scenario))
     assert result.verdict is Verdict.HOLDS, result.headline
     return result
 
@@ -227,17 +227,17 @@ def test_a_real_database_without_a_timer_is_tried_for_forty_seconds(failure: str
 def test_a_pause_without_a_successor_is_inconclusive_also_when_it_is_judged_again(tmp_path: Path) -> None:
     scenario = cell("quorum", "primary-paused", failover="manual")
     faults = tuple(replace(step, wait_s=1) for step in scenario.faults if step.fault != "promote")
-    result = running.perform(Recording(tmp_path, replace(scenario, faults=faults)))
+    result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
     assert (result.verdict, result.applies) == (Verdict.INCONCLUSIVE, True)
     assert result.headline.startswith("a premise was missed: no successor of n1 acknowledged a write")
-    assert runs.analyse(Recording(tmp_path)).premises == result.premises
+    assert run_analysis.analyse(Recording(tmp_path)).premises == result.premises
 
 
 def test_a_full_disk_on_which_the_store_needs_no_room_does_not_apply(tmp_path: Path) -> None:
     scenario = replace(cell("quorum", "disk-fills"), rate=30, workload_options={})
     full, kill = scenario.faults
     faults = replace(full, options={"free_kb": 100_000}), kill
-    result = running.perform(Recording(tmp_path, replace(scenario, faults=faults)))
+    result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
     assert (result.verdict, result.applies) == (Verdict.INCONCLUSIVE, False)
     assert result.headline.endswith("needed no new space")
 
@@ -262,7 +262,7 @@ def test_the_operator_waits_while_a_replica_with_a_disk_does_not_answer(tmp_path
     *loss, promotion = scenario.faults
     away = FaultStep(fault=fault, target="n3", at_s=promotion.at_s - 0.1, for_s=0.2)
     faults = (*loss, away, replace(promotion, wait_s=2))
-    absence, promoted = steps(running.perform(Recording(tmp_path, replace(scenario, faults=faults))))[-2:]
+    absence, promoted = steps(lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults))))[-2:]
     assert "not all replicas came back within 2 s" in promoted.error and not promoted.targets
     assert absence.healing_ns - absence.injected_ns > 2 * SECOND
 
@@ -293,7 +293,7 @@ def test_a_failure_outlasts_the_timer_after_which_the_primary_goes_on_alone(
 
 def test_a_divergent_log_that_is_kept_is_found(tmp_path: Path) -> None:
     scenario = replace(cell("async", "logs-diverge", bug="divergent-suffix-kept"), rate=200)
-    assert running.perform(Recording(tmp_path, scenario)).verdict is Verdict.VIOLATED
+    assert lifecycle.perform(Recording(tmp_path, scenario)).verdict is Verdict.VIOLATED
 
 
 def test_a_promotion_during_the_recovery_counts_as_a_failover(tmp_path: Path) -> None:

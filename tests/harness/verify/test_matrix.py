@@ -7,17 +7,17 @@ from fake_batch import batch
 from msgspec.structs import replace
 
 from harness import plugins
+from harness.api.backend import MachineKind
 from harness.api.contract import Mode
-from harness.api.machine_kind import MachineKind
 from harness.batch.suite import PlannedRun
 from harness.errors import UsageError
 from harness.scenario import overrides
-from harness.scenario.planned_faults import in_matrix
-from harness.scenario.problems import ScenarioError
+from harness.scenario.assembly import in_matrix
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.fault_scenarios import FAILURES, usual
+from harness.scenario.builtin.matrix import Plan
 from harness.scenario.scenario import Scenario
-from harness.verify import matrix
-from harness.verify.failures import FAILURES, usual
-from harness.verify.matrix import Plan
+from harness.scenario.yaml_document import ScenarioError
 from harness.verify.verification import Verification
 
 TEXTBOOK = {

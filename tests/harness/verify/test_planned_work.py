@@ -8,18 +8,18 @@ import pytest
 from effort import sample
 from msgspec.structs import replace
 
+from harness.analysis import step_preconditions
 from harness.api import Episode, Mode, Role, StatusSample
-from harness.judge import premises
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.record.summary import summarise
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.history.record.summary import summarise
 from harness.report import summary_text
-from harness.run import running
+from harness.run import lifecycle
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.maintenance import PLANNED_WORK
+from harness.scenario.builtin.matrix import MatrixColumn
 from harness.scenario.scenario import Claim, Premise, Scenario
 from harness.verdict import Verdict
-from harness.verify import matrix
-from harness.verify.matrix import MatrixColumn
-from harness.verify.planned_work import PLANNED_WORK
 
 
 def cell(failure: str, mode: str = "quorum", nodes: int = 3, **settings: Any) -> Scenario:
@@ -30,7 +30,7 @@ def cell(failure: str, mode: str = "quorum", nodes: int = 3, **settings: Any) ->
 
 
 def simulate(folder: Path, scenario: Scenario, verdict: Verdict = Verdict.HOLDS) -> RunResult:
-    result = running.perform(Recording(folder, scenario))
+    result = lifecycle.perform(Recording(folder, scenario))
     assert result.verdict is verdict, result.headline
     return replace(result, episodes=sorted(result.episodes, key=lambda each: each.id))
 
@@ -130,8 +130,8 @@ def test_a_restart_counts_by_what_the_node_answers(
 ) -> None:
     down = Episode(id=0, name="old", fault="stop", targets=("n2",), from_ns=1, injected_ns=2, until_ns=3)
     before = StatusSample(at_ns=0, node="n2", role=Role.REPLICA, offset=9)
-    observed = premises.Observed(
+    observed = step_preconditions.Observed(
         [down], [], [before, replace(before, at_ns=10**10, **{"offset": None, **answer})]
     )
     premise = Premise(claim, of="old", after="old", seconds=5)
-    assert premises.establish(premise, down, observed, until_s * 10**9, during=True).met is met
+    assert step_preconditions.establish(premise, down, observed, until_s * 10**9, during=True).met is met

@@ -7,9 +7,9 @@ from effort import sample
 
 from harness.api.contract import Mode
 from harness.scenario import assembly, scenario_file
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.matrix import Plan
 from harness.scenario.scenario import Scenario
-from harness.verify import matrix
-from harness.verify.matrix import Plan
 from harness.verify.verification import Verification
 
 TEXTS = dict(matrix.textbook_texts())

@@ -7,9 +7,9 @@ from fake_batch import batch
 
 from harness.api.contract import Mode
 from harness.scenario import overrides
+from harness.scenario.builtin import matrix, timeouts
+from harness.scenario.builtin.matrix import MatrixColumn, Plan
 from harness.scenario.scenario import Scenario
-from harness.verify import matrix, timers
-from harness.verify.matrix import MatrixColumn, Plan
 from harness.verify.verification import Verification
 
 TIMEOUT = "rpl_semi_sync_master_timeout"
@@ -48,9 +48,9 @@ def test_the_primary_is_cut_off_for_longer_than_the_longest_timer_that_counts(
 ) -> None:
     scenario = matrix.scenario(given, MatrixColumn("primary-cut-off"), seed=1)
     _, cut, loss, *_ = scenario.faults
-    assert timers.longest_s(scenario) == longest_s
+    assert timeouts.longest_s(scenario) == longest_s
     assert longest_s < loss.at_s - cut.at_s < 2 * longest_s + 2
-    text = " ".join(timers.describe(given))
+    text = " ".join(timeouts.describe(given))
     assert message in text if message else not text
 
 

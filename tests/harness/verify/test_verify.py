@@ -9,9 +9,9 @@ from fakes import StubSystem
 from harness.api.contract import Contract, Failover, Mode, contract_for
 from harness.report import junit, markdown
 from harness.scenario import assembly
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
-from harness.verify import matrix
-from harness.verify.matrix import Plan
 from harness.verify.verification import Verification, VerifyResult
 
 

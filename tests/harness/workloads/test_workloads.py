@@ -7,9 +7,8 @@ from hypothesis import strategies as st
 
 from harness.api.generator import Context
 from harness.errors import SettingError
-from harness.history.operation import Invocation, Operation, Outcome
-from harness.workloads.store import BATCH, append, mixed
-from harness.workloads.transactions import bank, list_append
+from harness.history.history import Invocation, Operation, Outcome
+from harness.scenario.workloads.standard import BATCH, append, bank, list_append, mixed
 
 NODES = ("n1", "n2", "n3")
 CONTEXT = Context(now_ns=0, worker=0, process=0, busy=0)

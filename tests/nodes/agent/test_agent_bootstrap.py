@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 from host_abilities import lacks
 
-from harness.api.hosts import Host
-from nodes import packing
+from harness.api.backend import Host
+from nodes import source_code
 from nodes.agent import bootstrap
-from nodes.ssh.transport import agent_code, agent_command
+from nodes.backends.ssh.channel import agent_code, agent_command
 
 
 def begin(folder: Path, sent: bytes = b"") -> list[dict[str, object]]:
@@ -36,7 +36,7 @@ def names_in(folder: Path) -> list[str]:
 
 
 def agent(main: bytes) -> bytes:
-    data = packing.pack(Path(), [], {"__main__.py": main}).data
+    data = source_code.pack(Path(), [], {"__main__.py": main}).data
     return b"%d\n" % len(data) + data
 
 
@@ -137,16 +137,16 @@ def test_the_same_sources_are_the_same_package(tmp_path: Path) -> None:
         (tmp_path / name / "package").mkdir(parents=True)
         (tmp_path / name / "package" / "a.py").write_text("x = 1\n")
         (tmp_path / name / "package" / "notes.txt").write_text(name)
-    first = packing.pack(tmp_path / "one", ["package"])
+    first = source_code.pack(tmp_path / "one", ["package"])
     os.utime(tmp_path / "other/package/a.py", (1, 1))
-    assert packing.pack(tmp_path / "other", ["package"]) == first
-    assert packing.pack(tmp_path / "other", ["package"], {"b.py": b""}).name != first.name
+    assert source_code.pack(tmp_path / "other", ["package"]) == first
+    assert source_code.pack(tmp_path / "other", ["package"], {"b.py": b""}).name != first.name
 
 
 def test_a_machine_with_the_same_python_compiles_nothing(tmp_path: Path) -> None:
     """What it runs is what was compiled here, even where the source is no Python."""
     (tmp_path / "answer.py").write_text("value = 42\n")
-    package = packing.pack(tmp_path, ["answer.py"])
+    package = source_code.pack(tmp_path, ["answer.py"])
     there = tmp_path / "there"
     with zipfile.ZipFile(io.BytesIO(package.data)) as archive_file:
         archive_file.extractall(there)
@@ -161,7 +161,7 @@ def test_a_machine_with_the_same_python_compiles_nothing(tmp_path: Path) -> None
     )
     assert done.stdout == "42\n", done.stderr
     (tmp_path / "answer.py").write_text("value = 43\n")
-    assert packing.pack(tmp_path, ["answer.py"]).name != package.name
+    assert source_code.pack(tmp_path, ["answer.py"]).name != package.name
 
 
 def test_attaching_to_an_agent_does_not_import_asyncio() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from nodes.agent import cleanup
 from nodes.agent.bootstrap import OWNER_MARKER
-from nodes.linux import programs
+from nodes.agent.linux import programs
 
 
 @pytest.fixture

@@ -49,7 +49,7 @@ RULES_WORK = """
 import asyncio, socket
 from nodes.agent import firewall
 from nodes.agent.firewall import Firewall, ManagementPath
-from nodes.linux.programs import feed
+from nodes.agent.linux.programs import feed
 
 HERE, THERE = "127.0.0.1", "127.0.0.2"
 

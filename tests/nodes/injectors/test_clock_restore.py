@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from nodes.injectors import clock
+from nodes.agent.injectors import clock
 
 HOUR_NS = 3600 * 10**9
 

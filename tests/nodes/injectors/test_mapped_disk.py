@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from nodes.injectors import mapper
-from nodes.injectors.mapped_disk import MappedDisk, unblock
+from nodes.agent.injectors import mapper
+from nodes.agent.injectors.mapped_disk import MappedDisk, unblock
 
 
 def test_a_probe_of_a_full_disk_overwrites_the_filler_file(tmp_path: Path) -> None:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from nodes.injectors import mapper, syscall_errors
-from nodes.injectors.mapper import Range
+from nodes.agent.injectors import flush_errors, mapper
+from nodes.agent.injectors.mapper import Range
 
 DEVICE = "/dev/vdb"
 
@@ -66,5 +66,5 @@ def test_counts_of_the_kernels_tracing_are_read_by_process() -> None:
 Totals:
     Hits: 13
 """
-    assert syscall_errors.read(histogram) == [(622, 2), (1008, 11)]
-    assert syscall_errors.read("# event histogram\n") == []
+    assert flush_errors.read(histogram) == [(622, 2), (1008, 11)]
+    assert flush_errors.read("# event histogram\n") == []

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from nodes.injectors import write_log
-from nodes.linux.extents import BLOCK
+from nodes.agent.injectors import write_cache
+from nodes.agent.linux.extents import BLOCK
 
 FLUSH, FUA, DISCARD, MARK = 1, 2, 4, 8
 
@@ -48,7 +48,7 @@ def test_writes_after_the_last_flush_are_dropped(tmp_path: Path) -> None:
         (0, "", MARK),
     )
     disk = Disk()
-    write_log.replay(log, disk)
+    write_cache.replay(log, disk)
     assert {block // BLOCK: content[:1] for block, content in disk.blocks.items()} == {
         0: b"d",
         5: b"b",
@@ -58,7 +58,7 @@ def test_writes_after_the_last_flush_are_dropped(tmp_path: Path) -> None:
 
 def test_without_a_flush_nothing_is_kept(tmp_path: Path) -> None:
     disk = Disk()
-    write_log.replay(log_of(tmp_path / "log", (0, "a", 0)), disk)
+    write_cache.replay(log_of(tmp_path / "log", (0, "a", 0)), disk)
     assert not disk.blocks
 
 
@@ -66,4 +66,4 @@ def test_a_file_that_is_no_write_log_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "log"
     path.write_bytes(bytes(4096))
     with pytest.raises(RuntimeError, match="is not a write log"):
-        write_log.replay(path, Disk())
+        write_cache.replay(path, Disk())

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from nodes.linux.disk import Ext4Disk
+from nodes.agent.linux.disk import Ext4Disk
 
 
 def test_the_next_agent_finds_the_disk_of_the_previous_one(tmp_path: Path) -> None:

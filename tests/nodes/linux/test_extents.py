@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from nodes.linux import extents
+from nodes.agent.linux import extents
 
 pytestmark = pytest.mark.needs("extents")
 

@@ -9,8 +9,8 @@ import pytest
 from host_abilities import lacks
 
 from harness.errors import NodeError
-from nodes.download import download
-from nodes.linux.files import MachineFiles
+from nodes.agent.linux.files import MachineFiles
+from nodes.backends.agent_machine import download
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from nodes.linux.probe import connects
+from nodes.agent.linux.probe import connects
 
 
 @pytest.fixture

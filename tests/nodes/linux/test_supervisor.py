@@ -6,8 +6,8 @@ import signal
 from types import SimpleNamespace
 from typing import Any
 
-from nodes.linux.boot import Child
-from nodes.linux.processes import Supervisor
+from nodes.agent.linux.boot import Child
+from nodes.agent.linux.processes import Supervisor
 
 
 class LastWords:

@@ -9,12 +9,18 @@ from pathlib import Path
 from local_cluster import Lines, until
 from machine_checks import LISTEN, existing, raises_node_error, states_of_threads
 
-from harness.api.controls import Killable, Pausable, Point
-from harness.api.disks import WipeableDisk
+from harness.api.capabilities import (
+    Killable,
+    PacketCounts,
+    PacketFaults,
+    Pausable,
+    Point,
+    Switch,
+    WipeableDisk,
+)
 from harness.api.machine import CLIENTS, Link
-from harness.api.network import PacketCounts, PacketFaults, Switch
 from harness.errors import HarnessError
-from nodes.local import LocalCluster, network
+from nodes.backends.local import LocalCluster, network
 
 COUNT = """
 import os, pathlib, time

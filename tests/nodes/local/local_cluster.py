@@ -18,7 +18,7 @@ from pathlib import Path
 from types import ModuleType
 
 from harness.api.machine import ClusterConfig, Death
-from nodes.local.cluster import LocalCluster, LocalMachines
+from nodes.backends.local.backend import LocalCluster, LocalMachines
 
 OnCluster = Callable[..., Awaitable[None]]
 """Takes the cluster and, if it has a second parameter, a list to which every `Death` is added."""

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 
 from harness.errors import NodeError
-from nodes.local.machine import LocalMachine
+from nodes.backends.local.machine import LocalMachine
 
 LISTEN = """
 import socket

@@ -5,16 +5,16 @@ from unittest import mock
 
 import pytest
 
-from nodes.fuse import image
-from nodes.fuse.tracepoints import Calls
-from nodes.linux.extents import BLOCK
+from nodes.agent.linux.extents import BLOCK
+from nodes.backends.local import fuse_image
+from nodes.backends.local.fuse_image import Calls
 
 
 def test_the_next_flush_does_not_repair_the_block_that_a_flush_error_lost(tmp_path: Path) -> None:
     (tmp_path / "image").write_bytes(bytes(4 * BLOCK))
-    disk, full = image.FaultyImage(), b"x" * BLOCK
+    disk, full = fuse_image.FaultyImage(), b"x" * BLOCK
     disk.load(str(tmp_path / "image"), 0, 0)
-    with mock.patch.object(image, "CallCounter") as counter:
+    with mock.patch.object(fuse_image, "CallCounter") as counter:
         disk.watch(1)
     calls = counter.return_value.read
     calls.return_value = Calls()

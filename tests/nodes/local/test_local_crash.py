@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from local_cluster import Lines, on_cluster
 
-from harness.api.controls import Point
+from harness.api.capabilities import Point
 from harness.api.machine import Death
-from nodes.local import LocalCluster
-from nodes.local.machine import LocalMachine
+from nodes.backends.local import LocalCluster
+from nodes.backends.local.machine import LocalMachine
 
 pytestmark = pytest.mark.needs("power cuts")
 

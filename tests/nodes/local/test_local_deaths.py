@@ -10,9 +10,9 @@ from local_cluster import Lines, on_cluster, until
 from machine_checks import nobody_on, raises_node_error, somebody_on
 
 from harness.api.machine import MACHINE, Death
-from nodes.linux import boot
-from nodes.local import LocalCluster
-from nodes.local.machine import LocalMachine
+from nodes.agent.linux import boot
+from nodes.backends.local import LocalCluster
+from nodes.backends.local.machine import LocalMachine
 
 pytestmark = pytest.mark.needs("machines")
 

@@ -14,13 +14,12 @@ from fakes import StubSystem
 from local_cluster import Lines, on_cluster
 
 from faults.base import able
-from faults.disk import DiskLoss
-from faults.faulty_disk import DiskFull, FlushError, FlushHold, LyingFlush, SlowDisk
+from faults.disk import DiskFull, DiskLoss, FlushError, FlushHold, LyingFlush, SlowDisk
 from faults.power import PowerCut
 from faults.process import Kill
 from harness.api import DiskFault, FaultyDisk, Killable, Machine, NodeError, NodeStatus, Role
-from harness.run.world import RunWorld
-from nodes.local import LocalCluster
+from harness.run.fault_coordinator import RunWorld
+from nodes.backends.local import LocalCluster
 
 pytestmark = pytest.mark.needs("disk faults")
 
@@ -115,7 +114,7 @@ TWO_FLUSHES = """
 import os, time
 from pathlib import Path
 from nodes.reference.files import HostFiles
-from nodes.reference.records import encode
+from nodes.reference.log import encode
 from nodes.reference.wal import Wal
 wal = Wal(Path.home() / "log", files=HostFiles(), segment_bytes=1 << 16)
 print("ready", flush=True)

@@ -12,15 +12,15 @@ import pytest
 from effort import sample
 from host_abilities import lacks
 
-from nodes.linux import kernel
-from nodes.linux.disk import loop_devices
-from nodes.linux.programs import find
+from nodes.agent.linux import kernel
+from nodes.agent.linux.disk import loop_devices
+from nodes.agent.linux.programs import find
 
 pytestmark = pytest.mark.needs("machines")
 
 HEAD = """
 import os, signal, sys, time
-from nodes.local.enter import enter, entered
+from nodes.backends.local.namespaces import enter, entered
 """
 WAIT = (
     HEAD
@@ -43,8 +43,8 @@ CLUSTER = f"""
 import asyncio, sys
 from pathlib import Path
 from harness.api.machine import ClusterConfig
-from harness.api.network import PacketFaults
-from nodes.local import LocalCluster, LocalMachines
+from harness.api.capabilities import PacketFaults
+from nodes.backends.local import LocalCluster, LocalMachines
 LocalMachines.enter()
 async def main():
     cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), folder=Path(sys.argv[2])))
@@ -62,7 +62,7 @@ FAULTY = f"""
 import asyncio, sys
 from pathlib import Path
 from harness.api import ClusterConfig, DiskFault
-from nodes.local import LocalCluster, LocalMachines
+from nodes.backends.local import LocalCluster, LocalMachines
 LocalMachines.enter()
 FAULTS = {{"flush error": 0, "full": 0, "slow": 600 * 10**9, "lying flush": 0}}
 WRITE = "cd; while :; do date >>dirty; yes | dd of=log bs=4096 count=9 conv=fsync; done 2>/dev/null"

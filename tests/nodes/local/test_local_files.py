@@ -10,7 +10,7 @@ from local_cluster import on_cluster
 from machine_checks import raises_node_error
 
 from harness.errors import FolderError
-from nodes.local import LocalCluster
+from nodes.backends.local import LocalCluster
 
 pytestmark = pytest.mark.needs("machines")
 

@@ -6,8 +6,8 @@ import pytest
 
 from harness.api.machine import Check
 from harness.errors import MissingError
-from nodes.linux import programs
-from nodes.local import LocalMachines
+from nodes.agent.linux import programs
+from nodes.backends.local import LocalMachines
 
 PACKAGES = {
     "ip": "iproute2",
@@ -53,7 +53,7 @@ def test_the_doctor_tries_namespaces_machines_and_partitions(tmp_path: Path) -> 
 @pytest.mark.needs("machines", "user namespaces")
 def test_the_doctor_reports_missing_namespaces(tmp_path: Path) -> None:
     script = (
-        "from nodes.local import LocalCluster, LocalMachines\n"
+        "from nodes.backends.local import LocalCluster, LocalMachines\n"
         f"for check in LocalMachines.probe_host({str(tmp_path)!r})[-1:]: print(check.what, check.ok)"
     )
     limit = ["unshare", "-Ur", "sh", "-c", 'echo 0 > /proc/sys/user/max_net_namespaces; exec "$@"', "sh"]
@@ -67,8 +67,8 @@ NO_MKFS = """
 import sys
 from pathlib import Path
 from harness.api.machine import ClusterConfig
-from nodes.linux import programs
-from nodes.local import LocalCluster, LocalMachines
+from nodes.agent.linux import programs
+from nodes.backends.local import LocalCluster, LocalMachines
 LocalMachines.enter()
 programs.search_path = lambda: "/nowhere"
 cluster = LocalCluster(ClusterConfig(names=("n1",), folder=Path(sys.argv[1])))

@@ -8,8 +8,8 @@ from any_user import apart
 from local_cluster import on_cluster
 from test_local_enter import host, until
 
-from nodes.local import LocalCluster
-from nodes.local.network import BridgeCable
+from nodes.backends.local import LocalCluster
+from nodes.backends.local.network import BridgeCable
 
 pytestmark = pytest.mark.needs("machines")
 
@@ -52,7 +52,7 @@ import asyncio, os, socket, sys
 from pathlib import Path
 from harness.errors import AckedError
 from harness.api.machine import ClusterConfig
-from nodes.local import LocalCluster, LocalMachines
+from nodes.backends.local import LocalCluster, LocalMachines
 LocalMachines.enter()
 
 def left(folder):
@@ -95,7 +95,7 @@ import sys
 from pathlib import Path
 from harness.errors import AckedError
 from harness.api.machine import CLIENTS, ClusterConfig
-from nodes.local import LocalCluster, LocalMachines
+from nodes.backends.local import LocalCluster, LocalMachines
 if sys.argv[1] == "entered":
     LocalMachines.enter()
 names = {"names": (CLIENTS,), "many": tuple(f"n{i}" for i in range(254))}.get(sys.argv[2], ("n1",))

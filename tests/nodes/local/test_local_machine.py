@@ -8,7 +8,7 @@ from any_user import killed, paused, wiped
 from local_cluster import Lines, on_cluster, until
 from machine_checks import nobody_on, raises_node_error, somebody_on
 
-from nodes.local import LocalCluster
+from nodes.backends.local import LocalCluster
 
 pytestmark = pytest.mark.needs("machines")
 

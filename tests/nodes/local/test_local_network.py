@@ -1,7 +1,7 @@
 import ipaddress
 
 from harness.api.machine import CLIENTS
-from nodes.local import network
+from nodes.backends.local import network
 
 
 def test_every_place_has_addresses_of_its_own() -> None:

@@ -9,14 +9,13 @@ import pytest
 from local_cluster import Lines, on_cluster, until
 from machine_checks import LISTEN, existing, raises_node_error
 
-from harness.api.controls import Killable, Pausable, PowerControl
-from harness.api.disks import WipeableDisk
+from harness.api.capabilities import Killable, Pausable, PowerControl, WipeableDisk
 from harness.api.machine import CLIENTS
 from harness.errors import HarnessError
-from nodes.linux import kernel
-from nodes.linux.disk import Ext4Disk
-from nodes.loading import OWN_CODE
-from nodes.local import LocalCluster
+from nodes.agent.linux import kernel
+from nodes.agent.linux.disk import Ext4Disk
+from nodes.backends.local import LocalCluster
+from nodes.source_code import OWN_CODE
 
 pytestmark = pytest.mark.needs("power cuts")
 

@@ -10,8 +10,8 @@ from local_cluster import Lines, on_cluster, until
 from machine_checks import nobody_on, raises_node_error
 
 from harness.api.machine import LOG_CUT
-from nodes.local import LocalCluster
-from nodes.output import LONGEST_LINE_BYTES, open_log
+from nodes.backends.local import LocalCluster
+from nodes.backends.process_output import LONGEST_LINE_BYTES, open_log
 
 pytestmark = pytest.mark.needs("machines")
 

@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 from local_cluster import on_cluster
 
-from harness.api.disks import RottingDisk
+from harness.api.capabilities import RottingDisk
 from harness.errors import NodeError
-from nodes.linux.rot import rot
-from nodes.local import LocalCluster
-from nodes.local.machine import LocalMachine
+from nodes.agent.linux.extents import rot
+from nodes.backends.local import LocalCluster
+from nodes.backends.local.machine import LocalMachine
 
 pytestmark = pytest.mark.needs("power cuts")
 

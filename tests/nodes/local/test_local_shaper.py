@@ -8,10 +8,10 @@ import pytest
 from any_user import HEAR, addresses, both_ways, impaired
 from local_cluster import Lines, on_cluster, until
 
+from harness.api.capabilities import PacketCounts, PacketFaults
 from harness.api.machine import CLIENTS
-from harness.api.network import PacketCounts, PacketFaults
 from harness.errors import HarnessError
-from nodes.local import LocalCluster
+from nodes.backends.local import LocalCluster
 
 pytestmark = pytest.mark.needs("machines")
 

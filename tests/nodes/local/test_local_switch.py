@@ -8,7 +8,7 @@ from local_cluster import on_cluster, until
 from machine_checks import nobody_on
 
 from harness.api.machine import CLIENTS
-from nodes.local import LocalCluster
+from nodes.backends.local import LocalCluster
 
 pytestmark = pytest.mark.needs("machines")
 

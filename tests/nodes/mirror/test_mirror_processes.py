@@ -19,8 +19,8 @@ import pytest
 from mirror_pair import SECRET, WITNESS, A, B, Pair, running, tree
 from waiting import wait_until
 
-from nodes.mirror.application import keep_running
 from nodes.mirror.network import Connection, frame
+from nodes.mirror.server import keep_running
 from nodes.systems.sql.account import ServiceAccount
 
 pytestmark = pytest.mark.needs("FUSE")

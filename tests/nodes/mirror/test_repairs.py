@@ -13,8 +13,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from mirror_pair import tree
 
-from nodes.mirror.folder import BLOCK, Change, MirroredFolder, block_hash
-from nodes.mirror.repairs import Repairs
+from nodes.mirror.files import BLOCK, Change, MirroredFolder, block_hash
+from nodes.mirror.primary import Repairs
 
 PATHS = st.sampled_from(["/f", "/g", "/d", "/d/f", "/e", "/e/f"])
 PLACES = st.sampled_from([0, 5, BLOCK - 1, BLOCK, 17 * BLOCK])

@@ -2,9 +2,8 @@
 
 import pytest
 
-from nodes.mirror.side import CopyState, Saved, Side
-from nodes.mirror.term import MirrorMode, PrimaryTerm, Rules
-from nodes.mirror.witness import Witness, WitnessRecord, WitnessReply, WitnessRequest
+from nodes.mirror.flush_rules import MirrorMode, PrimaryTerm, Rules
+from nodes.mirror.side import CopyState, Saved, Side, Witness, WitnessRecord, WitnessReply, WitnessRequest
 
 RULES = Rules(MirrorMode.SYNC, lease_s=1)
 FIRST, ALONE, TAKEN = (

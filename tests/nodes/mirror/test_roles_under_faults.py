@@ -10,9 +10,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from nodes.mirror.side import CopyState, Saved, Side, Stream
-from nodes.mirror.term import MirrorMode, PrimaryTerm, Rules
-from nodes.mirror.witness import Witness, WitnessRequest
+from nodes.mirror.flush_rules import MirrorMode, PrimaryTerm, Rules
+from nodes.mirror.side import CopyState, Saved, Side, Stream, Witness, WitnessRequest
 
 GARBAGE = -1
 """In a file whose repairs are half done."""

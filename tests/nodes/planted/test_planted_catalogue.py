@@ -8,13 +8,12 @@ from effort import size
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api.planted_bug import Bug
+from harness.api.planning import Bug
 from harness.scenario import scenario_file
-from harness.search.aims import planted
-from harness.search.drawn_scenarios import scenario
-from nodes.planted import BUGS
-from nodes.planted.catalogue import _FILES
-from nodes.planted.variant import changed
+from harness.scenario.generated.scenarios import scenario
+from harness.scenario.generated.target import planted
+from nodes.reference.bugs import _FILES, BUGS
+from nodes.systems.planting import changed
 from tests.detection.planted_bugs import LOST_NAME, SPECIAL_FAULTS
 
 STORE = Path(__file__).parents[3] / "nodes" / "reference"

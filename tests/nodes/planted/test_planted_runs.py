@@ -7,18 +7,19 @@ import pytest
 from effort import sample
 
 from harness.api.contract import Mode
-from harness.api.planted_bug import Bug
+from harness.api.planning import Bug
 from harness.batch.simulation import digest
-from harness.record import summary
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.report import html, summary_text
-from harness.run import running
+from harness.history.record import summary
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.report import run_page, summary_text
+from harness.run import lifecycle
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.verdict import Verdict
-from nodes.loading import OWN_CODE
-from nodes.planted import BUGS, variant
-from nodes.simulated import store
+from nodes.backends.sim import reference_store
+from nodes.reference.bugs import BUGS
+from nodes.source_code import OWN_CODE
+from nodes.systems import planting
 
 pytestmark = pytest.mark.slow
 
@@ -64,7 +65,7 @@ def run(
         seed=1,
         faults=faults,
     )
-    return running.perform(Recording(folder, scenario))
+    return lifecycle.perform(Recording(folder, scenario))
 
 
 @pytest.mark.parametrize("bug", sample(BUGS.values(), list(BUGS.values())[::12]), ids=lambda bug: bug.name)
@@ -103,14 +104,14 @@ def test_every_page_of_a_run_names_the_planted_bug(tmp_path: Path) -> None:
     name = "reference with the planted bug half-is-a-quorum"
     assert name in "".join(summary_text.lines(result))
     assert summary.summarise(result, folder=None).system == name
-    assert name in html.write_run(Recording(tmp_path)).read_text()
+    assert name in run_page.write_run(Recording(tmp_path)).read_text()
 
 
 def test_a_run_does_not_depend_on_where_its_variant_lies(tmp_path: Path) -> None:
     digests = []
     for name in ("one", "two"):
         (tmp_path / name).mkdir()
-        variant.code_of.cache_clear()
+        planting.code_of.cache_clear()
         run(tmp_path / name, BUGS["promote-the-shortest-log"])
         digests.append(digest(tmp_path / name))
     assert digests[0] == digests[1]
@@ -120,7 +121,7 @@ def test_a_run_that_names_no_bug_is_one_of_the_store_itself(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     loaded: set[str] = set()
-    load = store.load
+    load = reference_store.load
 
     def noting(code: str, module: str) -> ModuleType:
         loaded.add(code)
@@ -128,8 +129,8 @@ def test_a_run_that_names_no_bug_is_one_of_the_store_itself(
         assert found.__name__ == f"nodes.reference.{module}"
         return found
 
-    monkeypatch.setattr(store, "load", noting)
-    monkeypatch.setattr(variant, "source_tree", lambda bug: pytest.fail("a bug was planted"))
+    monkeypatch.setattr(reference_store, "load", noting)
+    monkeypatch.setattr(planting, "source_tree", lambda bug: pytest.fail("a bug was planted"))
     result = run(tmp_path)
     assert result.verdict is Verdict.HOLDS
     assert result.system == "reference"

@@ -8,12 +8,13 @@ from typing import Any
 import pytest
 
 from harness.api.contract import Mode
-from harness.api.planted_bug import Bug, Edit
+from harness.api.planning import Bug, Edit
 from harness.api.system import SystemConfig
 from harness.errors import SettingError
-from nodes.loading import OWN_CODE, load
-from nodes.planted import BUGS, variant
-from nodes.planted.variant import EditError, changed, source_tree
+from nodes.reference.bugs import BUGS
+from nodes.source_code import OWN_CODE, load
+from nodes.systems import planting
+from nodes.systems.planting import EditError, changed, source_tree
 from nodes.systems.reference import ReferenceSystem
 
 STORE = Path(OWN_CODE) / "nodes" / "reference"
@@ -49,7 +50,7 @@ def test_a_variant_differs_from_the_store_only_by_its_edits() -> None:
 def test_the_folder_of_a_variant_ends_with_its_process(made: str) -> None:
     code = (
         "import sys; from concurrent.futures import ProcessPoolExecutor as Pool\n"
-        "from nodes.planted import variant\n"
+        "from nodes.reference.bugs import variant\n"
         f"name = sys.argv[1]\nwith Pool(1) as pool: print({made})"
     )
     done = subprocess.run([sys.executable, "-c", code, ANY.name], capture_output=True, text=True, check=True)
@@ -77,7 +78,7 @@ def test_edits_of_one_module_add_up() -> None:
 
 
 def test_a_variant_is_loaded_beside_the_store() -> None:
-    code = variant.code_of(ANY.name)
+    code = planting.code_of(ANY.name)
     theirs, ours = load(code, "rules"), load(OWN_CODE, "rules")
     assert ours.__name__ == "nodes.reference.rules"
     assert theirs is not ours

@@ -17,10 +17,9 @@ from promises import Promises
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
 from nodes.reference.core import Recovered
-from nodes.reference.log import Log, Range
+from nodes.reference.log import Log, Range, position
 from nodes.reference.node import Node
 from nodes.reference.primary import Primary
-from nodes.reference.records import position
 from nodes.reference.requests import YEAR_2000_NS, status
 from nodes.reference.settings import MS, Member, NodeSettings
 from nodes.reference.state import KeyValueState

@@ -5,12 +5,10 @@ from typing import Any
 
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
-from nodes.reference.core import Recovered
-from nodes.reference.log import Log
+from nodes.reference.core import BecomePrimary, Recovered
+from nodes.reference.log import Log, encode
 from nodes.reference.node import Node
 from nodes.reference.primary import Primary
-from nodes.reference.records import encode
-from nodes.reference.roles import BecomePrimary
 from nodes.reference.rules import Record, majority
 from nodes.reference.settings import MS, Member, NodeSettings
 

@@ -7,8 +7,7 @@ from collections import defaultdict
 from typing import Any
 
 from nodes.reference.effects import Meta
-from nodes.reference.log import Range
-from nodes.reference.records import position
+from nodes.reference.log import Range, position
 from nodes.reference.settings import Mode, NodeSettings, Visibility
 
 Place = tuple[int, int]

@@ -8,13 +8,19 @@ import pytest
 
 from nodes.reference.effects import Meta
 from nodes.reference.files import CorruptDiskError, HostFiles
-from nodes.reference.meta import SLOT_BYTES, MetaFile
-from nodes.reference.records import encode
+from nodes.reference.log import encode
 from nodes.reference.rules import Record
 from nodes.reference.settings import Member, NodeSettings
-from nodes.reference.snapshot import BadSnapshotError, SnapshotWriter, read
 from nodes.reference.state import KeyValueState
-from nodes.reference.storage import FatalError, Storage
+from nodes.reference.storage import (
+    SLOT_BYTES,
+    BadSnapshotError,
+    FatalError,
+    MetaFile,
+    SnapshotWriter,
+    Storage,
+    read,
+)
 
 RECORD = Record(epoch=101, seq=2, members={"n1": "a", "n2": "b"}, in_sync=("n1",), joining="n2", need=2)
 FILES = HostFiles()

@@ -8,7 +8,7 @@ import pytest
 from fake_node import Answer, FakeNode, drop
 
 from nodes.reference.client import Address, UnknownError
-from nodes.systems.kept_connections import KeptConnections
+from nodes.systems.own_code import KeptConnections
 
 QUESTION = {"op": "status"}
 Ask = Callable[[], Awaitable[dict[str, Any]]]

@@ -3,8 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from nodes.reference.log import Log, LogEnd
-from nodes.reference.records import encode
+from nodes.reference.log import Log, LogEnd, encode
 
 EPOCHS = st.lists(st.integers(1, 5), max_size=30).map(sorted)
 

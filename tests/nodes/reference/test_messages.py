@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from nodes.reference import messages as ms
-from nodes.reference.records import DamageError, encode, frame_at, frames_in
+from nodes.reference.log import DamageError, encode, frame_at, frames_in
 from nodes.reference.wire import MAX_FRAME, FrameSplitter, ProtocolError, pack, pack_json
 
 KINDS = get_args(ms.Message)

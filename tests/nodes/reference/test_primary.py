@@ -7,8 +7,8 @@ from lone_node import Lone, S, beat_reply, entries
 
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
-from nodes.reference.feed import Feed
 from nodes.reference.primary import Primary
+from nodes.reference.replication import Feed
 from nodes.reference.settings import MS, Failover, Mode
 
 NOW = 10 * S

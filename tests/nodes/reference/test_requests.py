@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from lone_node import Lone, S
 
-from nodes.reference import text
+from nodes.reference import wire
 from nodes.reference.requests import YEAR_2000_NS
 from nodes.reference.settings import MS, Failover, Mode
 
@@ -72,12 +72,12 @@ def test_every_request_gets_an_answer(requests: list[Any], leads: bool) -> None:
     assert sorted(answers) == list(range(len(requests)))
     for answer in answers.values():
         assert answer["ok"] in (True, False)
-        assert json.loads(text.to_json(answer)) == answer
+        assert json.loads(wire.to_json(answer)) == answer
 
 
 def text_of(request: Any) -> dict[str, Any]:
     """Return a request as it comes out of the wire."""
-    body: dict[str, Any] = json.loads(text.to_json(request))
+    body: dict[str, Any] = json.loads(wire.to_json(request))
     return body
 
 

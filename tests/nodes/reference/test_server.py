@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from nodes.reference.client import NodeConnection, RefusedError, StoreClient, UnknownError
-from nodes.reference.records import FRAME
+from nodes.reference.log import FRAME
 from nodes.reference.wire import MAX_FRAME, pack_json
 
 pytestmark = pytest.mark.slow

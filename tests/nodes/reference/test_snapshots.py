@@ -5,7 +5,7 @@ from typing import Any
 from lone_node import Lone, S
 
 from nodes.reference import effects as fx
-from nodes.reference.compaction import RETRY_NS
+from nodes.reference.core import RETRY_NS
 
 NOW = 10 * S
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from nodes.reference import text
+from nodes.reference import wire
 
 FINITE = st.floats(allow_nan=False, allow_infinity=False)
 VALUES = st.recursive(
@@ -35,20 +35,20 @@ ODD = (
 def read(data: bytes) -> str:
     """Return what came of reading, the sign of zero included."""
     try:
-        return repr(text.from_json(data))
+        return repr(wire.from_json(data))
     except ValueError:
         return "no JSON"
 
 
 def read_by_json_alone(data: bytes) -> str:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(text, "_fast_decode", None)
+        patch.setattr(wire, "_fast_decode", None)
         return read(data)
 
 
 def test_msgspec_is_installed_here() -> None:
-    assert text._fast_decode is not None
-    assert text._fast_encode is not None
+    assert wire._fast_decode is not None
+    assert wire._fast_encode is not None
 
 
 @given(value=VALUES, ascii_only=st.booleans())
@@ -61,7 +61,7 @@ def test_a_value_is_decoded_the_same_with_and_without_msgspec(value: Any, ascii_
 def test_damaged_json_is_refused_or_decoded_the_same_with_and_without_msgspec(
     value: Any, cut: int, junk: bytes
 ) -> None:
-    data = text.to_json(value)
+    data = wire.to_json(value)
     data = data[:cut] + junk + data[cut + 1 :]
     assert read(data) == read_by_json_alone(data)
 
@@ -73,20 +73,20 @@ def test_unusual_json_is_decoded_the_same_with_and_without_msgspec(data: bytes) 
 
 @given(value=OWN)
 def test_node_messages_are_encoded_the_same_with_and_without_msgspec(value: Any) -> None:
-    assert text.own_json(value) == text.to_json(value) == json.dumps(value, separators=(",", ":")).encode()
+    assert wire.own_json(value) == wire.to_json(value) == json.dumps(value, separators=(",", ":")).encode()
 
 
 @given(value=VALUES)
 def test_encoded_values_decode_again(value: Any) -> None:
-    assert read(text.to_json(value)) == repr(value)
-    assert read(text.own_json(value)) == read_by_json_alone(text.own_json(value)) == repr(value)
+    assert read(wire.to_json(value)) == repr(value)
+    assert read(wire.own_json(value)) == read_by_json_alone(wire.own_json(value)) == repr(value)
 
 
 @given(value=VALUES)
 def test_decoded_values_can_be_encoded_without_msgspec(value: Any) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(text, "_fast_encode", None)
-        assert read(text.own_json(value)) == repr(value)
+        patch.setattr(wire, "_fast_encode", None)
+        assert read(wire.own_json(value)) == repr(value)
 
 
 @pytest.mark.parametrize("in_c", [True, False])
@@ -95,11 +95,11 @@ def test_values_outside_json_are_not_encoded(
     number: float, in_c: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if not in_c:
-        monkeypatch.setattr(text, "_c_encode", None)
+        monkeypatch.setattr(wire, "_c_encode", None)
     with pytest.raises(ValueError, match="not JSON compliant"):
-        text.to_json({"value": [number]})
+        wire.to_json({"value": [number]})
     with pytest.raises(TypeError):
-        text.to_json({"value": b"bytes"})
+        wire.to_json({"value": b"bytes"})
 
 
 @pytest.mark.parametrize("data", [b"NaN", b"[Infinity]", b"-Infinity", b"1e999", b'{"a":-1e999}'])
@@ -115,4 +115,4 @@ def depth(value: Any) -> int:
 
 @given(VALUES, st.integers(0, 6))
 def test_is_deeper_matches_the_nesting_depth_of_a_value(value: Any, levels: int) -> None:
-    assert text.is_deeper(value, levels) is (depth(value) > levels)
+    assert wire.is_deeper(value, levels) is (depth(value) > levels)

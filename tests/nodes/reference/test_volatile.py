@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from nodes.reference import volatile
+from nodes.reference import host
 
-MARKERS = volatile.SharedMemoryMarkers()
+MARKERS = host.SharedMemoryMarkers()
 
 
 @pytest.fixture
@@ -15,8 +15,8 @@ def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return the file that names the start of the kernel; words are kept beside it."""
     start = tmp_path / "boot_id"
     start.write_text("one\n")
-    monkeypatch.setattr(volatile, "_FOLDER", tmp_path)
-    monkeypatch.setattr(volatile, "_BOOT_ID", start)
+    monkeypatch.setattr(host, "_FOLDER", tmp_path)
+    monkeypatch.setattr(host, "_BOOT_ID", start)
     return start
 
 
@@ -40,7 +40,7 @@ def test_markers_in_a_folder_that_survives_power_cuts_are_ignored(start: Path) -
 
 
 def test_no_marker_is_remembered_if_none_can_be_stored(start: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(volatile, "_FOLDER", start / "none")
+    monkeypatch.setattr(host, "_FOLDER", start / "none")
     MARKERS.add("a")
     assert "a" not in MARKERS
 

@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from nodes.reference.files import CorruptDiskError, HostFiles
-from nodes.reference.records import FRAME, encode, position
+from nodes.reference.log import FRAME, encode, position
 from nodes.reference.wal import Wal
 
 SEGMENT = 4096

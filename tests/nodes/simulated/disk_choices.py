@@ -4,7 +4,7 @@ import random
 from collections.abc import Callable, Iterator
 from typing import TypeVar
 
-from nodes.simulated.disk_file import Choices
+from nodes.backends.sim.disk_files import Choices
 
 T = TypeVar("T")
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 
 from disk_choices import Same, Seeded, every_way
 
-from nodes.simulated.disk import SimulatedDisk
-from nodes.simulated.disk_file import Choices, File
+from nodes.backends.sim.disk import SimulatedDisk
+from nodes.backends.sim.disk_files import Choices, File
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from nodes.backends.sim.disk import SimulatedDisk
 from nodes.reference.files import Files
-from nodes.simulated.disk import SimulatedDisk
 
 Operation = tuple[Any, ...]
 Contents = dict[str, bytes | None]

@@ -9,9 +9,9 @@ import pytest
 
 from harness import plugins
 from harness.api.machine import ClusterConfig
-from nodes.simulated.cluster import SimulatedCluster
-from nodes.simulated.loop import VirtualLoop
-from nodes.simulated.process import SimulatedProcess
+from nodes.backends.sim.backend import SimulatedCluster
+from nodes.backends.sim.loop import VirtualLoop
+from nodes.backends.sim.process import SimulatedProcess
 
 T = TypeVar("T")
 

@@ -8,14 +8,13 @@ from pathlib import Path
 from disk_choices import Same
 from disk_crash import clone
 
+from nodes.backends.sim.disk import SimulatedDisk
 from nodes.reference.core import Recovered
 from nodes.reference.effects import Meta
-from nodes.reference.records import encode, position
+from nodes.reference.log import encode, position
 from nodes.reference.rules import Record
 from nodes.reference.settings import Member, NodeSettings
-from nodes.reference.snapshot import SnapshotWriter
-from nodes.reference.storage import Storage
-from nodes.simulated.disk import SimulatedDisk
+from nodes.reference.storage import SnapshotWriter, Storage
 
 HOME = Path("/data")
 SETTINGS = NodeSettings(name="n1", members=(Member(name="n1", host="-", port=1),), segment_bytes=2048)

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from little_cluster import Little, World
 
-from nodes.simulated.clock import SIMULATION_BEGINS_NS, MachineClock
+from nodes.backends.sim.process import SIMULATION_BEGINS_NS, MachineClock
 
 S = 1_000_000_000
 

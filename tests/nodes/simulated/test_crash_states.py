@@ -15,11 +15,11 @@ from disk_crash import clone, crash_states
 from effort import sample, size
 from store_lives import BLANK, HOME, SETTINGS, Life, Moment, Promise
 
-from harness.api.disks import DiskFault
+from harness.api.capabilities import DiskFault
+from nodes.backends.sim.disk import SimulatedDisk
+from nodes.backends.sim.disk_files import File
 from nodes.reference.files import CorruptDiskError
 from nodes.reference.storage import FatalError, Storage
-from nodes.simulated.disk import SimulatedDisk
-from nodes.simulated.disk_file import File
 
 pytestmark = pytest.mark.slow
 

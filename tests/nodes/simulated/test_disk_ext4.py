@@ -15,7 +15,7 @@ import pytest
 from disk_choices import Same
 from disk_spec import Contents, Operation, allows, carry_out
 
-from nodes.simulated.disk import SimulatedDisk
+from nodes.backends.sim.disk import SimulatedDisk
 
 pytestmark = pytest.mark.needs("power cuts")
 

@@ -6,8 +6,8 @@ import pytest
 from disk_choices import Same, Seeded
 from disk_spec import read_file
 
-from harness.api.disks import DiskFault
-from nodes.simulated.disk import DiskView, SimulatedDisk
+from harness.api.capabilities import DiskFault
+from nodes.backends.sim.disk import DiskView, SimulatedDisk
 
 F = Path("/f")
 ROOT = Path("/")

@@ -13,10 +13,10 @@ from disk_spec import read_file
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-import nodes.simulated.disk
+import nodes.backends.sim.disk
+from nodes.backends.sim.disk import DiskView, SimulatedDisk
+from nodes.backends.sim.disk_files import Ranges
 from nodes.reference.files import Files, HostFiles, read_whole, write_new
-from nodes.simulated.disk import DiskView, SimulatedDisk
-from nodes.simulated.disk_file import Ranges
 
 F = Path("/f")
 
@@ -303,13 +303,13 @@ def test_a_notified_watcher_already_sees_the_durable_bytes() -> None:
 
 
 def test_the_disk_knows_neither_the_harness_nor_the_store_nor_the_event_loop() -> None:
-    folder = Path(nodes.simulated.disk.__file__).parent
+    folder = Path(nodes.backends.sim.disk.__file__).parent
     for path in folder.glob("disk*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             names = [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
             names += [node.module or ""] if isinstance(node, ast.ImportFrom) else []
             for name in names:
-                ours = name.startswith("nodes.simulated.disk")
+                ours = name.startswith("nodes.backends.sim.disk")
                 assert ours or name.split(".")[0] not in ("asyncio", "harness", "nodes"), (
                     f"{path.name}: {name}"
                 )

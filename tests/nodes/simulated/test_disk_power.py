@@ -10,7 +10,7 @@ from disk_spec import Contents, Operation, allowed, allows, carry_out, read_file
 from hypothesis import given
 from hypothesis import strategies as st
 
-from nodes.simulated.disk import SimulatedDisk
+from nodes.backends.sim.disk import SimulatedDisk
 
 NOTHING = Same(last=False)
 EVERYTHING = Same(last=True)

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from little_cluster import Little, World
 
-from harness.api.disks import DiskFault
+from harness.api.capabilities import DiskFault
 from harness.errors import NodeError
 
 FILE = Path("/data/f")

@@ -4,11 +4,10 @@ from pathlib import Path
 
 from disk_choices import Same
 
-from nodes.reference.log import Range
-from nodes.reference.records import encode
+from nodes.backends.sim.disk import SimulatedDisk
+from nodes.backends.sim.reference_store import LogWatch
+from nodes.reference.log import Range, encode
 from nodes.reference.wal import Wal
-from nodes.simulated.disk import SimulatedDisk
-from nodes.simulated.durable import LogWatch
 
 FOLDER = Path("/store/log")
 

@@ -7,8 +7,7 @@ import pytest
 from little_cluster import run
 
 from harness.errors import HarnessError
-from nodes.simulated.loop import VirtualLoop
-from nodes.simulated.scheduler import STANDSTILL, Owner, ProcessDied
+from nodes.backends.sim.loop import STANDSTILL, Owner, ProcessDied, VirtualLoop
 
 S = 1_000_000_000
 

@@ -6,10 +6,9 @@ import statistics
 
 import pytest
 
-from harness.api.network import PacketCounts, PacketFaults
-from nodes.links import BASE_NS, SPREAD_NS, PacketLink, PacketNetwork
-from nodes.simulated.tape import Tape
-from nodes.switch import combine
+from harness.api.capabilities import PacketCounts, PacketFaults
+from nodes.backends.links import BASE_NS, SPREAD_NS, PacketLink, PacketNetwork, combine
+from nodes.backends.sim.random_streams import Tape
 
 MS = 1_000_000
 MANY = 5000

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from little_cluster import MS, PORT, Line, Little, Pair, World, within
 
+from harness.api.capabilities import PacketFaults
 from harness.api.machine import CLIENTS
-from harness.api.network import PacketFaults
 
 BOTH = [(CLIENTS, "n1"), ("n1", CLIENTS)]
 THERE = [(CLIENTS, "n1")]

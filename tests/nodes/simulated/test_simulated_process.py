@@ -8,10 +8,10 @@ import pytest
 from disk_spec import read_file
 from little_cluster import Line, Little, Pair, World, within
 
-from harness.api.controls import Point
+from harness.api.capabilities import Point
 from harness.api.machine import Death
-from nodes.simulated.process import HANDING_OVER_NS, SimulatedProcess
-from nodes.simulated.scheduler import ProcessDied
+from nodes.backends.sim.loop import ProcessDied
+from nodes.backends.sim.process import HANDING_OVER_NS, SimulatedProcess
 
 LOG = Path("/data/log")
 FOREVER = 1e6

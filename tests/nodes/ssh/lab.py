@@ -16,13 +16,13 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from harness.api.hosts import Host, Hosts
+from harness.api.backend import Host, Hosts
 from harness.errors import NodeError
-from nodes.linux.programs import feed, find, search_path
-from nodes.linux.user_folders import MOUNT_POINT
-from nodes.local import LocalCluster
-from nodes.local.machine import LocalMachine
-from nodes.local.network import BRIDGE
+from nodes.agent.linux.files import MOUNT_POINT
+from nodes.agent.linux.programs import feed, find, search_path
+from nodes.backends.local import LocalCluster
+from nodes.backends.local.machine import LocalMachine
+from nodes.backends.local.network import BRIDGE
 
 USER = "tester"
 UID = 4242

@@ -8,7 +8,7 @@ from lab import Lab
 from local_cluster import on_cluster
 
 from harness.api import ClusterConfig
-from nodes.ssh.cluster import SshCluster
+from nodes.backends.ssh.cluster import SshCluster
 from nodes.systems.releases import Build
 
 pytestmark = pytest.mark.needs("SSH hosts")

@@ -20,7 +20,7 @@ from effort import size
 from lab import Lab
 from local_cluster import on_cluster, until
 
-from nodes.local import LocalCluster
+from nodes.backends.local import LocalCluster
 
 pytestmark = pytest.mark.needs("power cuts")
 

@@ -7,8 +7,8 @@ from lab import Lab, name_of
 from local_cluster import on_cluster
 
 from harness.api.machine import CLIENTS, ClusterConfig
-from nodes.local import LocalCluster
-from nodes.ssh.cluster import SshCluster
+from nodes.backends.local import LocalCluster
+from nodes.backends.ssh.cluster import SshCluster
 
 pytestmark = pytest.mark.needs("SSH hosts")
 

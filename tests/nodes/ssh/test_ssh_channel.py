@@ -10,8 +10,8 @@ import pytest
 from harness.api.machine import ClockSample
 from harness.errors import NodeError
 from nodes.agent.protocol import Frame, FrameDecoder, ReliableStream, encode
-from nodes.ssh import channel as channels
-from nodes.ssh.channel import AgentChannel, clock_sample
+from nodes.backends.ssh import channel as channels
+from nodes.backends.ssh.channel import AgentChannel, clock_sample
 
 
 class Agent:

@@ -9,8 +9,8 @@ import pytest
 
 from harness.api.machine import ClusterConfig
 from harness.errors import NodeError
-from nodes.processes import ProcessTable
-from nodes.ssh.machine import SshMachine
+from nodes.backends.process_output import ProcessTable
+from nodes.backends.ssh.cluster import SshMachine
 
 
 class Recorded:

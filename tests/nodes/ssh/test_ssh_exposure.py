@@ -9,9 +9,9 @@ from lab import USER, Lab
 from local_cluster import Lines, on_cluster
 
 from harness.api.machine import ClusterConfig
-from nodes.local import LocalCluster
-from nodes.local.machine import LocalMachine
-from nodes.ssh.cluster import SshCluster
+from nodes.backends.local import LocalCluster
+from nodes.backends.local.machine import LocalMachine
+from nodes.backends.ssh.cluster import SshCluster
 
 pytestmark = pytest.mark.needs("SSH hosts")
 

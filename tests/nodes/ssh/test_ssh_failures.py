@@ -12,15 +12,15 @@ import pytest
 from lab import SUDO_PASSWORD, USER, Lab
 from local_cluster import Lines, on_cluster, until
 
-from harness.api.hosts import Hosts
+from harness.api.backend import Hosts
 from harness.api.machine import CLIENTS, MACHINE, ClusterConfig, Death
 from harness.errors import NodeError
-from nodes.injectors import netem
-from nodes.linux.programs import find
-from nodes.local import LocalCluster
-from nodes.ssh import channel, login
-from nodes.ssh.cluster import SshCluster
-from nodes.ssh.transport import agent_code
+from nodes.agent.injectors import netem
+from nodes.agent.linux.programs import find
+from nodes.backends.local import LocalCluster
+from nodes.backends.ssh import channel, login
+from nodes.backends.ssh.channel import agent_code
+from nodes.backends.ssh.cluster import SshCluster
 
 pytestmark = pytest.mark.needs("SSH hosts")
 

@@ -10,13 +10,13 @@ from lab import Lab
 from local_cluster import on_cluster, until
 from msgspec.structs import replace
 
+from harness.api.capabilities import PacketFaults
 from harness.api.machine import CLIENTS, ClusterConfig
-from harness.api.network import PacketFaults
-from nodes.injectors.netem import ShapedLink
-from nodes.linux.programs import feed
-from nodes.local import LocalCluster
-from nodes.local.network import BRIDGE, ports
-from nodes.ssh.cluster import SshCluster
+from nodes.agent.injectors.netem import ShapedLink
+from nodes.agent.linux.programs import feed
+from nodes.backends.local import LocalCluster
+from nodes.backends.local.network import BRIDGE, ports
+from nodes.backends.ssh.cluster import SshCluster
 
 pytestmark = pytest.mark.needs("SSH hosts")
 

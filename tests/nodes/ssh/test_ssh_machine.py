@@ -9,11 +9,11 @@ import pytest
 from lab import Lab
 from local_cluster import Lines, on_cluster
 
-from harness.api.disks import RottingDisk
+from harness.api.capabilities import RottingDisk
 from harness.api.machine import CLIENTS, ClusterConfig, Death
 from harness.errors import NodeError
-from nodes.local import LocalCluster
-from nodes.ssh.cluster import SshCluster
+from nodes.backends.local import LocalCluster
+from nodes.backends.ssh.cluster import SshCluster
 
 pytestmark = pytest.mark.needs("SSH hosts")
 

@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from harness.api import ClusterConfig, Hosts, NodeError, Verdict
 from harness.api.observer import Observer
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.run import running
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.run import lifecycle
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupts
 from harness.scenario import assembly, scenario_file
-from nodes.local import LocalCluster
-from nodes.ssh.cluster import SshCluster
+from nodes.backends.local import LocalCluster
+from nodes.backends.ssh.cluster import SshCluster
 
 pytestmark = pytest.mark.needs("SSH hosts")
 
@@ -65,7 +65,7 @@ async def run(lab: Lab, fields: str, hosts: Hosts) -> tuple[RunContext, RunResul
     context = RunContext(
         Recording(folder, scenario, system, workload), machines, faults, Interrupts(), Observer()
     )
-    return context, await running.execute(context)
+    return context, await lifecycle.execute(context)
 
 
 async def stranger(lab: Lab, address: str, *ports: int, wait: bool = False) -> Lines:

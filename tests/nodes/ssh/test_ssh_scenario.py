@@ -7,7 +7,7 @@ import pytest
 from lab import Lab
 from local_cluster import on_cluster
 
-from nodes.local import LocalCluster
+from nodes.backends.local import LocalCluster
 
 pytestmark = pytest.mark.needs("SSH hosts")
 

@@ -8,12 +8,11 @@ from typing import Any
 import msgspec
 import pytest
 
+from harness.api.capabilities import PacketFaults
 from harness.api.machine import CLIENTS
-from harness.api.network import PacketFaults
-from nodes.injectors.netem import ShapedLink, qdisc, tc_batch
-from nodes.ssh.addresses import AddressMap
-from nodes.ssh.network import HostNetwork
-from nodes.switch import combine
+from nodes.agent.injectors.netem import ShapedLink, qdisc, tc_batch
+from nodes.backends.links import combine
+from nodes.backends.ssh.network import AddressMap, HostNetwork
 
 MS = 1_000_000
 ADDRESSES = {CLIENTS: "192.168.56.1", "n1": "192.168.56.11", "n2": "192.168.56.12"}

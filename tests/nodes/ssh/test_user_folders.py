@@ -7,12 +7,11 @@ import pytest
 from lab import Lab
 from local_cluster import Lines, on_cluster
 
-from harness.api.controls import PowerControl
-from harness.api.disks import WipeableDisk
+from harness.api.capabilities import PowerControl, WipeableDisk
 from harness.api.machine import ClusterConfig, UserFolders
 from harness.errors import NodeError
-from nodes.local import LocalCluster
-from nodes.ssh.cluster import SshCluster
+from nodes.backends.local import LocalCluster
+from nodes.backends.ssh.cluster import SshCluster
 
 pytestmark = pytest.mark.needs("SSH hosts")
 

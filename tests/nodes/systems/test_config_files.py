@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from harness.api import Mode, ServerSetting, UsageError
-from harness.nights import plan_file
+from harness.nightly import plan
 from harness.scenario import assembly, overrides, scenario_file
-from nodes.systems.postgresql.standby_names import StandbyNames
+from nodes.systems.postgresql.settings import StandbyNames
 
 NAMES = "synchronous_standby_names"
 NODES = ("n1", "n2", "n3")
@@ -201,7 +201,7 @@ def test_a_plan_has_one_row_for_a_file_beside_it():
     Path("plans/p.yaml").write_text(
         "budget: 1m\nmatrix: [{failures: [none], systems: [{system: postgresql, config: my.conf}]}]"
     )
-    assert [cell.scenario.mode for cell in plan_file.load(Path("plans/p.yaml")).cells] == [Mode.SEMI_SYNC]
+    assert [cell.scenario.mode for cell in plan.load_plan(Path("plans/p.yaml")).cells] == [Mode.SEMI_SYNC]
 
 
 def test_other_standby_names_go_to_the_current_standbys_and_last_to_a_former_primary():

@@ -10,10 +10,10 @@ from local_cluster import on_cluster, until
 from harness import plugins
 from harness.api import Mode, OperationFailed, System, SystemConfig
 from harness.api.system import set_up
-from nodes.output import reason_among
+from nodes.backends.process_output import reason_among
 from nodes.systems.etcd import EtcdClient
 from nodes.systems.mysql.client import MySQLClient
-from nodes.systems.nats.client import NatsClient
+from nodes.systems.nats import NatsClient
 from nodes.systems.zookeeper import ZooKeeperClient
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.record import pruning
+from harness.batch import retention
 
 STAND_IN = f"""#!{sys.executable} -IS
 import json, pathlib, sys, time
@@ -41,5 +41,5 @@ def test_a_killed_run_leaves_nothing_that_pruning_would_miss(tmp_path: Path) -> 
     assert list(tmp_path.glob("tmp/*")) == []
     while any(tmp_path.glob("runs/2*")):  # the run's lock ends with its last process
         assert time.monotonic() < deadline, "the run was not pruned"
-        pruning.remove(next(tmp_path.glob("runs/2*")))
+        retention.remove(next(tmp_path.glob("runs/2*")))
         time.sleep(0.1)

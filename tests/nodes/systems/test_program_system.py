@@ -12,11 +12,11 @@ from harness import plugins
 from harness.api import ClientProgram, Mode, System
 from harness.batch.fingerprint import Fingerprints
 from harness.cli import command_line
-from harness.nights import plan_file
-from harness.record.run_folder import SCENARIO_FILE
+from harness.history.record.run_directory import SCENARIO_FILE
+from harness.nightly.plan import load_plan
 from harness.scenario import scenario_file
-from harness.scenario.problems import ScenarioError
-from harness.search import aims
+from harness.scenario.generated import target
+from harness.scenario.yaml_document import ScenarioError
 
 SCENARIO = {"name": "own", "system": "mine.yaml", "mode": "quorum"}
 
@@ -57,13 +57,13 @@ def test_a_scenario_changes_single_settings_and_gets_only_the_listed_requests(fi
 
 
 def test_a_search_has_the_modes_of_the_file(file: Path) -> None:
-    assert aims.aim(system=str(file)).modes == (Mode.QUORUM,)
+    assert target.aim(system=str(file)).modes == (Mode.QUORUM,)
 
 
 def test_a_night_names_its_cells_after_the_file(file: Path) -> None:
     plan = file.with_name("nightly.yaml")
     plan.write_text("{budget: 1m, matrix: [{systems: [mine.yaml], modes: [quorum], failures: [none]}]}")
-    assert [each.name for each in plan_file.load(plan).cells] == ["none.mine.quorum.local"]
+    assert [each.name for each in load_plan(plan).cells] == ["none.mine.quorum.local"]
 
 
 def test_a_new_client_or_a_changed_file_is_other_code(file: Path) -> None:

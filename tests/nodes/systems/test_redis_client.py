@@ -6,8 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness.api import OperationFailed
-from nodes.systems.redis.client import RedisClient, ReplicaWait
-from nodes.systems.redis.connection import ErrorReply
+from nodes.systems.redis.client import ErrorReply, RedisClient, ReplicaWait
 
 PONG, HANG_UP, SILENCE = b"+PONG\r\n", b"", None
 

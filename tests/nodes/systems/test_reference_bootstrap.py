@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 
 from harness.api.contract import Mode
-from harness.record.recording import Recording
-from harness.run import running
+from harness.history.record.recording import Recording
+from harness.run import lifecycle
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
-from nodes.simulated.process import SimulatedKernel
+from nodes.backends.sim.process import SimulatedKernel
 from nodes.systems.reference import ANSWER_S
 
 SLOW_UNTIL_S = 8.0
@@ -30,7 +30,7 @@ def test_a_first_node_that_answers_late_has_founded_the_cluster(
     scenario = Scenario(
         name="x", mode=Mode.QUORUM, machines="sim", clients=2, rate=40, time_limit_s=1, seed=1, ready_s=60
     )
-    result = running.perform(Recording(tmp_path, scenario))
+    result = lifecycle.perform(Recording(tmp_path, scenario))
     assert flushes, "the disk was slow while the node was founding the cluster"
     assert result.error is None
     assert result.verdict is Verdict.HOLDS, [check for check in result.checks if check.findings]

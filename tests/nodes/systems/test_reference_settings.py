@@ -8,7 +8,7 @@ import pytest
 from harness.api.contract import Mode
 from harness.api.system import SystemConfig
 from harness.errors import SettingError
-from nodes.reference.options import parser, settings_from
+from nodes.reference.settings import parser, settings_from
 from nodes.systems.reference import ReferenceSystem
 
 

@@ -21,8 +21,7 @@ from harness.api import Completed
 from harness.cli.command_line import main
 from harness.errors import FolderError, MissingError, SettingError
 from nodes.systems import releases
-from nodes.systems.releases import Build
-from nodes.systems.sources import SOURCES
+from nodes.systems.releases import SOURCES, Build
 from tests.databases import track_record
 
 pytestmark = pytest.mark.slow

@@ -4,7 +4,7 @@ import pytest
 from plain_servers import Galera, MariaDB, MySQL, Patroni, PostgreSQL, Redis, follow, pair, steps
 
 from harness.scenario import scenario_file
-from harness.verify import remedies
+from harness.verify import explanation
 
 pytestmark = pytest.mark.slow
 
@@ -39,8 +39,8 @@ CARELESS_POSTGRESQL = {
 def find_remedy(kind, *files):
     fields = {"name": "x", "system": kind.__name__.lower(), "nodes": 2, "config": list(map(str, files))}
     cluster = scenario_file.parse(fields, "x.yaml")
-    remedy = remedies.merge(risk for risk, _ in remedies.find_risks(cluster))
-    return remedy, remedies.snippet(cluster, remedy, "remedy", ()).text
+    remedy = explanation.merge(risk for risk, _ in explanation.find_risks(cluster))
+    return remedy, explanation.snippet(cluster, remedy, "remedy", ()).text
 
 
 def apply_remedy(folder, text, primary, replica):

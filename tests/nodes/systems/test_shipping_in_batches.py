@@ -7,9 +7,9 @@ import pytest
 from harness.api.contract import Mode
 from harness.api.system import SystemConfig
 from harness.errors import SettingError
-from harness.record.recording import Recording
-from harness.record.result import RunResult
-from harness.run import running
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.run import lifecycle
 from harness.scenario import overrides, scenario_file
 from harness.verdict import Verdict
 from nodes.systems.reference import ReferenceSystem
@@ -18,7 +18,7 @@ from nodes.systems.reference import ReferenceSystem
 def simulate(folder: Path, case: str, *changes: str) -> RunResult:
     given = [overrides.of_set(each) for each in ("machines=sim", "workload.rate=50", *changes)]
     folder.mkdir()
-    return running.perform(
+    return lifecycle.perform(
         Recording(folder, scenario_file.load(ReferenceSystem.cases / f"{case}.yaml", given))
     )
 

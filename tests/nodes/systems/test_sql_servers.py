@@ -9,7 +9,7 @@ from local_cluster import on_cluster, until
 from harness.api import Mode, NodeError, OperationFailed, Role, SystemConfig, together
 from harness.api.system import set_up
 from nodes.systems.mysql.galera import GaleraSystem
-from nodes.systems.mysql.mariadb import MariaDBSystem
+from nodes.systems.mysql.system import MariaDBSystem
 from nodes.systems.postgresql.system import PostgresSystem
 
 pytestmark = pytest.mark.needs("power cuts", "PostgreSQL", "mariadbd")

@@ -21,7 +21,7 @@ from harness.api import (
     Visibility,
 )
 from nodes.systems.mysql import client as mysql
-from nodes.systems.mysql.mariadb import MariaDBSystem
+from nodes.systems.mysql.system import MariaDBSystem
 from nodes.systems.postgresql import client as postgresql
 from nodes.systems.postgresql.node import PostgresNode
 from nodes.systems.postgresql.patroni import PatroniSystem

@@ -9,7 +9,7 @@ import pytest
 
 from harness.api import OperationFailed, Reply, UsageError
 from harness.scenario import scenario_file
-from nodes.systems.sql.transactions import Conflict, transact
+from nodes.systems.sql.connections import Conflict, transact
 
 STEPS = (("increment", "counter-0", 2), ("get", "counter-0", None), ("append", "x", 1), ("get", "x", None))
 

@@ -8,8 +8,8 @@ import pytest
 from harness.cli import batches, command_line
 from harness.scenario.scenario import Scenario
 from harness.verdict import ExitCode
-from nodes.vagrant import preparation, settings
-from nodes.vagrant.settings import Provider, VagrantSettings
+from nodes.backends.vagrant import backend, settings
+from nodes.backends.vagrant.settings import Provider, VagrantSettings
 
 
 @pytest.fixture
@@ -54,7 +54,7 @@ def test_a_cluster_with_other_settings_is_not_touched(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     wanted = VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box")
-    monkeypatch.setattr(preparation, "prepare", lambda *_, **__: wanted)
+    monkeypatch.setattr(backend, "prepare", lambda *_, **__: wanted)
     settings.save(VagrantSettings(nodes=5, provider=Provider.LIBVIRT, box="a/box"), folder)
     assert "acked cluster down --vagrant" in refusal_message(capsys, "up", "--vagrant")
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from harness.errors import MissingError, NodeError
-from nodes.linux import programs
-from nodes.vagrant import command
+from nodes.agent.linux import programs
+from nodes.backends.vagrant import command
 
 
 def test_lines_are_passed_to_the_callback_and_all_output_is_returned() -> None:

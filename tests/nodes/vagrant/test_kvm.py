@@ -4,7 +4,7 @@ import struct
 
 import pytest
 
-from nodes.vagrant.kvm import GuestRun, boot_sector, verdict
+from nodes.backends.vagrant.backend import GuestRun, boot_sector, verdict
 
 
 def test_a_kvm_that_is_quicker_than_emulation_is_used() -> None:

@@ -1,10 +1,10 @@
 """What Vagrant prints for programs: its escapes, its progress, its errors."""
 
-from nodes.vagrant.machine_readable import Message, failure, parse, progress, states
+from nodes.backends.vagrant.vagrant_cli import Message, failure, parse_message, progress, states
 
 
 def message(line: str) -> Message:
-    parsed = parse(line)
+    parsed = parse_message(line)
     assert parsed is not None
     return parsed
 
@@ -20,7 +20,7 @@ def test_a_message_may_be_about_no_machine() -> None:
 
 def test_lines_of_other_programs_are_no_messages() -> None:
     for line in ("", "one", "warning: a, b, c, d", "17957838x1,n1,state,running", "1795783881,n1"):
-        assert parse(line) is None, line
+        assert parse_message(line) is None, line
 
 
 def test_progress_is_the_first_line_without_vagrants_decoration() -> None:

@@ -4,12 +4,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from harness.record.recording import Recording
-from harness.run.running import perform
+from harness.history.record.recording import Recording
+from harness.run.lifecycle import perform
 from harness.scenario import hosts_file, scenario_file
 from harness.verdict import Verdict
-from nodes.vagrant.lifecycle import VirtualMachines
-from nodes.vagrant.settings import Provider, VagrantSettings
+from nodes.backends.vagrant.lifecycle import VirtualMachines
+from nodes.backends.vagrant.settings import Provider, VagrantSettings
 
 
 def test_the_nodes_file_describes_the_same_hosts_as_the_vagrant_cluster(tmp_path: Path) -> None:

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from harness.errors import MissingError, NodeError, UsageError
-from nodes.vagrant import kvm, lifecycle, preparation, settings
-from nodes.vagrant.kind import VagrantMachines
-from nodes.vagrant.lifecycle import VirtualMachines
-from nodes.vagrant.settings import Provider, VagrantSettings
+from nodes.backends.vagrant import backend, lifecycle, settings
+from nodes.backends.vagrant.backend import VagrantMachines
+from nodes.backends.vagrant.lifecycle import VirtualMachines
+from nodes.backends.vagrant.settings import Provider, VagrantSettings
 
-PROGRAMS = ("ssh", "virsh", "qemu-img", kvm.QEMU, "libvirtd", "dnsmasq", "iptables")
+PROGRAMS = ("ssh", "virsh", "qemu-img", backend.QEMU, "libvirtd", "dnsmasq", "iptables")
 PLAIN = VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box")
 
 
@@ -30,8 +30,8 @@ def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     vagrant(folder, "vagrant-libvirt (0.12.2, global)")
     monkeypatch.setenv("PATH", f"{folder}:{os.environ['PATH']}")
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    monkeypatch.setattr(preparation, "search_path", lambda: str(folder))
-    monkeypatch.setattr(kvm, "probe", lambda: kvm.verdict(accessible=False))
+    monkeypatch.setattr(backend, "search_path", lambda: str(folder))
+    monkeypatch.setattr(backend, "probe", lambda: backend.verdict(accessible=False))
     return folder
 
 
@@ -48,7 +48,7 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     async def destroy(*_: object) -> None:
         made.append("down")
 
-    monkeypatch.setattr(preparation, "prepare", lambda *_: PLAIN)
+    monkeypatch.setattr(backend, "prepare", lambda *_: PLAIN)
     monkeypatch.setattr(VirtualMachines, "up", up)
     monkeypatch.setattr(lifecycle.Vagrant, "destroy", destroy)
     return made
@@ -58,13 +58,13 @@ def test_all_missing_prerequisites_are_named_at_once(programs: Path) -> None:
     for name in ("vagrant", "virsh", "qemu-img"):
         (programs / name).unlink()
     with pytest.raises(MissingError, match=r"(?s)hashicorp\.com/vagrant/install.*libvirt-clients qemu-utils"):
-        preparation.prepare(3, print)
+        backend.prepare(3, print)
 
 
 def test_vagrant_is_asked_for_its_plug_in(programs: Path) -> None:
     vagrant(programs, "No plugins installed.")
     with pytest.raises(MissingError, match="vagrant plugin install vagrant-libvirt"):
-        preparation.prepare(3, print, box="a/box")
+        backend.prepare(3, print, box="a/box")
 
 
 def test_the_host_check_asks_vagrant_itself_for_the_libvirt_plug_in(programs: Path) -> None:
@@ -83,7 +83,7 @@ def test_the_host_check_asks_vagrant_itself_for_the_libvirt_plug_in(programs: Pa
 def test_a_box_is_a_name_a_url_or_a_file(box: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("a.box").touch()
-    made = preparation.prepare(3, print, provider=Provider.VIRTUALBOX, box=box)
+    made = backend.prepare(3, print, provider=Provider.VIRTUALBOX, box=box)
     assert made.box == (str(tmp_path / box) if box == "a.box" else box)
     assert not (made.host_key or made.private or made.data_disk or made.emulate)
 
@@ -96,7 +96,7 @@ def test_only_root_with_a_built_box_gets_a_private_hypervisor(
     built = str(tmp_path / "a.box")
     for user, box, private in ((0, built, True), (0, "a/name", False), (1000, built, False)):
         monkeypatch.setattr(os, "geteuid", lambda user=user: user)
-        assert preparation.prepare(3, print, box=box).private is private
+        assert backend.prepare(3, print, box=box).private is private
 
 
 def test_machines_that_a_command_brought_up_are_removed_after_an_error_too(calls: list[str]) -> None:
@@ -163,5 +163,5 @@ def test_without_kvm_three_modes_and_five_failures_run_by_default(monkeypatch: p
     assert VagrantMachines().default_matrix().modes == ("async", "semi_sync", "sync")
     first, *failures = VagrantMachines().default_matrix().failures
     assert (first, len(failures)) == ("probe", 5)
-    monkeypatch.setattr(kvm, "probe", lambda: kvm.Kvm(True, "usable"))
+    monkeypatch.setattr(backend, "probe", lambda: backend.Kvm(True, "usable"))
     assert VagrantMachines().default_matrix().modes == VagrantMachines().default_matrix().failures == ()

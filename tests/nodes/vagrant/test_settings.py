@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from harness.errors import DamagedError
-from nodes.vagrant import settings
-from nodes.vagrant.lifecycle import VirtualMachines
-from nodes.vagrant.settings import Provider, VagrantSettings
+from nodes.backends.vagrant import settings
+from nodes.backends.vagrant.lifecycle import VirtualMachines
+from nodes.backends.vagrant.settings import Provider, VagrantSettings
 
 PLAIN = VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box")
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from harness.errors import NodeError
-from nodes.vagrant.ssh_config import VagrantHost, parse, render, render_known_hosts
+from nodes.backends.vagrant.vagrant_cli import VagrantHost, parse_ssh_config, render, render_known_hosts
 
 PRINTED = """Host n1
   HostName 192.168.57.144
@@ -34,20 +34,20 @@ N2 = VagrantHost(
 
 
 def test_hosts_are_read_in_order() -> None:
-    assert parse(PRINTED) == (N1, N2)
+    assert parse_ssh_config(PRINTED) == (N1, N2)
 
 
 def test_incomplete_or_malformed_ssh_config_is_refused() -> None:
     with pytest.raises(NodeError, match="how to log in on n1"):
-        parse("Host n1\n  HostName 10.0.0.1\n  User vagrant\n  IdentityFile /k\n")
+        parse_ssh_config("Host n1\n  HostName 10.0.0.1\n  User vagrant\n  IdentityFile /k\n")
     with pytest.raises(NodeError, match="how to log in on n1"):
-        parse(PRINTED.replace("Port 22\n", "Port no\n", 1))
+        parse_ssh_config(PRINTED.replace("Port 22\n", "Port no\n", 1))
     with pytest.raises(NodeError, match="line 2: "):
-        parse('Host n1\n  HostName "10.0.0.1\n')
+        parse_ssh_config('Host n1\n  HostName "10.0.0.1\n')
 
 
 def test_nothing_is_printed_before_machines_are_up() -> None:
-    assert parse("") == ()
+    assert parse_ssh_config("") == ()
 
 
 @pytest.mark.needs("ssh")

@@ -6,17 +6,17 @@ from unittest.mock import create_autospec
 
 import pytest
 
-from harness.api.disks import DiskFault, WriteCache
+from harness.api.capabilities import DiskFault, WriteCache
 from harness.api.machine import ClusterConfig
 from harness.errors import NodeError
 from nodes.agent.host import HostService, MachineSpec
-from nodes.agent.injectors import Injectors
+from nodes.agent.injector_service import Injectors
 from nodes.agent.service import MachineService
-from nodes.processes import ProcessTable
-from nodes.ssh.network import HostNetwork
-from nodes.vagrant.lifecycle import VirtualMachines
-from nodes.vagrant.machine import VagrantMachine
-from nodes.vagrant.power import Libvirt
+from nodes.backends.process_output import ProcessTable
+from nodes.backends.ssh.network import HostNetwork
+from nodes.backends.vagrant.lifecycle import VirtualMachines
+from nodes.backends.vagrant.machine import VagrantMachine
+from nodes.backends.vagrant.power import Libvirt
 
 SPEC = MachineSpec(
     name="n1", address="10.0.0.1", probe_port=1, everyone=[], clients="", device="/dev/vdb", log_limit_mb=1

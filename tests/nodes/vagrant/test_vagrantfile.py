@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from nodes.vagrant.settings import PROJECT, Provider, VagrantSettings
+from nodes.backends.vagrant.settings import PROJECT, Provider, VagrantSettings
 
 pytestmark = pytest.mark.needs("vagrant")
 

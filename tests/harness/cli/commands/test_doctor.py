@@ -8,7 +8,7 @@ import pytest
 from harness.api.machine import Check
 from harness.cli import command_line
 from harness.cli.commands import doctor
-from nodes.local import LocalMachines
+from nodes.backends.local import LocalMachines
 
 pytestmark = pytest.mark.slow
 

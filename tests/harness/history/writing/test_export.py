@@ -5,9 +5,8 @@ import pytest
 from msgspec.structs import replace
 
 from harness.errors import FolderError, UsageError
-from harness.history.history import History
-from harness.history.operation import Operation, Outcome
-from harness.history.writing.write import export
+from harness.history.export import export
+from harness.history.history import History, Operation, Outcome
 
 OURS = [
     Operation(id=0, process=0, f="put", args=("k", 1), call_ns=0, return_ns=1, outcome=Outcome.OK),

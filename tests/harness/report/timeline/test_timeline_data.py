@@ -9,18 +9,16 @@ import pytest
 from msgspec.structs import replace
 from timelines import timeline_of
 
-from faults.topology import Shape, cut_links
-from harness.api.episode import Effect, Episode, Proof
+from faults.network import Shape, cut_links
 from harness.api.events import Applied, Cause, Elected, Medium, Started, Stored, Truncated, Waiting
+from harness.api.injection import Effect, Episode, Proof
 from harness.api.machine import Death
 from harness.api.observer import StatusSample
 from harness.api.system import Role
-from harness.history.clock import Origin
-from harness.history.history import History
-from harness.history.operation import Operation, Outcome
-from harness.record.causes import RootCause
+from harness.history.history import History, Operation, Origin, Outcome
+from harness.history.record.result import RootCause
 from harness.report import pages
-from harness.report.timeline import lag, lanes, operations, replay, tracks
+from harness.report.timeline import build, lanes, operations
 from harness.verdict import Verdict
 
 S, MS = 10**9, 10**6
@@ -71,7 +69,7 @@ def test_reports_give_roles_epochs_lag_and_deletions():
         elected("n2", 4, 2), started("n1", 6),
         Truncated(node="n1", at_ns=7 * S, epoch=1, first=1, last=2, follows=2),
     ]  # fmt: skip
-    facts = {"reported": reported, "samples": list(replay.samples(reported, NODES[:2], range(0, 10 * S, S)))}
+    facts = {"reported": reported, "samples": list(build.samples(reported, NODES[:2], range(0, 10 * S, S)))}
     assert lane("n1", [episode(from_s=3, until_s=5)], **facts) == [
         (0, "primary · epoch 1"), (3, "down (kill)"), (6, "replica"), (7, "deleted 2 entries · replica · epoch 2"),
     ]  # fmt: skip
@@ -89,7 +87,7 @@ def test_writes_of_a_deposed_primary_do_not_count_as_lag():
         stored("n1", 2, 1),
         stored("n1", 3, 2),
     ]
-    assert {s.lag_s for s in replay.samples(reported, NODES, range(0, 5 * S, S)) if s.node == "n3"} == {0}
+    assert {s.lag_s for s in build.samples(reported, NODES, range(0, 5 * S, S)) if s.node == "n3"} == {0}
 
 
 def test_samples_and_episodes_give_the_lane_of_a_database():
@@ -117,7 +115,7 @@ def test_the_cut_links_decide_which_lanes_show_a_partition(shape, expected):
 
 def test_a_fault_without_evidence_has_a_band_and_changes_no_lane():
     assert lane("n1", [episode(shown=False)]) == []
-    assert tracks.of_faults([episode(shown=False)], 10 * S)[0].periods[0].label == "kill n1 (no evidence)"
+    assert lanes.of_faults([episode(shown=False)], 10 * S)[0].periods[0].label == "kill n1 (no evidence)"
 
 
 def test_a_repeated_report_is_marked_once_and_a_long_one_is_shortened():
@@ -133,14 +131,14 @@ def test_a_long_run_keeps_the_peak_of_the_lag():
     samples = [
         StatusSample(at_ns=n, node="n1", role=Role.REPLICA, lag_s=float(n == 777)) for n in range(10_000)
     ]
-    (line,) = lag.of(samples, {"n1": tracks.Track(kind="node", name="n1")}, 0, S).lines
-    assert len(line) <= lag.MOST_TIMES
+    (line,) = lanes.of(samples, {"n1": lanes.Track(kind="node", name="n1")}, 0, S).lines
+    assert len(line) <= lanes.MOST_TIMES
     assert max(line) == S
 
 
 def test_hundreds_of_faults_fit_into_a_few_rows():
-    rows = tracks.of_faults([episode(f"kind-{n % 30}", from_s=n, until_s=n + 9) for n in range(600)], 999 * S)
-    assert len(rows) == tracks.MOST_KINDS + tracks.MOST_ROWS_OF_A_KIND
+    rows = lanes.of_faults([episode(f"kind-{n % 30}", from_s=n, until_s=n + 9) for n in range(600)], 999 * S)
+    assert len(rows) == lanes.MOST_KINDS + lanes.MOST_ROWS_OF_A_KIND
     assert sum(len(row.periods) for row in rows) == 600
 
 
@@ -216,5 +214,5 @@ def test_reports_give_a_lag_for_entries_that_are_stored_but_not_applied():
         stored("n1", 1, 1), stored("n2", 1, 1), stored("n1", 2, 2), stored("n2", 2, 2),
         Applied(node="n1", at_ns=3 * S, offset=2), Applied(node="n2", at_ns=4 * S, offset=2),
     ]  # fmt: skip
-    samples = replay.samples(reported, NODES, range(2 * S, 5 * S, S))
+    samples = build.samples(reported, NODES, range(2 * S, 5 * S, S))
     assert [s.lag_s for s in samples if s.node == "n2"][-3:] == [0, 1, 0]

@@ -9,7 +9,7 @@ import pytest
 from harness.api import Mode, SystemConfig
 from nodes.systems.mysql.client import GaleraClient
 from nodes.systems.mysql.galera import GaleraSystem
-from nodes.systems.sql.transactions import Conflict
+from nodes.systems.sql.connections import Conflict
 
 NODES = ("n1", "n2", "n3")
 ALL = "n1,n2,n3"

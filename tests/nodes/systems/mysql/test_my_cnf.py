@@ -7,10 +7,9 @@ from msgspec.structs import replace
 
 from harness.api import Mode, ServerSetting, SystemConfig, UsageError
 from harness.masking import Mask
-from harness.run.config_answers import describe_refusal
+from harness.run.server_settings import describe_refusal
 from nodes.systems.mysql.configuration import MYSQL, for_version, unlisted_options
-from nodes.systems.mysql.mariadb import MariaDBSystem
-from nodes.systems.mysql.mysql import MySQLSystem
+from nodes.systems.mysql.system import MariaDBSystem, MySQLSystem
 
 SEMI_SYNC = "rpl_semi_sync_source_enabled = 1\nrpl_semi_sync_replica_enabled = 1\n"
 DURABLE = f"{SEMI_SYNC}rpl_semi_sync_source_timeout = 4294967295\nsync_relay_log = 1\n"

@@ -3,8 +3,8 @@
 import asyncio
 from unittest.mock import AsyncMock, MagicMock, Mock
 
-from nodes.systems.mysql.mysql import MySQLServer
-from nodes.systems.sql.empty_folder import EmptyFolders
+from nodes.systems.mysql.system import MySQLServer
+from nodes.systems.sql.account import EmptyFolders
 
 
 def test_each_release_makes_its_own_empty_database_once():

@@ -1,0 +1,316 @@
+"""Checks that all nodes hold the same data at the end of a run.
+
+After recovery the harness reads every data node in full. Lists must be equal in order, and sets in any order. A
+write with an unknown outcome may still be on its way to some nodes, so a difference in such writes alone proves
+nothing. Nor does it prove anything that a node which still catches up lacks the latest writes.
+
+Explains how the final states of nodes differ: which node is wrong, and in which way.
+
+One accident often leaves several kinds of difference on a node. A node that keeps a dropped entry, for example,
+lacks the entry that took its place. So all differences of one node count under the most specific kind.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any
+
+import msgspec
+import numpy as np
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
+
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.keys import increments
+from checkers.evidence.ledger import LedgerRow, appended_keys
+from checkers.evidence.text import NO_RECOVERY, last_fault, listed, names, with_story, write_steps
+from harness.api import (
+    Checker,
+    CheckResult,
+    Diagnosis,
+    Finding,
+    Outcome,
+    RecordedRun,
+    StoryStep,
+    Verdict,
+    decisive,
+    doubt,
+    is_final_read,
+    result_of,
+    undecided,
+)
+from harness.history.history import OK
+from harness.text import first_few, plural
+
+STORIES = 10
+"""The number of differing keys that get a finding of their own."""
+
+_NOTHING = {"keys": 0, "differing": 0}
+
+_encode = msgspec.json.Encoder().encode
+
+
+class Convergence(Checker):
+    """Checks that the final reads of all data nodes are equal."""
+
+    name = "convergence"
+    position = 4
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        if run.left_down:
+            return result_of(self.name, f"not compared: {NO_RECOVERY}", figures=_NOTHING, applies=False)
+        views = _final_views(run)
+        if not views:
+            return replace(undecided(self.name, "no node was read in the end"), figures=_NOTHING)
+        unread = Counter(node for node in run.contract.nodes for shown in views.values() if node not in shown)
+        lists = {key for operation in run.history for key in appended_keys(operation)}
+        differing = {
+            key: shown
+            for key, shown in views.items()
+            if len({_canonical(view, ordered=key in lists) for view in shown.values()}) > 1
+        }
+        findings = [
+            doubt(f"{node} was not read in full: {plural(unread[node], 'key')} missing") for node in unread
+        ]
+        findings += _differences(run, differing)
+        if differing:
+            summary = f"the nodes differ in {len(differing)} of {plural(len(views), 'key')}"
+        elif unread:
+            summary = f"{names(unread)} could not be read in full"
+        elif len(run.contract.nodes) == 1:
+            summary = f"{names(run.contract.nodes)} is the only node with data: nothing to compare"
+        else:
+            summary = f"{names(run.contract.nodes)} agree on {plural(len(views), 'key')}"
+        figures = {"keys": len(views), "differing": len(differing)}
+        return result_of(self.name, summary, findings, figures=figures)
+
+
+def _final_views(run: RecordedRun) -> dict[str, dict[str, Any]]:
+    """Return the final value of each key on each node. The last answered read of a key counts."""
+    views: dict[str, dict[str, Any]] = {}
+    for read in run.history:
+        if read.node in run.contract.nodes and is_final_read(read, node=read.node, stopped_ns=run.stopped_ns):
+            for key, value in zip(read.args[0], read.value or (), strict=False):
+                views.setdefault(key, {})[read.node] = value
+    return views
+
+
+def _canonical(value: Any, *, ordered: bool) -> bytes:
+    """Encode a value so that the order of a set does not matter, and an empty collection equals None."""
+    if isinstance(value, list | tuple):
+        if not value:
+            return _encode(None)
+        if not ordered:
+            return b",".join(sorted(_encode(element) for element in value))
+    return _encode(value)
+
+
+def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> Iterator[Finding]:
+    """Yield what was different. `views` has the value on each node of the keys that differ."""
+    if not views:
+        return
+    unknown: dict[str, set[int]] = defaultdict(set)
+    open_sums: set[str] = set()
+    for operation in run.history:
+        if operation.outcome is Outcome.INFO:
+            for key, value in run.workload.writes(operation):
+                unknown[key].add(value)
+            open_sums.update(key for key, _ in increments(operation))
+    certain = [key for key in views if key not in open_sums and not _only_unknown(views[key], unknown[key])]
+    certain_set = set(certain)
+    groups: list[tuple[list[str], Diagnosis | UnsetType]] = [(certain, UNSET)]
+    if run.recovered and (run.settled or (run.catching_up and run.survivor)):
+        facts = RunFacts(run)
+        shown = {key: _not_merely_behind(facts, key, views[key]) for key in certain}
+        wrong = {key: found for key, found in shown.items() if _differ(facts, key, found, unknown[key])}
+        groups = [*diagnoses(facts, wrong), ([key for key in certain if key not in wrong], UNSET)]
+    for group, diagnosis in (*groups, ([key for key in views if key not in certain_set], UNSET)):
+        verdict = Verdict.INCONCLUSIVE if diagnosis is UNSET else Verdict.VIOLATED
+        for key in group[:STORIES]:
+            title = f"{key} differs between nodes"
+            if key not in certain_set:
+                title += ", by writes of unknown outcome only"
+            yield Finding(verdict=verdict, title=title, lines=tuple(_views(views[key])), diagnosis=diagnosis)
+        if group[STORIES:]:
+            title = f"the nodes differ in {plural(len(group) - STORIES, 'more key')}"
+            yield Finding(verdict=verdict, title=title, diagnosis=diagnosis)
+
+
+def _not_merely_behind(facts: RunFacts, key: str, views: Mapping[str, Any]) -> dict[str, list[Any]]:
+    """Return the elements on each node, without the catching-up nodes that may show an earlier state."""
+    run, final = facts.run, views.get(facts.run.survivor or "")
+
+    def is_earlier(view: Any) -> bool:
+        if not isinstance(view, list | tuple):
+            return True
+        if key in facts.ledger.lists:
+            return list(view) == _elements(final)[: len(view)]
+        return set(view) <= set(_elements(final))
+
+    unproved = {
+        node
+        for node, offset in run.catching_up.items()
+        if offset is None or run.survivor not in views or is_earlier(views.get(node))
+    }
+    return {node: _elements(view) for node, view in views.items() if node not in unproved}
+
+
+def _differ(facts: RunFacts, key: str, views: Mapping[str, Sequence[Any]], unknown: Collection[int]) -> bool:
+    """Return whether the nodes differ in more than writes of unknown outcome and the order of a set."""
+    known = ([element for element in view if element not in unknown] for view in views.values())
+    return len({_canonical(view, ordered=key in facts.ledger.lists) for view in known}) > 1
+
+
+def _only_unknown(views: Mapping[str, Any], unknown: Collection[int]) -> bool:
+    """Return whether the nodes differ only in elements whose writes may still be under way."""
+    known = [[element for element in _elements(view) if element not in unknown] for view in views.values()]
+    return all(view == known[0] for view in known)
+
+
+def _views(views: Mapping[str, Any]) -> Iterator[str]:
+    everything = list(dict.fromkeys(element for view in views.values() for element in _elements(view)))
+    for node, view in sorted(views.items()):
+        shown = _elements(view)
+        missing = [element for element in everything if element not in set(shown)]
+        lacks = f", lacks {_some(missing)}" if missing else ""
+        yield f"{node}: {plural(len(shown), 'element')}{lacks}, ends with {_some(shown[-3:])}"
+
+
+def _elements(view: Any) -> list[Any]:
+    if view is None:
+        return []
+    return list(view) if isinstance(view, list | tuple) else [view]
+
+
+def _some(elements: Sequence[Any]) -> str:
+    return first_few(elements, 10) or "nothing"
+
+
+Views = Mapping[str, Sequence[Any]]
+"""The elements of one key on each node."""
+
+_KINDS = _REPEATS, _KEEPS, _LACKS = ("repeats-a-write", "keeps-a-dropped-write", "lacks-a-write")
+"""The most specific kind comes first."""
+
+
+class _Flaw(Struct, frozen=True):
+    kind: str
+    node: str
+    write: LedgerRow
+
+
+def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[list[str], Diagnosis]]:
+    """Group the keys that differ, and yield each group with its diagnosis.
+
+    A key whose difference names no write, such as a counter, joins a group if only that group's nodes deviate.
+    """
+    uneven = {key: list(_uneven(facts, key, shown)) for key, shown in views.items()}
+    owed = (times for found in uneven.values() for write, times in found if _owed(facts, write))
+    gapped = {node for times in owed for node in times if not times[node]}
+    flaws = {
+        key: [flaw for write, times in found for flaw in _flaws(write, times, gapped)]
+        for key, found in uneven.items()
+    }
+    worst: dict[str, _Flaw] = {}
+    for flaw in sorted((flaw for found in flaws.values() for flaw in found), key=_rank):
+        worst.setdefault(flaw.node, flaw)
+    groups: dict[str, list[str]] = {}
+    for key, found in flaws.items():
+        sound = {repr(view) for node, view in views[key].items() if node not in worst}
+        nodes = [flaw.node for flaw in found] or (list(worst) if len(sound) <= 1 else [])
+        kind = min((worst[node].kind for node in nodes), key=_KINDS.index, default="")
+        groups.setdefault(kind, []).append(key)
+    for kind, keys in groups.items():
+        title = f"the nodes ended with different data in {plural(len(keys), 'key')}"
+        own = sorted((flaw for key in keys for flaw in flaws[key]), key=_rank)
+        diagnosis = (
+            _of_writes(facts, title, kind, own, views)
+            if own
+            else _of_values(facts, title, keys[0], views[keys[0]])
+        )
+        others = _changes(facts, {key: views[key] for key in keys})
+        yield keys, replace(diagnosis, operations=[*diagnosis.operations, *others])
+
+
+def _rank(flaw: _Flaw) -> tuple[int, int]:
+    return _KINDS.index(flaw.kind), flaw.write.call_ns
+
+
+def _uneven(facts: RunFacts, key: str, views: Views) -> Iterator[tuple[LedgerRow, Mapping[str, int]]]:
+    """Yield the writes that the nodes don't hold equally often, each with its count on every node."""
+    counts = {node: Counter(each for each in view if isinstance(each, int)) for node, view in views.items()}
+    rows = facts.rows_of(key)
+    for row, value in zip(rows.tolist(), facts.ledger.value[rows].tolist(), strict=True):
+        times = {node: found[value] for node, found in counts.items()}
+        if min(times.values()) < max(times.values()):
+            yield facts.ledger.write(row), times
+
+
+def _owed(facts: RunFacts, write: LedgerRow) -> bool:
+    """Return whether a write was acknowledged, and no reported election dropped it."""
+    if facts.survivor_epoch is not None and write.epoch is not None and write.offset is not None:
+        return facts.lineage.contains(facts.survivor_epoch, write.epoch, write.offset) is not False
+    return bool(facts.ledger.outcome[write.row] == OK)
+
+
+def _flaws(write: LedgerRow, times: Mapping[str, int], gapped: Collection[str]) -> list[_Flaw]:
+    """Blame nodes for an uneven write. The `gapped` nodes lack writes that they owe, so they prove nothing."""
+    without, most = [node for node in times if not times[node]], max(times.values())
+    if most == 1 and all(node in gapped for node in without):
+        return [_Flaw(_LACKS, node, write) for node in without]
+    return [_Flaw(_REPEATS if most > 1 else _KEEPS, node, write) for node in times if times[node] == most]
+
+
+def _changes(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[int]:
+    """Yield the increments of the counters that differ, and the writes that nodes hold in different orders."""
+    yield from (each.id for each in facts.run.history.called("increment") if each.args[0] in views)
+    for key in sorted(facts.ledger.lists.intersection(views)):
+        common = set.intersection(*map(set, views[key].values()))
+        orders = (filter(common.__contains__, dict.fromkeys(view)) for view in views[key].values())
+        moved = [values[0] for values in zip(*orders, strict=True) if len(set(values)) > 1]
+        rows = facts.rows_of(key)
+        yield from facts.ledger.id[rows[np.isin(facts.ledger.value[rows], moved)]].tolist()
+
+
+def _sentence(facts: RunFacts, wrong: str) -> str:
+    if facts.run.catching_up:
+        return f"Lag does not explain that {wrong}."
+    return f"All nodes said that they had caught up, but {wrong}."
+
+
+def _of_writes(
+    facts: RunFacts, title: str, kind: str, flaws: Sequence[_Flaw], views: Mapping[str, Views]
+) -> Diagnosis:
+    node, write = flaws[0].node, flaws[0].write
+    others = listed(views[write.key].keys() - {flaw.node for flaw in flaws if flaw.write == write})
+    wrong = {
+        _REPEATS: f"{node} holds {write.element} more often than {others}",
+        _KEEPS: f"{node} holds {write.element}, which {others} dropped or never had",
+        _LACKS: f"{node} lacks {write.element}, which is on {others}",
+    }[flaws[0].kind]
+    faults = last_fault(facts.run.episodes, [node], facts.run.stopped_ns)
+    diagnosis = Diagnosis(
+        clause="same-data",
+        title=title,
+        sentence=_sentence(facts, wrong),
+        operations=[flaw.write.id for flaw in flaws],
+        follows=("durability/exactly-once",)
+        if kind == _REPEATS
+        else ("durability/unique-epochs", "truncation"),
+        through=[(flaw.write.id,) for flaw in flaws if flaw.kind == flaws[0].kind],
+    )
+    read = decisive(facts.read_ns(write.key), wrong, kind)
+    return with_story(diagnosis, *write_steps(facts, write), *faults, read)
+
+
+def _of_values(facts: RunFacts, title: str, key: str, views: Views) -> Diagnosis:
+    (one, first), *rest = sorted(views.items())
+    other, second = next(((node, view) for node, view in rest if view != first), rest[0])
+    reordered = Counter(map(repr, first)) == Counter(map(repr, second))
+    wrong = f"the elements of {key} in another order" if reordered else f"another value of {key}"
+    kind = "other-order" if reordered else "other-value"
+    steps = (
+        StoryStep(facts.run.stopped_ns, "the clients have stopped, and the nodes get time to catch up"),
+        decisive(facts.read_ns(key), f"{other} shows {wrong} than {one}", kind),
+    )
+    sentence = _sentence(facts, f"{other} holds {wrong} than {one}")
+    return Diagnosis(clause="same-data", title=title, sentence=sentence, steps=steps)

@@ -1,0 +1,237 @@
+"""Checks for dirty reads: reads of values that were lost later.
+
+With `on_ack`, a write becomes readable once it has the promised copies. So a value that a read showed may vanish
+only if the contract permits the loss, even if the writer never got an answer. With `on_apply`, dirty reads are
+allowed and only counted. A write with an unknown outcome that becomes visible later is no dirty read.
+
+Eager replicas may show a write that still waits for its copies. That write is judged only if a primary showed
+it, and a replaced primary counts as a replica there. With `eager_peek` it is judged only if another read than
+`peek` showed it. The promise `READS_LAST` forbids every dirty read.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from functools import partial
+from operator import attrgetter
+
+import numpy as np
+from msgspec.structs import replace
+
+from checkers.durability.black_box import WriteTrace
+from checkers.durability.classification import LossStatus
+from checkers.durability.classifier import LossClassifier, LostElement
+from checkers.durability.explanation import VERDICTS
+from checkers.durability.lost_writes import LossTotals
+from checkers.evidence.anomalous_reads import Sighting, Sightings
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.keys import NODE_READS
+from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.primaries import SAMPLE_NS, Terms
+from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at, last_fault, with_story, write_steps
+from harness.api import (
+    Checker,
+    CheckResult,
+    Diagnosis,
+    Element,
+    Finding,
+    Operation,
+    Promise,
+    RecordedRun,
+    Role,
+    StatusSample,
+    StoryStep,
+    Visibility,
+    decisive,
+    not_judged,
+    result_of,
+    undecided,
+)
+from harness.history.history import INFO, OK
+from harness.text import plural
+
+_UNACKNOWLEDGED = "never-acknowledged"
+_CURE = " Only `peek` showed such writes. If it may show writes that still wait, set `eager_peek` in the contract."
+
+
+class DirtyReads(Checker):
+    """Checks that no read showed a value that was lost later, unless the contract permits that."""
+
+    name = "dirty-read"
+    position = 3
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        facts = RunFacts(run)
+        if run.left_down:
+            return result_of(
+                self.name, f"reads not compared: {NO_RECOVERY}", figures=_figures(()), applies=False
+            )
+        if not facts.ledger.final:
+            return replace(undecided(self.name, NO_FINAL_STATE), figures=_figures(()))
+        if not run.derived(Sightings).any_shown:
+            return replace(not_judged(self.name, "no read of a client showed a value"), figures=_figures(()))
+        losses = sorted(_read_and_lost(facts), key=lambda lost: _sighting(facts, lost).return_ns)
+        figures = _figures(losses)
+        summary = f"reads showed {plural(len(losses), 'element')} that did not last"
+        if run.contract.visibility is Visibility.ON_APPLY and run.promise is not Promise.READS_LAST:
+            return result_of(self.name, f"{summary}, as on_apply allows", figures=figures)
+        if not losses:
+            if early := len(run.derived(Sightings).absent) - len(run.derived(_judged_sightings)):
+                who = "`peek`" if run.contract.eager_peek else "replicas"
+                summary = f"only {who} showed {plural(early, 'unacknowledged element')} that did not last"
+                return result_of(self.name, f"{summary}, as the contract allows", figures=figures)
+            return result_of(self.name, "every value that a read showed survived", figures=figures)
+        counts = ", ".join(f"{figures[status]} {status}" for status in LossStatus if figures[status])
+        findings = LossTotals(run.episodes, losses).findings(
+            partial(_story, facts), partial(_diagnosis, facts), what="read and then lost"
+        )
+        return result_of(self.name, f"{summary}: {counts}", findings, figures=figures)
+
+
+def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
+    """Yield the lost writes that a client read before the clients stopped."""
+    classifier, absent = LossClassifier(facts), facts.run.derived(_judged_sightings)
+    writes = facts.ledger.absent() if absent else {}
+    acknowledged = []
+    for element, seen in absent.items():
+        write = writes.get(element)
+        if write is None or seen.call_ns >= facts.run.stopped_ns:
+            continue
+        outcome = facts.ledger.outcome[write.row]
+        if outcome == OK:
+            acknowledged.append(write.row)
+        elif outcome == INFO:
+            degraded = _perhaps_degraded(facts, write, seen)
+            trace = WriteTrace(write=replace(write, node=None), existed_ns=seen.return_ns, degraded=degraded)
+            classification = replace(classifier.classify_trace(trace), how=_UNACKNOWLEDGED)
+            if (promise := facts.run.promise) is Promise.READS_LAST:
+                reason = f"the scenario promises that {promise}"
+                classification = classification.overruled(LossStatus.FORBIDDEN, reason)
+            yield LostElement(write=write, classification=classification)
+    yield from classifier.classify(acknowledged)
+
+
+def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: Sighting) -> bool:
+    """Return whether a read had the right to show a write with fewer copies than the mode promises.
+
+    A promoted node shows all that it has inherited. A primary may also have degraded by then. Without reports,
+    only the next sample of the node that answered as the primary can rule that out.
+    """
+    run, terms = facts.run, facts.run.derived(Terms)
+    promoted = (
+        each for each in terms.promotions if each.from_ns <= seen.return_ns and each.until_ns >= write.call_ns
+    )
+    if any(each.node == seen.node for each in promoted):
+        return True
+    if not run.contract.degrades:
+        return False
+    if run.reports:
+        return facts.reports.degraded_by(seen.return_ns)
+    sampled = not run.statuses or terms.serves(seen.node or run.contract.nodes[0], seen.return_ns)
+    return not sampled or terms.degraded_ns <= seen.return_ns + 2 * SAMPLE_NS
+
+
+def _judged_sightings(run: RecordedRun) -> dict[Element, Sighting]:
+    """Return the lost elements that a read had no right to show early, each with the first such read."""
+    facts, sightings = RunFacts(run), run.derived(Sightings)
+    eager_replicas, eager_peek = run.contract.eager_replicas, run.contract.eager_peek
+    if not (eager_replicas or eager_peek) or run.promise is Promise.READS_LAST or not sightings.absent:
+        return sightings.absent
+    writes = facts.ledger.absent()
+    waiting = {element for element, write in writes.items() if facts.ledger.outcome[write.row] == INFO}
+    found = {
+        element: seen
+        for element, seen in sightings.absent.items()
+        if element not in waiting or seen.call_ns >= run.stopped_ns
+    }
+    samples: dict[str | None, list[StatusSample]] = defaultdict(list)
+    for sample in run.statuses:
+        samples[sample.node].append(sample)
+    for read in facts.run.history.with_ids(sightings.saw_absent):
+        if read.call_ns >= run.stopped_ns or (eager_peek and read.f == "peek"):
+            continue
+        if not eager_replicas or _by_primary(
+            read, samples[read.node or run.contract.nodes[0]], run.derived(Terms)
+        ):
+            for element in filter(waiting.__contains__, run.workload.sees(read)):
+                found.setdefault(element, Sighting.of(read))
+    return found
+
+
+def _by_primary(read: Operation, samples: Sequence[StatusSample], terms: Terms) -> bool:
+    """Return whether a primary answered. A named node must have said so in every sample around the read."""
+    if read.f not in NODE_READS:
+        return True
+    newest = terms.newest(read.call_ns)
+    if read.node and newest and newest.node != read.node:
+        return False
+    first = bisect_right(samples, read.call_ns, key=attrgetter("at_ns")) - 1
+    last = bisect_left(samples, read.return_ns or read.call_ns, key=attrgetter("at_ns"))
+    around = samples[first : last + 1] if first >= 0 and last < len(samples) else ()
+    return {sample.role for sample in around} == {Role.PRIMARY}
+
+
+def _sighting(facts: RunFacts, lost: LostElement) -> Sighting:
+    return facts.run.derived(_judged_sightings)[lost.write.key, lost.write.value]
+
+
+def _figures(losses: Sequence[LostElement]) -> dict[str, int]:
+    counts = Counter(lost.classification.status for lost in losses)
+    return {"dirty_reads": len(losses), **{str(status): counts[status] for status in LossStatus}}
+
+
+def _story(facts: RunFacts, lost: LostElement) -> Finding:
+    write, status = lost.write, lost.classification.status
+    acknowledged = facts.ledger.outcome[write.row] == OK
+    return Finding(
+        verdict=VERDICTS[status],
+        title=f"{write.element} was read and then lost: {status}",
+        lines=(
+            f"{at(write.call_ns)}: called",
+            f"{at(write.end_ns)}: acknowledged" if acknowledged else "the writer never learned the outcome",
+            str(_sighting(facts, lost)),
+            f"{status}: {lost.classification.reason}",
+        ),
+    )
+
+
+def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
+    """Diagnose dirty reads. Those of acknowledged writes follow from the loss of these writes."""
+    write, seen, found, ledger = first.write, _sighting(facts, first), first.classification, facts.ledger
+    writes = list(ledger.writes(np.isin(ledger.id, ids) & ~ledger.present))
+    elements = {(each.key, each.value) for each in writes}
+    kinds = Counter(
+        read.f
+        for read in facts.run.history.with_ids(facts.run.derived(Sightings).saw_absent)
+        if read.call_ns < facts.run.stopped_ns and not elements.isdisjoint(facts.run.workload.sees(read))
+    )
+    reads, unanswered = kinds.total(), found.how == _UNACKNOWLEDGED
+    curable = unanswered and set(kinds) == {"peek"} and facts.run.promise is not Promise.READS_LAST
+    what = "had seen unacknowledged writes that were lost" if unanswered else "had seen the lost writes"
+    before = last_fault(facts.run.episodes, [seen.node], seen.return_ns)
+    faults = [each for each in facts.run.episodes if each.id in found.episodes[:1] or each in before]
+    diagnosis = Diagnosis(
+        clause=f"{found.status}-dirty-read",
+        title=f"{plural(reads, 'read')} showed {plural(len(ids), 'write')} that did not last",
+        sentence=f"At {at(seen.return_ns)} {seen.read} showed {write.element}, which "
+        f"{'was never acknowledged and ' * unanswered}is missing from the final state.{_CURE * curable}",
+        operations=ids,
+        follows=(f"durability/{found.status}-loss", "convergence"),
+        through=_with_predecessors(facts, writes) if unanswered else list(zip(ids)),
+        consequence=(reads, f"read {what}", f"reads {what}"),
+    )
+    shown = decisive(seen.return_ns, f"{seen.read} shows the write", found.how)
+    missing = StoryStep(facts.read_ns(write.key), f"the final read of {facts.run.survivor} lacks the write")
+    return with_story(diagnosis, *write_steps(facts, write), shown, *faults, missing)
+
+
+def _with_predecessors(facts: RunFacts, writes: Sequence[LedgerRow]) -> list[tuple[int, ...]]:
+    """Pair each write with the last one acknowledged before its call. A log that drops that one drops both."""
+    ledger = facts.ledger
+    rows = np.flatnonzero(ledger.acknowledged())
+    rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
+    places = np.searchsorted(ledger.return_ns[rows], [write.call_ns for write in writes], "right").tolist()
+    return [
+        (write.id, *ledger.id[rows[:place][-1:]].tolist())
+        for write, place in zip(writes, places, strict=True)
+    ]

@@ -1,0 +1,548 @@
+"""Checks that the operations on each key appear to take effect at one instant between their call and return.
+
+The search is that of Wing and Gong ("Testing and verifying concurrent objects", 1993), with the memoization of
+Lowe ("Testing for linearizability", 2017). It builds an order one operation at a time, backtracks when no
+operation can come next, and never explores the same configuration twice.
+
+Two reductions keep the search small. Neither changes a verdict:
+
+- An operation with an unknown outcome is left out if no other operation can have observed its effect.
+- If an operation is possible now and cannot harm any other, the search takes it and tries no alternative.
+
+With them, the search never backtracks on a set, or on a list whose elements are unique.
+"""
+
+import math
+import time
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from checkers.evidence.keys import (
+    KeyAccess,
+    KeyAction,
+    connected,
+    keys,
+    unanswered_transactions,
+    why_not_ordered,
+)
+from harness.api import (
+    Checker,
+    CheckResult,
+    Diagnosis,
+    Finding,
+    Outcome,
+    RecordedRun,
+    StoryStep,
+    decisive,
+    doubt,
+    not_judged,
+    result_of,
+    violation,
+)
+from harness.api.checker import in_order
+from harness.host import MB
+from harness.text import first_few, plural, quoted, share_of
+
+SEARCH_MB = 2_000
+"""The memory limit of a search in a run that has no other limit."""
+
+SHRINK_MB = 2
+"""The memory limit of each search that tries to prove a violation with fewer operations."""
+
+CONFIGURATION_BYTES = 300
+"""The approximate size of a memoized configuration, without the 8 bytes for each of its candidates."""
+
+CLOCK_INTERVAL = 1_000
+"""The search reads the clock once in this many configurations, so a small search always finishes."""
+
+MAX_FINDINGS = 5
+"""At most this many keys get a finding of their own."""
+
+MAX_LISTED = 8
+"""A finding lists at most this many operations, and this many elements of a value."""
+
+IMPOSSIBLE: Final = object()
+"""The result of a step that contradicts the state."""
+
+
+class Call(Struct, frozen=True, kw_only=True):
+    """What one operation did to one key. Its actions take effect in order, at one instant.
+
+    If the outcome is unknown, `return_ns` is None, and the call may take effect at any later time or never.
+    Such a call has no reads, and the answers of its other actions are ignored.
+    """
+
+    id: int
+    process: int
+    call_ns: int
+    return_ns: int | None
+    actions: tuple[KeyAction, ...]
+
+    def with_unknown_outcome(self) -> "Call":
+        """Return the call as it would be if its client had received no answer."""
+        return replace(self, return_ns=None, actions=tuple(each for each in self.actions if each.f != "read"))
+
+
+class Model(ABC):
+    """The sequential behavior of a key. A model is built for one history, and may use all its calls."""
+
+    noun: str
+    """The name of this type of key in findings."""
+
+    operations: frozenset[str]
+    """The names of the actions that the model understands."""
+
+    initial: Hashable
+    """The state before the first call."""
+
+    @abstractmethod
+    def __init__(self, calls: Sequence[Call]) -> None: ...
+
+    @abstractmethod
+    def step(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
+        """Return the state after an action, or IMPOSSIBLE if no valid order continues with it."""
+
+    @abstractmethod
+    def is_observable(self, call: Call) -> bool:
+        """Return whether the answer of any call may depend on this one."""
+
+    @abstractmethod
+    def is_harmless(self, call: Call) -> bool:
+        """Return whether a valid order stays valid if the call moves to an earlier place where it is possible."""
+
+
+class RegisterModel(Model):
+    """A register with compare-and-set. The state is its value, which is None at first."""
+
+    noun = "register"
+    operations = frozenset({"read", "write", "cas"})
+    initial = None
+
+    def __init__(self, calls: Sequence[Call]) -> None:
+        self._observed = {value for each in _actions(calls, "read") for value in _elements(each.answer)}
+        self._observed.update(each.args[0] for each in _actions(calls, "cas"))
+        answered = (call for call in calls if call.return_ns is not None)
+        self._has_refusal = any(not each.answer for each in _actions(answered, "cas"))
+
+    def step(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
+        if action.f == "read":
+            return state if action.answer == state else IMPOSSIBLE
+        matches = action.f == "write" or action.args[0] == state
+        if action.f == "cas" and answered and action.answer != matches:
+            return IMPOSSIBLE
+        after: Hashable = action.args[-1] if matches else state
+        return after
+
+    def is_observable(self, call: Call) -> bool:
+        # Any write can be the reason why a compare-and-set was refused.
+        return self._has_refusal or any(each.args[-1] in self._observed for each in call.actions)
+
+    def is_harmless(self, call: Call) -> bool:
+        return call.return_ns is not None and all(
+            each.f == "read" or (each.f == "cas" and each.answer is False) for each in call.actions
+        )
+
+
+class CollectionModel(Model):
+    """A collection that only grows, so that its reads must take effect in the order of their sizes.
+
+    The state begins with the number of reads that have taken effect. A write is impossible if the next read does
+    not show it. After the last read, every write is possible.
+    """
+
+    def __init__(self, calls: Sequence[Call]) -> None:
+        self._reads = sorted((_elements(each.answer) for each in _actions(calls, "read")), key=len)
+        self._observed = set[Hashable]().union(*self._reads)
+
+    def is_observable(self, call: Call) -> bool:
+        return any(each.args[0] in self._observed for each in call.actions)
+
+
+class ListModel(CollectionModel):
+    """A list. It is a prefix of the longest read until the last read, so the state needs only its length."""
+
+    noun = "list"
+    operations = frozenset({"read", "append"})
+    initial = (0, 0)
+
+    def __init__(self, calls: Sequence[Call]) -> None:
+        super().__init__(calls)
+        self._appends = Counter(each.args[0] for each in _actions(calls, "append"))
+
+    def step(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
+        reads, length = state
+        if reads == len(self._reads):
+            return reads, length
+        longest = self._reads[-1]
+        if action.f == "read":
+            shown = _elements(action.answer)
+            fits = _is_collection(action.answer) and len(shown) == length and shown == longest[:length]
+            return (reads + 1, length) if fits else IMPOSSIBLE
+        fits = length < len(self._reads[reads]) and longest[length] == action.args[0]
+        return (reads, length + 1) if fits else IMPOSSIBLE
+
+    def is_harmless(self, call: Call) -> bool:
+        # If two calls append the same value, the search must try each of them at the value's place.
+        return all(self._appends[each.args[0]] == 1 for each in _actions([call], "append"))
+
+
+class SetModel(CollectionModel):
+    """A set. The state has one bit for each element, in the order in which the reads first show them."""
+
+    noun = "set"
+    operations = frozenset({"read", "add"})
+    initial = (0, 0)
+
+    def __init__(self, calls: Sequence[Call]) -> None:
+        super().__init__(calls)
+        shown: dict[Hashable, None] = {}
+        self._sizes = []
+        for read in self._reads:
+            shown.update(dict.fromkeys(read))
+            self._sizes.append(len(shown))
+        self._order = list(shown)
+        self._numbers = {element: number for number, element in enumerate(shown)}
+
+    def step(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
+        reads, bits = state
+        if reads == len(self._reads):
+            return reads, bits
+        size = self._sizes[reads]  # The next read must show exactly the first `size` elements.
+        if action.f == "read":
+            shown = _elements(action.answer)
+            fits = _is_collection(action.answer) and len(shown) == size == bits.bit_count()
+            return (reads + 1, bits) if fits and set(shown) == set(self._order[:size]) else IMPOSSIBLE
+        number = self._numbers.get(action.args[0], size)
+        return (reads, bits | 1 << number) if number < size else IMPOSSIBLE
+
+    def is_harmless(self, call: Call) -> bool:
+        return True
+
+
+MODELS: Final[tuple[type[Model], ...]] = (ListModel, SetModel, RegisterModel)
+
+
+class LimitExceeded(Exception):
+    """A search reached its time limit or its memory limit. The message says which."""
+
+
+class Budget(Struct, frozen=True, kw_only=True):
+    """The limits of some searches. They share the time since `started_s`, and each may use all the memory."""
+
+    started_s: float
+    time_limit_s: float
+    memory_limit_mb: float
+
+    def is_expired(self) -> bool:
+        """Return whether the time limit has passed."""
+        return time.monotonic() - self.started_s >= self.time_limit_s
+
+
+class _Configuration(Struct, frozen=True, gc=False):
+    """A point of the search: the calls that have taken effect, and the state that they left.
+
+    The calls are numbered by their call times. Those that have taken effect are the first `started` calls,
+    except for the `candidates`. So the size of a configuration does not depend on the length of the history.
+    """
+
+    state: Hashable
+    started: int
+    candidates: tuple[int, ...]
+    """The calls that may come next, because they began no later than `horizon_ns`."""
+    horizon_ns: float
+    """The earliest return of a call that has not taken effect. It is infinite if no such call has returned."""
+
+
+class _Search:
+    """The search for a valid order of the calls on one key."""
+
+    def __init__(self, model_type: type[Model], calls: Sequence[Call]) -> None:
+        self._model = model = model_type(calls)
+        relevant = (call for call in calls if call.return_ns is not None or model.is_observable(call))
+        self._calls = sorted(relevant, key=lambda call: call.call_ns)
+        self._returns_ns = [math.inf if call.return_ns is None else call.return_ns for call in self._calls]
+        self._harmless = [model.is_harmless(call) for call in self._calls]
+
+    def run(self, budget: Budget) -> bool:
+        """Search depth first, and return whether there is a valid order."""
+        stack = [self._admit(self._model.initial, 0, (), math.inf)]
+        visited = set[_Configuration]()
+        size_bytes = 0
+        while stack:
+            current = self._take_harmless(stack.pop())
+            if current.horizon_ns == math.inf:
+                return True  # The remaining calls have unknown outcomes, so they need not take effect.
+            if current in visited:
+                continue
+            visited.add(current)
+            size_bytes += CONFIGURATION_BYTES + 8 * len(current.candidates)
+            if size_bytes > budget.memory_limit_mb * MB:
+                raise LimitExceeded(f"no verdict within {budget.memory_limit_mb:g} MB")
+            if len(visited) % CLOCK_INTERVAL == 0 and budget.is_expired():
+                raise LimitExceeded(f"no verdict within {budget.time_limit_s:g} s")
+            # The call that returned first is the most likely to come next, so it goes on top of the stack.
+            for index in sorted(current.candidates, key=self._returns_ns.__getitem__, reverse=True):
+                if after := self._take(current, index):
+                    stack.append(after)
+        return False
+
+    def _take_harmless(self, current: _Configuration) -> _Configuration:
+        """Take harmless calls until none is possible, or until the order is complete."""
+        while current.horizon_ns < math.inf:
+            for index in current.candidates:
+                if self._harmless[index] and (after := self._take(current, index)):
+                    current = after
+                    break
+            else:
+                break
+        return current
+
+    def _take(self, current: _Configuration, index: int) -> _Configuration | None:
+        """Return the configuration after a candidate takes effect, or None if that is impossible or useless."""
+        call, state = self._calls[index], current.state
+        answered = call.return_ns is not None
+        for action in call.actions:
+            state = self._model.step(state, action, answered=answered)
+            if state is IMPOSSIBLE:
+                return None
+        if not answered and state == current.state:
+            return None
+        place = current.candidates.index(index)
+        others, horizon_ns = current.candidates[:place] + current.candidates[place + 1 :], current.horizon_ns
+        if call.return_ns == horizon_ns:
+            horizon_ns = min(map(self._returns_ns.__getitem__, others), default=math.inf)
+        return self._admit(state, current.started, others, horizon_ns)
+
+    def _admit(
+        self, state: Hashable, started: int, candidates: tuple[int, ...], horizon_ns: float
+    ) -> _Configuration:
+        """Add the calls that no remaining call precedes. Calls whose intervals touch are concurrent."""
+        end = started
+        while end < len(self._calls) and self._calls[end].call_ns <= horizon_ns:
+            horizon_ns = min(horizon_ns, self._returns_ns[end])
+            end += 1
+        return _Configuration(state, end, candidates + tuple(range(started, end)), horizon_ns)
+
+
+def is_linearizable(model: type[Model], calls: Sequence[Call], budget: Budget) -> bool:
+    """Return whether the calls on one key have a valid order. Raises LimitExceeded."""
+    try:
+        return _Search(model, calls).run(budget)
+    except MemoryError:
+        pass  # The search holds its memory until this block has ended.
+    raise LimitExceeded("no verdict within the available memory")
+
+
+def shrink(model: type[Model], calls: Sequence[Call], budget: Budget) -> list[Call]:
+    """Return a few calls whose answers prove that a history is not linearizable, in the order of their returns.
+
+    They have no valid order even if the outcomes of all other calls are taken as unknown. None of them can be
+    left out, unless a limit ended the shrinking early.
+    """
+    unanswered = [call.with_unknown_outcome() for call in calls]
+    budget = replace(budget, memory_limit_mb=min(budget.memory_limit_mb, SHRINK_MB))
+
+    def is_proof(chosen: Sequence[Call]) -> bool:
+        by_id = {call.id: call for call in chosen}
+        try:
+            return not is_linearizable(model, [by_id.get(call.id, call) for call in unanswered], budget)
+        except LimitExceeded:
+            return False
+
+    # `suspects + needed` is always a proof. Each round finds the shortest prefix of the suspects that suffices.
+    suspects = sorted((call for call in calls if call.return_ns is not None), key=_end_ns)
+    needed: list[Call] = []
+    while suspects and not budget.is_expired() and not is_proof(needed):
+        too_few, enough = 0, len(suspects)
+        while enough - too_few > 1:
+            middle = (too_few + enough) // 2
+            too_few, enough = (too_few, middle) if is_proof(suspects[:middle] + needed) else (middle, enough)
+        suspects, needed = suspects[: enough - 1], [suspects[enough - 1], *needed]
+    return needed if is_proof(needed) else suspects + needed
+
+
+class _Violation(Struct, frozen=True, kw_only=True):
+    """A key that is not linearizable, the calls that prove it, and what is wrong with the last of them."""
+
+    key: str
+    noun: str
+    proof: Sequence[Call]
+    remarks: Sequence[str]
+
+
+class Linearizable(Checker):
+    """Checks that each key behaves as if every operation happened at one instant.
+
+    It checks the lists, sets and registers that a client read from the primary. It applies only if the contract
+    guarantees linearizable reads under the faults of the run.
+    """
+
+    name = "linearizable"
+    position = 11
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        if why := why_not_ordered(run):
+            return not_judged(self.name, why)
+        violations: list[_Violation] = []
+        undecided: dict[str, list[str]] = {}
+        checked = unchecked = operations = 0
+        for batch in keys(run):
+            budget = _start_budget(run)
+            for key, accesses in batch.items():
+                if not any(each.observes for each in accesses):
+                    continue
+                used = {action.f for each in accesses for action in each.parts}
+                model = next((each for each in MODELS if used <= each.operations), None)
+                if model is None:
+                    unchecked += 1
+                    continue
+                checked, operations = checked + 1, operations + len(accesses)
+                try:
+                    violations += _check_key(key, model, [_call(each) for each in accesses], budget)
+                except LimitExceeded as limit:
+                    undecided.setdefault(str(limit), []).append(quoted(key))
+        unanswered = list(unanswered_transactions(run))
+        if not checked and not unanswered:
+            return not_judged(self.name, "no key was read that is a list, a set or a register")
+        findings = [_finding(violations, place, checked) for place in range(len(violations))[:MAX_FINDINGS]]
+        findings += (doubt(why, f"keys: {first_few(names, MAX_LISTED)}") for why, names in undecided.items())
+        result = result_of(
+            self.name,
+            f"{plural(operations, 'operation')} on {plural(checked, 'key')} that "
+            f"{'was' if checked == 1 else 'were'} read: {len(violations)} not linearizable",
+            (*findings, *unanswered),
+            figures={"keys": checked, "not_judged": unchecked, "violated": len(violations)},
+            anomalies=("not-linearizable",) if violations else (),
+        )
+        return connected(run, result)
+
+
+def _start_budget(run: RecordedRun) -> Budget:
+    return Budget(
+        started_s=time.monotonic(),
+        time_limit_s=run.limits.time_limit_s,
+        memory_limit_mb=run.limits.memory_limit_mb or SEARCH_MB,
+    )
+
+
+def _call(access: KeyAccess) -> Call:
+    operation = access.operation
+    call = Call(
+        id=operation.id,
+        process=operation.process,
+        call_ns=operation.call_ns,
+        return_ns=operation.return_ns,
+        actions=access.parts,
+    )
+    return call if operation.outcome is Outcome.OK else call.with_unknown_outcome()
+
+
+def _check_key(key: str, model: type[Model], calls: Sequence[Call], budget: Budget) -> Iterator[_Violation]:
+    if not is_linearizable(model, calls, budget):
+        proof = shrink(model, calls, budget)
+        yield _Violation(key=key, noun=model.noun, proof=proof, remarks=list(_remarks(model, calls, proof)))
+
+
+def _remarks(model: type[Model], calls: Sequence[Call], proof: Sequence[Call]) -> Iterator[str]:
+    """Point out the values that matter in the last call's read, because a long value is not printed in full."""
+    last = proof[-1]
+    reads = list(_actions([last], "read"))
+    if not reads:
+        return
+    shown = Counter(_elements(reads[-1].answer))
+    begun = (call for call in calls if call.call_ns <= _end_ns(last))
+    written = {action.args[-1] for call in begun for action in call.actions if action.f != "read"}
+    expected = dict.fromkeys(
+        value
+        for call in proof[:-1]
+        for action in call.actions
+        for value in (_elements(action.answer) if action.f == "read" else action.args)
+    )
+    unwritten = [value for value in shown if value not in written]
+    missing = [value for value in expected if value not in shown and issubclass(model, CollectionModel)]
+    for text, values in (
+        ("the read shows {}, which no acknowledged or indeterminate operation had written", unwritten),
+        ("the read shows {} more than once", [value for value, count in shown.items() if count > 1]),
+        ("the read lacks {}", missing),
+    ):
+        if values:
+            yield text.format(first_few([_format(value) for value in values], MAX_LISTED))
+
+
+def _finding(violations: Sequence[_Violation], place: int, checked: int) -> Finding:
+    """Report one key. The last key that gets a finding also stands for the keys that get none."""
+    found, count = violations[place], len(violations)
+    covered = violations[place:] if place == MAX_FINDINGS - 1 else [found]
+    *others, last = found.proof
+    noun = found.noun if all(each.noun == found.noun for each in violations) else "key"
+    share = f"the {noun}" if checked == 1 else share_of(count, checked, noun if count == checked else "key")
+    if len(others) == 1:
+        why = f"fits into no order with operation {others[0].id} ({_describe(others[0])})"
+    elif others:
+        why = f"fits into no order with {len(others)} other operations"
+    else:
+        why = "is impossible: no order of the other operations explains its result"
+    listed = found.proof[-MAX_LISTED:]
+    steps = [StoryStep(call.return_ns, f"process {call.process}: {_describe(call)}") for call in listed[:-1]]
+    last_step = "; ".join((f"process {last.process}: {_describe(last)}", *found.remarks))
+    therefore = "therefore not linearizable"
+    diagnosis = Diagnosis(
+        clause="one-order",
+        title=f"{share} {'is' if count == 1 else 'are'} not linearizable",
+        sentence=f"Operation {last.id} on {quoted(found.key)} ({_describe(last)}) {why}.",
+        steps=in_order((*steps, decisive(last.return_ns, last_step))),
+        operations=[last.id, *(call.id for each in covered for call in each.proof)],
+        through=[[call.id for call in each.proof] for each in covered],
+        consequence=(len(covered), f"{noun} is {therefore}", f"{noun}s are {therefore}"),
+    )
+    omitted = len(found.proof) - len(listed)
+    lines = [f"{plural(omitted, 'earlier operation')} not shown"] if omitted else []
+    lines += (
+        f"operation {call.id} of process {call.process}: {_describe(call)}, "
+        f"from {call.call_ns / 1e9:.6f} s to {_end_ns(call) / 1e9:.6f} s"
+        for call in listed
+    )
+    title = f"no order of {plural(len(found.proof), 'operation')} on {quoted(found.key)} is possible"
+    return violation(title, *lines, *found.remarks, diagnosis=diagnosis)
+
+
+def _describe(call: Call) -> str:
+    texts = []
+    for action in call.actions:
+        if action.f == "read":
+            texts.append(f"read → {_format(action.answer)}")
+        else:
+            refused = " (refused)" if action.f == "cas" and action.answer is False else ""
+            texts.append(f"{action.f} {' to '.join(map(_format, action.args))}{refused}")
+    return ", ".join(texts)
+
+
+def _format(value: Any) -> str:
+    """Format a value. Of a long collection, only the last elements are shown."""
+    if isinstance(value, list | tuple):
+        start = f"({len(value) - MAX_LISTED} more) … " if len(value) > MAX_LISTED else ""
+        return f"[{start}{' '.join(map(_format, value[-MAX_LISTED:]))}]"
+    return "nil" if value is None else repr(value)
+
+
+def _actions(calls: Iterable[Call], name: str) -> Iterator[KeyAction]:
+    return (action for call in calls for action in call.actions if action.f == name)
+
+
+def _is_collection(answer: Any) -> bool:
+    return answer is None or isinstance(answer, list | tuple)
+
+
+def _elements(answer: Any) -> tuple[Hashable, ...]:
+    """Return the values that a read shows. A key that was never written reads as None."""
+    return tuple(answer or ()) if _is_collection(answer) else (answer,)
+
+
+def _end_ns(call: Call) -> int:
+    assert call.return_ns is not None, "only calls that returned can prove a violation"
+    return call.return_ns

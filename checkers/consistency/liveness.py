@@ -1,0 +1,274 @@
+"""Checks that the system recovers: it acknowledges writes after the last heal, and all nodes agree.
+
+A system that never acknowledges again keeps every promise of durability. The contract's rules for elections say
+which faults a cluster must survive (`harness.api.runbook`). Staying down is a violation if all of this is true:
+
+- Every fault was healed. Failover needs no operator, or a primary answers together with enough replicas.
+- Enough members may vote. A wiped member has no vote until it reports that it has caught up.
+- In `semi_sync_memory`, the voters include the last primary or enough nodes that never lost power.
+
+Otherwise an operator may have promoted a node at the end. If the cluster still stays down, the check is
+inconclusive, because the cluster may need more than a promotion. An operator's help does not excuse a cluster that
+could have elected a primary itself.
+
+The check is also inconclusive while replicas still catch up, and under a living primary until the servers' timers
+for reconnecting have passed. TCP doubles its pause between retries, so a connection may stay silent after a
+partition for as long as the partition lasted.
+
+A degraded cluster that has all its disks must also return to full protection within the scenario's `recovery_s`.
+
+A cluster with too few disks for an election is right to stay down. But one of its nodes must report what it waits
+for (`harness.api.events.Waiting`) or that it refuses its disk, so that an operator can see the problem.
+
+If a process died without a fault, something outside the run may have killed it, so the check is inconclusive. That
+can't happen in a simulation. There such a death is a violation, unless a fault struck the node's disk.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from checkers.evidence.text import at, fault_step, names
+from harness.api import (
+    Applied,
+    Checker,
+    CheckResult,
+    Contract,
+    Damaged,
+    Death,
+    Diagnosis,
+    Effect,
+    Elected,
+    Episode,
+    Failover,
+    NodeEvent,
+    RecordedRun,
+    Started,
+    SteppedDown,
+    StoryStep,
+    Waiting,
+    decisive,
+    result_of,
+    runbook,
+    undecided,
+    violation,
+)
+from harness.api.checker import in_order
+from harness.api.injection import UNSOUND_DISK
+from harness.api.runbook import RUINS, struck
+
+REPORT_WITHIN_S = 10.0
+"""Nodes get at least this long to report what they wait for."""
+
+TCP_PAUSE_S = 120.0
+"""Linux's longest pause between two retransmissions."""
+
+RESUME_S = 3.0
+"""The time that servers get to resume after their timers have passed."""
+
+
+class Liveness(Checker):
+    """Checks that a cluster recovers if it can, and reports why if it can't."""
+
+    name = "liveness"
+    position = 5
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        """Judge the end of the run. O(episodes + events)."""
+        rescue = run.rescue
+        agreed = run.settled is not False and not run.catching_up
+        came_back = run.recovered and agreed and run.protected is not False
+        if came_back and rescue is None:
+            nodes = "all nodes agreed" if run.settled else "all nodes answered"
+            return result_of(self.name, f"writes were acknowledged after the last heal, and {nodes}")
+        if (death := _by_itself(run)) is not None:
+            return self._violated(run, "no-crash", f"not all nodes recovered: {death.description}")
+        excuse, events = _excuse(run), _before_rescue(run)
+        why = runbook.reason(_due_contract(run), run.episodes, events, counted=run.counted)
+        if excuse is not None and (why is None or not came_back):
+            return result_of(self.name, f"not expected to recover: {excuse}")
+        if why is not None:
+            if excuse is None and _silent(run, events):
+                return self._violated(run, "reports-waiting", f"no node says that it waits, though {why}")
+            if rescue is None:
+                return result_of(self.name, f"not expected to recover: {why}")
+            promoted = f"{why}; so an operator promoted {names(rescue.targets)}"
+            if unheard := set(run.contract.nodes).difference(rescue.compared, struck(run.episodes, RUINS)):
+                silent = f"{names(unheard)} did not answer, and may have had newer data"
+                return undecided(self.name, f"{promoted}, but {silent}")
+            if came_back:
+                return result_of(self.name, f"{promoted}, and all nodes agreed again")
+            return undecided(self.name, f"{promoted}, but nothing shows that all nodes recovered")
+        within = f"within {run.recovery_s:g} s after the faults were healed"
+        if rescue is not None:
+            return self._violated(
+                run, "writes-resume", f"no write was acknowledged {within}, until an operator helped"
+            )
+        if run.recovered is None:
+            return undecided(self.name, "the run ended before recovery was tested")
+        if run.recovered and (refusing := struck(run.episodes, UNSOUND_DISK)):
+            return result_of(
+                self.name,
+                f"writes were acknowledged after the last heal; {names(refusing)} may refuse its disk",
+            )
+        if run.deaths:
+            return undecided(self.name, f"not all nodes recovered: {run.deaths[0].description}")
+        if run.recovered is False and run.survivor is not None:
+            gone = f"{run.survivor} answers, but the table or key that clients write to is gone"
+            return undecided(self.name, gone)
+        if run.recovered and run.survivor is None:
+            return undecided(self.name, "another primary took over while the nodes were read")
+        if waiting := _may_still_recover(run):
+            return undecided(self.name, f"{waiting}; a longer recovery_s may decide")
+        if not run.recovered:
+            return self._violated(run, "writes-resume", f"no write was acknowledged {within}")
+        if run.protected is False:
+            return self._violated(
+                run, "protection-returns", f"the primary did not return to full protection {within}"
+            )
+        return self._violated(run, "nodes-catch-up", f"the nodes did not converge {within}")
+
+    def _violated(self, run: RecordedRun, clause: str, title: str) -> CheckResult:
+        faults = [episode for episode in run.episodes if not episode.compared]
+        lines = tuple(f"{episode.fault} of {names(episode.aimed_at)}: healed" for episode in faults)
+        diagnosis = _diagnosis(run, clause, title, [each for each in faults if not each.idle])
+        return result_of(self.name, title, [violation(title, *lines, diagnosis=diagnosis)])
+
+
+def _has_primary(run: RecordedRun) -> bool:
+    """Return whether a primary lived while writes or replicas stood still."""
+    if run.recovered:
+        return run.settled is False or bool(run.catching_up)
+    return run.stalled_primary is not None
+
+
+def _due_contract(run: RecordedRun) -> Contract:
+    """Return the contract that says whether the cluster had to recover. A living primary needs no operator."""
+    contract = run.contract
+    known = run.rescue is None and contract.reconnect_s is not None
+    if contract.failover is Failover.MANUAL and known and _has_primary(run):
+        return replace(contract, failover=Failover.AUTOMATIC)
+    return contract
+
+
+def _may_still_recover(run: RecordedRun) -> str | None:
+    """Return why a sound cluster may have needed more time, or None."""
+    if run.catching_up:
+        return f"{names(run.catching_up)} had not yet caught up"
+    healed = [(each, each.until_ns / 1e9) for each in run.episodes if each.until_ns and not each.idle]
+    if not (run.contract.reconnect_s and healed and _has_primary(run)):
+        return None
+    heard_s = max(
+        until_s + each.has_effect(Effect.NETWORK_CUT) * min(until_s - each.from_ns / 1e9, TCP_PAUSE_S)
+        for each, until_s in healed
+    )
+    began_s = max(run.stopped_ns / 1e9, *(until_s for _, until_s in healed))
+    needed_s = heard_s + run.contract.reconnect_s + RESUME_S - began_s
+    return f"the servers may need {needed_s:.0f} s to reconnect" if needed_s > run.recovery_s else None
+
+
+def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Episode]) -> Diagnosis:
+    """Diagnose a failure to recover. It follows from a refused disk if that is why a node stays down."""
+    refusing = {event.node for event in run.events if isinstance(event, Damaged)}
+    if death := _by_itself(run):
+        refusing &= {death.node}
+        title = f"{death.node} exited by itself, and the cluster did not recover in full"
+        sentence = f"At {at(death.at_ns)} {death.description}."
+        faults = [each for each in faults if each.from_ns <= death.at_ns]
+        steps = [decisive(death.at_ns, death.description)]
+    else:
+        healed_ns = max((each.until_ns or 0 for each in faults), default=0)
+        healed = f"All faults were healed by {at(healed_ns)}" if faults else "No fault struck the cluster"
+        sentence = f"{healed}, but {_stuck(run)}."
+        steps = [StoryStep(healed_ns, "the last fault is healed")] if faults else []
+        steps.append(decisive(None, title))
+    return Diagnosis(
+        clause=clause,
+        title=title,
+        sentence=sentence,
+        steps=in_order((*map(fault_step, faults[-3:]), *steps)),
+        episodes=tuple(each.id for each in reversed(faults[-3:])),
+        follows=("retention/readable-disk",) if refusing else (),
+    )
+
+
+def _stuck(run: RecordedRun) -> str:
+    """Say where the cluster was stuck, by the last reports of its nodes if there are any."""
+    events = _before_rescue(run)
+    if run.stalled_primary:
+        return f"the primary {run.stalled_primary} acknowledged no write, although enough replicas answered"
+    if not run.recovered or run.rescue:
+        last = next((each for each in reversed(events) if isinstance(each, Waiting | Elected)), None)
+        if isinstance(last, Waiting):
+            return (
+                f"the last report on an election, at {at(last.at_ns)}, comes from {last.node}: {last.reason}"
+            )
+        return (
+            f"no node became primary after {last.node} at {at(last.at_ns)}" if last else "no node took writes"
+        )
+    if run.protected is False:
+        return f"{run.survivor} went on marking its acknowledgements as degraded"
+    applied = {each.node: each.offset for each in events if isinstance(each, Applied)}
+    if len(set(applied.values())) < 2:
+        return "not every node confirmed that it had caught up with the primary"
+    behind, *_, ahead = sorted(applied, key=applied.__getitem__)
+    return f"{behind} stopped at entry {applied[behind]} while {ahead} reached entry {applied[ahead]}"
+
+
+def _excuse(run: RecordedRun) -> str | None:
+    """Return why the cluster need not recover, or None."""
+    contract = run.contract
+    if not run.recovery_expected:
+        return "the scenario says so"
+    unhealed = [episode.fault for episode in run.episodes if not episode.heal_proven]
+    if unhealed:
+        return f"{names(unhealed)} may not have been healed"
+    refusing = set(struck(run.episodes, UNSOUND_DISK))
+    able = set(contract.nodes) - refusing
+    if refusing and (len(able) < contract.copies or not able.issuperset(contract.members)):
+        return f"an acknowledgement needs {names(refusing)}, which may refuse its disk"
+    return None
+
+
+def _by_itself(run: RecordedRun) -> Death | None:
+    """Return a process that certainly exited by itself, on a node whose disk no fault struck."""
+    excused = struck(run.episodes, (*RUINS, Effect.DISK_FAILED))
+    for death in run.deaths:
+        if not run.strangers and death.status > 0 and death.node not in excused:
+            return death
+    return None
+
+
+def _before_rescue(run: RecordedRun) -> Sequence[NodeEvent]:
+    """Return what the nodes reported before an operator helped."""
+    if run.rescue is None:
+        return run.events
+    until_ns = run.rescue.from_ns - run.clock_error_ns
+    return [event for event in run.events if event.at_ns < until_ns]
+
+
+def _silent(run: RecordedRun, events: Sequence[NodeEvent]) -> bool:
+    """Return whether the nodes failed to report, after the last heal, why they have no primary.
+
+    No report is due if the cluster had a primary, lost all disks, uses manual failover, or had too little time.
+    """
+    left = set(run.contract.nodes) - set(struck(run.episodes, RUINS))
+    by_itself = run.rescue is None and run.recovered is not False
+    if by_itself or run.contract.failover is Failover.MANUAL or not run.reports or not left:
+        return False
+    if run.recovery_s < REPORT_WITHIN_S or run.deaths:
+        return False
+    faults = (episode for episode in run.episodes if not episode.compared)
+    healed_ns = max((episode.until_ns or 0 for episode in faults), default=0)
+    primaries: set[str] = set()
+    for event in events:
+        match event:
+            case Damaged():
+                return False
+            case Waiting(at_ns=at_ns) | Elected(at_ns=at_ns) if at_ns >= healed_ns:
+                return False
+            case Elected(node=node):
+                primaries.add(node)
+            case SteppedDown(node=node) | Started(node=node):
+                primaries.discard(node)
+    return not primaries

@@ -1,0 +1,314 @@
+"""Checks session guarantees (Terry and others 1994) and the fencing of old epochs, and measures replica lag.
+
+- Read your writes: a read shows its client's earlier writes.
+- Monotonic reads: a read shows what its client has read before.
+- Monotonic writes: a read that shows a client's write also shows that client's earlier writes.
+- Writes follow reads: a read that shows a client's write also shows what that client had read before.
+- Prefix: a read that shows a write also shows every write acknowledged before that write was called. This implies
+  the previous two, except for values that a client read before they were acknowledged.
+
+Only the primary promises the first two. Every node promises the others, because all nodes apply one log in order.
+If the primary's reads need not be linearizable in the run, the checker only measures. Only surviving writes count.
+An eager replica may show a write before the primary does, so there a write counts as read only once acknowledged.
+"""
+
+import enum
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from operator import attrgetter
+
+import numpy as np
+from msgspec import Struct
+
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import FOREVER
+from checkers.evidence.ledger import Ledger, LedgerRow
+from checkers.evidence.surviving_writes import (
+    SurvivingWrite,
+    SurvivingWrites,
+    miss_diagnosis,
+    without_final_state,
+)
+from checkers.evidence.text import at, seconds
+from harness.api import (
+    Checker,
+    CheckResult,
+    Diagnosis,
+    Finding,
+    Operation,
+    RecordedRun,
+    StoryStep,
+    decisive,
+    result_of,
+    violation,
+)
+from harness.text import plural
+
+STORIES = 5
+"""The number of findings for each guarantee."""
+
+
+class Guarantee(enum.Enum):
+    """A session guarantee. The value describes the write that a violating read missed."""
+
+    READ_YOUR_WRITES = "its client's own write"
+    MONOTONIC_READS = "a value that its client had read before"
+    MONOTONIC_WRITES = "a client's write, but showed that client's later write"
+    WRITES_FOLLOW_READS = "a value that a client had read, but showed that client's later write"
+    PREFIX = "an acknowledged write, but showed a later write"
+
+
+_PRIMARY_ONLY = (Guarantee.READ_YOUR_WRITES, Guarantee.MONOTONIC_READS)
+
+_Shown = Mapping[str, set[int]]
+"""The surviving values that a read showed, for each key that it asked for."""
+
+
+class _Breach(Struct, frozen=True):
+    """A read missed a write, although it showed a `later` one or the operation `shown_by` had shown it."""
+
+    guarantee: Guarantee
+    missed: SurvivingWrite
+    later: SurvivingWrite | None = None
+    shown_by: int | None = None
+
+
+class Sessions(Checker):
+    """Checks session guarantees, such as that a client reads its own writes. O(elements of its keys) per read."""
+
+    name = "sessions"
+    position = 10
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        if result := without_final_state(self.name, run):
+            return result
+        facts, surviving = RunFacts(run), SurvivingWrites(run)
+        clients, counts = _Clients(run, surviving), Counter[str]()
+        excuse = facts.why_not_linearizable()
+        lags_ns: dict[str, list[int]] = defaultdict(list)
+        breaches = []
+        for read in _reads(run):
+            shown = _shown(run, surviving, read)
+            role = "primary" if read.f == "get" else "replica"
+            counts[f"{role}_reads"] += 1
+            for breach in clients.observe(read, shown):
+                counts[f"{role}_{breach.guarantee.name.lower()}"] += 1
+                if not excuse and (role == "primary" or breach.guarantee not in _PRIMARY_ONLY):
+                    breaches.append((read, breach))
+            if role == "replica" and read.node is not None:
+                lags_ns[read.node].append(_lag_ns(surviving, read, shown))
+        late, window_ns = _late_acknowledgements(facts.ledger)
+        figures = {
+            **dict(sorted(counts.items())),
+            **dict(_lag_figures(lags_ns)),
+            "late_acknowledgements": 0 if excuse else len(late),
+            "epoch_window_s": window_ns / 1e9,
+        }
+        summary = f"{plural(counts['primary_reads'], 'read')} of the primary"
+        summary += f", {counts['replica_reads']} of named nodes"
+        if lags_ns:
+            summary += f"; replicas up to {seconds(max(map(max, lags_ns.values())))} behind"
+        if not (excuse or late or counts["primary_reads"] or counts["replica_reads"]):
+            excuse = "no client read anything"
+        if excuse:
+            return result_of(self.name, f"{summary}; not judged: {excuse}", figures=figures, applies=False)
+        fencing = (_late_finding(*map(facts.ledger.write, rows)) for rows in late[:STORIES])
+        return result_of(self.name, summary, (*_findings(run, breaches), *fencing), figures=figures)
+
+
+class _Clients:
+    """Tracks what each client has read of a key, until the key's last read.
+
+    Reads must arrive in the order of their returns.
+    """
+
+    def __init__(self, run: RecordedRun, surviving: SurvivingWrites) -> None:
+        self._eager_replicas, self._eager_peek = run.contract.eager_replicas, run.contract.eager_peek
+        self._surviving = surviving
+        self._last_reads = {key: read.id for read in _reads(run) for key in _keys(read)}
+        self._saw: dict[str, dict[int, dict[int, tuple[int, int]]]] = defaultdict(dict)
+        """For each key, client and value: the return time and the id of the first read that showed it."""
+        self._seen_by_any: dict[str, set[int]] = defaultdict(set)
+
+    def observe(self, read: Operation, shown: _Shown) -> Iterable[_Breach]:
+        """Return a read's first breach of each guarantee, and remember what the read showed."""
+        first: dict[Guarantee, _Breach] = {}
+        for breach in (*self._of_session(read, shown), *self._out_of_order(shown)):
+            first.setdefault(breach.guarantee, breach)
+        now = (read.return_ns or read.call_ns, read.id)
+        may_wait = (self._eager_replicas and read.f != "get") or (self._eager_peek and read.f == "peek")
+        for key, values in shown.items():
+            self._seen_by_any[key] |= values
+            saw, writes = self._saw[key].setdefault(read.process, {}), self._surviving.of(key).by_value
+            for value in values.difference(saw):
+                if not may_wait or writes[value].return_ns <= now[0]:
+                    saw[value] = now
+            if self._last_reads[key] == read.id:
+                del self._saw[key], self._seen_by_any[key]
+        return first.values()
+
+    def _of_session(self, read: Operation, shown: _Shown) -> Iterator[_Breach]:
+        for key, values in shown.items():
+            for write in self._surviving.before(key, read.call_ns + 1):
+                if write.process == read.process and write.value not in values:
+                    yield _Breach(Guarantee.READ_YOUR_WRITES, write)
+            for write, shown_by in self._read_before(read, key, self._seen_by_any[key] - values):
+                yield _Breach(Guarantee.MONOTONIC_READS, write, shown_by=shown_by)
+
+    def _out_of_order(self, shown: _Shown) -> Iterator[_Breach]:
+        writes: list[SurvivingWrite] = []
+        for key, values in shown.items():
+            writes += map(self._surviving.of(key).by_value.__getitem__, values)
+        if not writes:
+            return
+        last = max(writes, key=attrgetter("call_ns"))
+        for key, values in shown.items():
+            for missed in self._surviving.before(key, last.call_ns + 1):
+                if missed.value in values:
+                    continue
+                if missed.return_ns < last.call_ns:
+                    yield _Breach(Guarantee.PREFIX, missed, last)
+                for later in writes:
+                    if later.process == missed.process and missed.return_ns <= later.call_ns:
+                        yield _Breach(Guarantee.MONOTONIC_WRITES, missed, later)
+                        break
+        missing = {key: gone for key, values in shown.items() if (gone := self._seen_by_any[key] - values)}
+        for later in writes if missing else ():
+            for key, gone in missing.items():
+                for missed, shown_by in self._read_before(later, key, gone):
+                    yield _Breach(Guarantee.WRITES_FOLLOW_READS, missed, later, shown_by)
+                    return
+
+    def _read_before(
+        self, call: Operation | SurvivingWrite, key: str, values: set[int]
+    ) -> Iterator[tuple[SurvivingWrite, int]]:
+        """Yield the writes among `values` that a client read before its `call`, each with that read's id."""
+        saw = self._saw[key].get(call.process, {})
+        for value in sorted(values & saw.keys()):
+            at_ns, read = saw[value]
+            if at_ns <= call.call_ns:
+                yield self._surviving.of(key).by_value[value], read
+
+
+def _reads(run: RecordedRun) -> Iterator[Operation]:
+    """Yield the clients' answered reads. Transactions are left out, because they may read their own writes."""
+    for op in run.history.answered("get", "get_within", "peek"):
+        if op.process >= 0 and 0 <= op.call_ns < run.stopped_ns and _keys(op):
+            yield op
+
+
+def _keys(read: Operation) -> Sequence[str]:
+    keys: Sequence[str] = read.args[0] if read.f == "peek" else read.args[:1]
+    return keys
+
+
+def _shown(run: RecordedRun, surviving: SurvivingWrites, read: Operation) -> _Shown:
+    shown = {key: set[int]() for key in _keys(read)}
+    survived = {key: surviving.of(key).by_value for key in shown}
+    for key, value in run.workload.sees(read):
+        if value in survived.get(key, ()):
+            shown[key].add(value)
+    return shown
+
+
+def _diagnosis(run: RecordedRun, breaches: Sequence[tuple[Operation, _Breach]]) -> Diagnosis:
+    """Diagnose reads that went back in time, or reads with a gap. One read often breaks several guarantees."""
+    misses, first = [(read, breach.missed) for read, breach in breaches], breaches[0][1]
+    if first.later is not None:
+        what, role = "showed a write but missed an earlier one", f"with the later write {first.later} but"
+        return miss_diagnosis(run, misses, clause="no-gaps", what=what, role=role)
+    what = "missed what the same client had written or read before"
+    return miss_diagnosis(run, misses, clause="own-past", what=what, role="as the primary")
+
+
+def _findings(run: RecordedRun, breaches: Iterable[tuple[Operation, _Breach]]) -> Iterator[Finding]:
+    counts = Counter[Guarantee]()
+    ordered = sorted(breaches, key=lambda each: (each[0].return_ns, each[0].id))
+    diagnoses = {
+        own: _diagnosis(run, group)
+        for own in (True, False)
+        if (group := [each for each in ordered if (each[1].guarantee in _PRIMARY_ONLY) is own])
+    }
+    for read, breach in ordered:
+        counts[breach.guarantee] += 1
+        if counts[breach.guarantee] <= STORIES:
+            where = "the primary" if read.f == "get" else read.node
+            title = f"a read of {where} missed {breach.guarantee.value}: {breach.missed}"
+            yield violation(
+                title, *_story(read, breach), diagnosis=diagnoses[breach.guarantee in _PRIMARY_ONLY]
+            )
+
+
+def _story(read: Operation, breach: _Breach) -> Iterator[str]:
+    missed, later = breach.missed, breach.later
+    if missed.return_ns < FOREVER:
+        yield f"{at(missed.return_ns)}: {missed} was acknowledged to process {missed.process}"
+    if breach.shown_by is not None:
+        yield f"operation {breach.shown_by} had shown {missed}"
+    if later is not None:
+        yield f"{at(later.call_ns)}: process {later.process} wrote {later}"
+    yield f"{at(read.call_ns)}: process {read.process} read (operation {read.id})"
+    shown = "" if later is None else f", with {later}"
+    yield f"{at(read.return_ns or read.call_ns)}: {read.node or 'a node'} answered{shown}, without {missed}"
+    yield f"the final state contains {missed}"
+
+
+def _lag_ns(surviving: SurvivingWrites, read: Operation, shown: _Shown) -> int:
+    """Return the age of the oldest acknowledged write that a read missed. The node may lag more on other keys."""
+    due = (write for key in shown for write in surviving.before(key, read.call_ns))
+    missed_ns = (write.return_ns for write in due if write.value not in shown[write.key])
+    return read.call_ns - min(missed_ns, default=read.call_ns)
+
+
+def _lag_figures(lags_ns: Mapping[str, list[int]]) -> Iterator[tuple[str, float]]:
+    for node, lags in sorted(lags_ns.items()):
+        yield f"{node}_reads", len(lags)
+        yield f"{node}_stale", len(lags) - lags.count(0)
+        for name, lag_ns in zip(("p50", "p99", "max"), np.quantile(lags, (0.5, 0.99, 1.0)), strict=True):
+            yield f"{node}_lag_{name}_s", float(lag_ns) / 1e9
+
+
+def _late_acknowledgements(ledger: Ledger) -> tuple[list[tuple[int, int]], int]:
+    """Find lost writes that an old epoch acknowledged after a newer epoch had acknowledged a write. O(n log n).
+
+    A deposed primary may acknowledge only what its successor holds. An answer can be delayed, so a violation is
+    certain only if the lost write was also called after the newer acknowledgement. Degraded writes are exempt.
+    Returns (lost row, newer row) for each violation, and the longest time by which any lost answer was late.
+    """
+    rows = np.flatnonzero(ledger.acknowledged() & (ledger.epoch >= 0))
+    rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
+    epochs, first = np.unique(np.maximum.accumulate(ledger.epoch[rows]), return_index=True)
+    openers = rows[first]  # the first acknowledgement of each epoch that was then the newest
+    opened_ns = ledger.return_ns[openers]
+    lost = np.flatnonzero(ledger.lost() & (ledger.epoch >= 0) & (ledger.epoch < epochs.max(initial=-1)))
+    successor = np.searchsorted(epochs, ledger.epoch[lost], "right")
+    newest_at_call = np.searchsorted(opened_ns, ledger.call_ns[lost], "left") - 1
+    late = (newest_at_call >= successor) & ~ledger.degraded[lost]
+    pairs = zip(lost[late].tolist(), openers[newest_at_call[late]].tolist(), strict=True)
+    return list(pairs), int((ledger.return_ns[lost] - opened_ns[successor]).max(initial=0))
+
+
+def _late_finding(write: LedgerRow, newer: LedgerRow) -> Finding:
+    old, new = write.node or "the old primary", newer.node or "the new primary"
+    diagnosis = Diagnosis(
+        clause="fencing",
+        title="an old primary acknowledged writes after its successor had taken over",
+        sentence=f"At {at(write.end_ns)} {old} acknowledged {write.element} in epoch {write.epoch}, although "
+        f"epoch {newer.epoch} had acknowledged writes since {at(newer.end_ns)}.",
+        steps=(
+            StoryStep(newer.end_ns, f"{new} acknowledges {newer.element} in epoch {newer.epoch}"),
+            StoryStep(write.call_ns, f"a client writes {write.element}"),
+            decisive(write.end_ns, f"{old} acknowledges the write in epoch {write.epoch}"),
+        ),
+        operations=(write.id,),
+        follows=("durability/forbidden-loss",),
+        through=[(write.id,)],
+    )
+    return violation(
+        f"epoch {write.epoch} acknowledged {write.element} after epoch {newer.epoch} had taken over",
+        f"{at(newer.end_ns)}: {newer.element} was acknowledged in epoch {newer.epoch}",
+        f"{at(write.call_ns)}: {write.element} was called",
+        f"{at(write.end_ns)}: {write.element} was acknowledged in epoch {write.epoch}",
+        f"the final state lacks {write.element}",
+        diagnosis=diagnosis,
+    )

@@ -1,0 +1,157 @@
+"""Checks that a read from the primary shows every write that was acknowledged before the read began.
+
+A lease lets only one node at a time answer as the primary. A deposed primary that has not noticed, or a new
+primary that has not caught up, returns an old state. Each such read looks valid on its own.
+
+The checker compares each `get` with the surviving writes. Reads of a named node (`peek`) may be stale. With manual
+failover there is no lease, so nothing is promised. A forced promotion overrides the lease, so later reads
+are not judged.
+
+Checks that a bounded read shows every write that was acknowledged longer ago than its bound.
+
+A replica may answer a read with the bound L only if it is at most L behind. The replica learns its lag from the
+primary, which must hold its lease to report it. A replica that has heard nothing for L refuses the read. So the
+promise holds through partitions, pauses and failovers.
+
+The checker compares each `get_within` with the surviving writes. If an operator promotes a node, the old primary
+may still hold its lease, so nothing is promised.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.surviving_writes import (
+    SurvivingWrite,
+    SurvivingWrites,
+    describe_miss,
+    miss_diagnosis,
+    without_final_state,
+)
+from checkers.evidence.text import seconds
+from harness.api import (
+    Checker,
+    CheckResult,
+    Diagnosis,
+    Finding,
+    Operation,
+    Permit,
+    Reads,
+    RecordedRun,
+    not_judged,
+    result_of,
+    violation,
+)
+from harness.text import plural
+
+STORIES = 5
+"""The number of missed writes that get a story."""
+
+
+class Recency(Checker):
+    """Checks that reads from the primary miss no earlier write. O(elements of the key) per read."""
+
+    name = "recency"
+    position = 6
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        if run.contract.primary_reads is Reads.STALE:
+            return not_judged(self.name, "without leases an old primary may answer reads")
+        if result := without_final_state(self.name, run):
+            return result
+        surviving = SurvivingWrites(run)
+        facts = RunFacts(run)
+        answered, stale = 0, []
+        for read in run.history.answered("get"):
+            if (read.return_ns or 0) < facts.forced_ns:
+                answered += 1
+                missed = surviving.missed(read, before_ns=read.call_ns)
+                stale += [(read, write) for write in missed if not _perhaps_restored(facts, read, write)]
+        if not answered:
+            return not_judged(self.name, "the primary answered no read")
+        judged = plural(answered, "read")
+        if not stale:
+            return result_of(self.name, f"{judged} showed every earlier write that survived")
+        groups: dict[str, list[tuple[Operation, SurvivingWrite]]] = {}
+        for read, write in stale:
+            groups.setdefault(_answered_by(read, write), []).append((read, write))
+        findings = (finding for kind, misses in groups.items() for finding in _findings(run, kind, misses))
+        count = len({read.id for read, _ in stale})
+        return result_of(self.name, f"of {judged}, {count} missed an earlier acknowledged write", findings)
+
+
+def _perhaps_restored(facts: RunFacts, read: Operation, write: SurvivingWrite) -> bool:
+    """Return whether a failover may have dropped the write, until an operator promoted its primary again.
+
+    With reports, such a write does not count as surviving in the first place.
+    """
+    if facts.run.reports or Permit.FAILOVER_SUFFIX not in facts.contract.permits:
+        return False
+    later = {node for each in facts.promotions if each.from_ns >= read.call_ns for node in each.targets}
+    return bool(later) if write.node is None else write.node in later - {read.node}
+
+
+def _answered_by(read: Operation, write: SurvivingWrite) -> str:
+    """Return how the primary that answered a read relates to the one that acknowledged the write, if known."""
+    if read.epoch is not None and write.epoch is not None and read.epoch != write.epoch:
+        return "old-primary" if read.epoch < write.epoch else "new-primary"
+    if read.node is None or write.node is None:
+        return ""
+    return "same-primary" if read.node == write.node else "other-primary"
+
+
+def _findings(
+    run: RecordedRun, kind: str, misses: Sequence[tuple[Operation, SurvivingWrite]]
+) -> Iterator[Finding]:
+    role, what = "as the primary", "of the primary missed a write that had been acknowledged"
+    diagnosis = miss_diagnosis(run, misses, clause="fresh-reads", what=what, role=role, kind=kind)
+    for read, write in misses[:STORIES]:
+        story = describe_miss(read, write, role=role)
+        yield violation(f"a read of {write.key} missed {write}", *story, diagnosis=diagnosis)
+
+
+DRIFT = 0.1
+"""The relative error allowed for the clock with which a replica measures its lag."""
+
+
+class Staleness(Checker):
+    """Checks that reads of replicas keep their bound. O(elements of the key) per read."""
+
+    name = "staleness"
+    position = 7
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        answered = run.history.answered("get_within")
+        if not answered:
+            return not_judged(self.name, "no bounded read was answered")
+        if run.contract.replica_reads is not Reads.BOUNDED or RunFacts(run).operator_promoted:
+            return not_judged(self.name, "leases don't hold when an operator promotes a node")
+        if result := without_final_state(self.name, run):
+            return result
+        surviving, judged = SurvivingWrites(run), plural(len(answered), "bounded read")
+        stale = [
+            (read, write)
+            for read in answered
+            for write in surviving.missed(read, before_ns=read.call_ns - round(_bound_ns(read) * (1 + DRIFT)))
+        ]
+        if not stale:
+            return result_of(self.name, f"no staler than allowed: {judged}")
+        summary = f"of {judged}, {len({read.id for read, _ in stale})} exceeded the bound"
+        role = f"a read with a bound of {seconds(_bound_ns(stale[0][0]))}"
+        diagnosis = miss_diagnosis(
+            run, stale, clause="lag-bound", what="returned older data than the client allowed", role=role
+        )
+        return result_of(
+            self.name, summary, (_finding(read, write, diagnosis) for read, write in stale[:STORIES])
+        )
+
+
+def _bound_ns(read: Operation) -> int:
+    return int(read.args[1] * 1_000_000)
+
+
+def _finding(read: Operation, write: SurvivingWrite, diagnosis: Diagnosis) -> Finding:
+    bound = seconds(_bound_ns(read))
+    story = describe_miss(read, write, role=f"as if at most {bound} behind")
+    return violation(
+        f"a read of {write.key} with a bound of {bound} missed {write}", *story, diagnosis=diagnosis
+    )

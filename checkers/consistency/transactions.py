@@ -1,0 +1,669 @@
+"""Checks the isolation of transactions that append to lists and read them.
+
+The method is Elle's (Kingsbury and Alvaro, 2020). Each value is appended to a list only once, so the longest read
+of a list shows the order of its appends. That order yields three kinds of dependency between transactions:
+
+- `ww`: the second transaction appended after the first.
+- `wr`: the second transaction read what the first had appended.
+- `rw`: the second transaction appended what the first had not read. This is an anti-dependency.
+
+A cycle of dependencies is an anomaly. The names are Adya's (Weak Consistency, 1999). Snapshot isolation permits a
+cycle only if it has two adjacent anti-dependencies (Cerone and Gotsman, Analysing Snapshot Isolation, 2016).
+
+The functions import networkx when they need it, because every run loads this module.
+"""
+
+from __future__ import annotations
+
+import enum
+import time
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import combinations, pairwise
+from typing import TYPE_CHECKING, Annotated, Any
+
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from checkers.evidence.branches import LostBranches, lost_branches
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.keys import (
+    STRICTEST,
+    connected,
+    parts,
+    unanswered_transactions,
+    unknown_operations,
+    why_not_ordered,
+)
+from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY
+from harness.api import (
+    Checker,
+    CheckResult,
+    Diagnosis,
+    Finding,
+    Options,
+    Outcome,
+    RecordedRun,
+    SettingError,
+    StoryStep,
+    Verdict,
+    doubt,
+    not_judged,
+    result_of,
+    violation,
+)
+from harness.api.checker import in_order
+from harness.text import plural
+
+if TYPE_CHECKING:
+    from networkx import DiGraph
+
+ANOMALIES = (
+    "read-lost-write", "duplicate-elements", "garbage-read", "incompatible-order", "G1a", "G1b", "G0", "G1c",
+    "internal", "lost-update", "G-single", "G-nonadjacent", "G2-item",
+    "G0-realtime", "G1c-realtime", "G-single-realtime", "G-nonadjacent-realtime", "G2-item-realtime",
+)  # fmt: skip
+"""The names of all anomalies, the most severe first."""
+
+FORBIDDEN: Mapping[str, Sequence[str]] = {
+    level: ANOMALIES[: ANOMALIES.index(last) + 1]
+    for level, last in (
+        ("read-committed", "G1c"),
+        ("snapshot-isolation", "G-nonadjacent"),
+        ("repeatable-read", "G2-item"),
+        ("serializable", "G2-item"),
+        (STRICTEST, "G2-item-realtime"),
+    )
+}
+"""The anomalies that each level forbids. Repeatable read differs from serializable only in predicate reads."""
+
+_SHOWN = 10
+"""A message shows at most this many elements of a list, and a diagnosis this many cases or transactions."""
+
+_TRIES = 10
+"""The search for a short cycle starts from this many edges of a component."""
+
+
+class Step(Struct, frozen=True):
+    """An append of `value` to the list `key`, or a read that returned `value`, which is a tuple."""
+
+    is_append: bool
+    key: str
+    value: Any
+
+    def __str__(self) -> str:
+        if self.is_append:
+            return f"append {self.key} {self.value!r}"
+        return f"read {self.key} {_format_list(self.value)}"
+
+
+class Transaction(Struct, frozen=True, kw_only=True):
+    """An operation's steps on lists. Only an acknowledged transaction has reads."""
+
+    id: int
+    process: int
+    call_ns: int
+    return_ns: int
+    outcome: Outcome
+    steps: tuple[Step, ...]
+
+    def __str__(self) -> str:
+        return f"T{self.id} ({self.outcome}, process {self.process}): {', '.join(map(str, self.steps))}"
+
+
+class Anomaly(Struct, frozen=True):
+    """One case of an anomaly, with the `ids` of its transactions. For a cycle, `reasons` explains each edge."""
+
+    name: str
+    ids: tuple[int, ...]
+    sentence: str
+    reasons: tuple[str, ...] = ()
+
+
+class ModelOptions(Options, frozen=True):
+    """The options of a checker that compares a run's transactions with an isolation level."""
+
+    consistency: Annotated[str | None, Meta(description="another isolation level than the system's own")] = (
+        None
+    )
+
+    def __post_init__(self) -> None:
+        if self.consistency is not None:
+            _require_level("consistency", self.consistency)
+
+    def model(self, run: RecordedRun) -> str:
+        """Return the level. The system's own level does not include real time if reads may be stale."""
+        if self.consistency:
+            return self.consistency
+        level = run.contract.isolation
+        _require_level("isolation", level)
+        return "serializable" if level == STRICTEST and RunFacts(run).why_not_linearizable() else level
+
+
+class RunTransactions(Checker):
+    """Checks that a run's transactions on lists have the isolation level that the system guarantees.
+
+    Other keys are left out, because an anomaly among the lists is an anomaly whatever the other keys show. Unless
+    the run must be linearizable, only the surviving history counts (see `checkers.evidence.branches`).
+    """
+
+    name = "transactions"
+    position = 12
+
+    def __init__(self, options: Mapping[str, Any] = {}) -> None:
+        self._options = ModelOptions.read(options)
+
+    def fits(self, run: RecordedRun) -> bool:
+        """Return whether the run has transactions."""
+        return "txn" in run.history.names
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        """Report each kind of anomaly as one finding. Only those that the level forbids are violations."""
+        level, lost = self._options.model(run), LostBranches()
+        if why := NO_RECOVERY if run.left_down else unknown_operations(run):
+            return not_judged(self.name, why)
+        if why_not_ordered(run):
+            if run.survivor is None:
+                return not_judged(self.name, NO_FINAL_STATE)
+            lost = lost_branches(run)
+        transactions = _list_transactions(run, lost.ids)
+        unanswered = list(unanswered_transactions(run))
+        has_reads = any(not step.is_append for each in transactions.values() for step in each.steps)
+        if not (has_reads or lost.orphans or unanswered):
+            return not_judged(self.name, "no list was read" + " in the surviving history" * bool(lost.ids))
+        anomalies, unchecked = find_anomalies(
+            transactions, realtime=level == STRICTEST, time_limit_s=run.limits.time_limit_s
+        )
+        for reader, write in lost.orphans:
+            sentence = f"T{reader.id} survived, but had read {write.element}, which was lost"
+            anomalies.append(Anomaly("read-lost-write", (reader.id, write.id), sentence))
+        by_name: dict[str, list[Anomaly]] = defaultdict(list)
+        for anomaly in sorted(anomalies, key=lambda each: (ANOMALIES.index(each.name), len(each.ids))):
+            by_name[anomaly.name].append(anomaly)
+        counts = {name: len(cases) for name, cases in by_name.items()}
+        found = ", ".join(f"{name} ({count:,})" for name, count in counts.items()) or "no anomaly"
+        summary = f"checked for {level}: {plural(len(transactions), 'transaction')}: {found}"
+        if lost.ids:
+            summary += f"; the answers to {len(lost.ids)} of them belong to a lost branch, and are left out"
+        findings = [
+            *(_finding(cases, level, transactions) for cases in by_name.values()),
+            *map(doubt, unchecked),
+            *unanswered,
+        ]
+        figures = {
+            "transactions": len(transactions),
+            "anomalies": counts,
+            "consistency": level,
+            "left_out": len(lost.ids),
+        }
+        summary = "; ".join((summary, *unchecked))
+        return connected(run, result_of(self.name, summary, findings, figures=figures, anomalies=(*counts,)))
+
+
+def find_anomalies(
+    transactions: Mapping[int, Transaction], *, realtime: bool, time_limit_s: float
+) -> tuple[list[Anomaly], list[str]]:
+    """Return the anomalies of the transactions, which are given by id, and what could not be checked.
+
+    With `realtime`, a transaction also precedes those that were called after it had returned. The anomalies are
+    real even if the check is incomplete.
+    """
+    deadline = _Deadline(time.monotonic() + time_limit_s)
+    lists = _index_lists(transactions.values())
+    anomalies = [anomaly for each in transactions.values() for anomaly in _internal_anomalies(each)]
+    unchecked = [each.problem for each in lists if each.problem][:1]
+    lists = [each for each in lists if not each.problem]
+    # A transaction with an unknown outcome has committed if one of its appends was read.
+    committed = {each.id for each in transactions.values() if each.outcome is Outcome.OK}
+    ordered = []
+    for each in lists:
+        if contradictions := list(each.contradictions()):
+            anomalies += contradictions
+        else:
+            anomalies += (*each.intermediate_reads(), *each.lost_updates())
+            committed.update(each.writer[value].id for value in each.longest)
+            ordered.append(each)
+    try:
+        graph = _dependency_graph(ordered, [transactions[id_] for id_ in sorted(committed)], deadline)
+        for anomaly in _CycleSearch(graph, transactions, deadline).run(realtime=realtime):
+            anomalies.append(anomaly)
+    except TimeoutError:
+        unchecked.append(f"the search for cycles did not finish within {time_limit_s:g} s")
+    return anomalies, unchecked
+
+
+def _require_level(setting: str, level: str) -> None:
+    if level not in FORBIDDEN:
+        raise SettingError(setting, f"there is no isolation level {level!r}", tuple(FORBIDDEN))
+
+
+def _list_transactions(run: RecordedRun, unanswered: Collection[int]) -> dict[int, Transaction]:
+    """Return the operations on the run's lists by id. Those in `unanswered` get an unknown outcome."""
+    other_keys = {
+        key for each in run.history for key, part in parts(each) if part.f not in ("read", "append")
+    }
+    transactions = {}
+    for operation in run.history:
+        outcome = Outcome.INFO if operation.id in unanswered else operation.outcome
+        actions = [(key, part) for key, part in parts(operation) if key not in other_keys]
+        steps = []
+        for key, part in actions:
+            if part.f == "append":
+                steps.append(Step(True, key, part.args[0]))
+            elif outcome is Outcome.OK:
+                steps.append(Step(False, key, _elements(part.answer)))
+        if actions:
+            transactions[operation.id] = Transaction(
+                id=operation.id,
+                process=operation.process,
+                call_ns=operation.call_ns,
+                return_ns=operation.return_ns or operation.call_ns,
+                outcome=outcome,
+                steps=tuple(steps),
+            )
+    return transactions
+
+
+def _elements(answer: Any) -> tuple[Any, ...]:
+    """Return the elements that a read showed. An answer that is not a list counts as a value that nobody wrote."""
+    if isinstance(answer, list | tuple):
+        return tuple(answer)
+    return (f"{answer!r} instead of a list",) if answer else ()
+
+
+def _internal_anomalies(transaction: Transaction) -> Iterator[Anomaly]:
+    """Yield the reads that contradict an earlier step of their transaction, or show one of its later appends."""
+    last_read: dict[str, tuple[Any, ...]] = {}
+    appended: dict[str, tuple[Any, ...]] = {}
+    for index, step in enumerate(transaction.steps):
+        key, own = step.key, appended.pop(step.key, ())
+        if step.is_append:
+            appended[key] = (*own, step.value)
+            continue
+        before = last_read.get(key, step.value[: len(step.value) - len(own)])
+        later = (each.value for each in transaction.steps[index:] if each.is_append and each.key == key)
+        if step.value != before + own or any(value in step.value for value in later):
+            sentence = f"{_format_read(transaction.id, key, step.value)}, which contradicts its other steps"
+            yield Anomaly("internal", (transaction.id,), sentence)
+        last_read[key] = step.value
+
+
+class _List:
+    """The appends to one list and the reads of it."""
+
+    def __init__(self, key: str) -> None:
+        self.key = key
+        self.writer: dict[Any, Transaction] = {}
+        """The transaction that appended each value."""
+        self.appends: dict[int, list[Any]] = defaultdict(list)
+        """The values that each transaction appended, in order. Failed transactions are left out."""
+        self.reads: list[tuple[int, tuple[Any, ...]]] = []
+        self.longest: tuple[Any, ...] = ()
+        self.longest_reader = 0
+        self.updates: dict[int, list[int]] = defaultdict(list)
+        """The transactions that read the list and then appended to it, by the length that they read last."""
+        self.problem = ""
+        """The reason why the list cannot be checked, if there is one."""
+
+    def add(self, transaction: Transaction, step: Step) -> None:
+        """Add a step. The steps of one transaction must be added together, in order."""
+        if not step.is_append:
+            self.reads.append((transaction.id, step.value))
+            if len(step.value) > len(self.longest):
+                self.longest_reader, self.longest = transaction.id, step.value
+        elif transaction.outcome is Outcome.FAIL:
+            self.writer.setdefault(step.value, transaction)
+        else:
+            if step.value in self.writer and self.writer[step.value].outcome is not Outcome.FAIL:
+                self.problem = (
+                    f"{step.value!r} was appended to {self.key} twice, so that list cannot be checked"
+                )
+            if transaction.id not in self.appends and self.reads and self.reads[-1][0] == transaction.id:
+                self.updates[len(self.reads[-1][1])].append(transaction.id)
+            self.writer[step.value] = transaction
+            self.appends[transaction.id].append(step.value)
+
+    def contradictions(self) -> Iterator[Anomaly]:
+        """Yield the anomalies that leave the order of the appends unknown. Every level forbids them."""
+        longest = _format_read(self.longest_reader, self.key, self.longest)
+        yield from self._impossible_elements(self.longest_reader, self.longest)
+        for reader, shown in self.reads:
+            if shown != self.longest[: len(shown)]:
+                read = _format_read(reader, self.key, shown)
+                sentence = f"{read}, and {longest}, but neither is a prefix of the other"
+                yield Anomaly("incompatible-order", (reader, self.longest_reader), sentence)
+                yield from self._impossible_elements(reader, shown, known=self.longest)
+                break
+        position = {value: index for index, value in enumerate(self.longest)}
+        for writer, values in self.appends.items():
+            for first, second in pairwise(values):
+                if second in position and position.get(first, len(self.longest)) > position[second]:
+                    sentence = f"{longest}, although T{writer} appended {first!r} before {second!r}"
+                    yield Anomaly("incompatible-order", (self.longest_reader, writer), sentence)
+
+    def intermediate_reads(self) -> Iterator[Anomaly]:
+        """Yield the reads that end in the middle of another transaction's appends."""
+        for reader, shown in self.reads:
+            if (
+                shown
+                and (writer := self.writer[shown[-1]].id) != reader
+                and self.appends[writer][-1] != shown[-1]
+            ):
+                read = _format_read(reader, self.key, shown)
+                yield Anomaly(
+                    "G1b", (reader, writer), f"{read}, but T{writer} appended more after {shown[-1]!r}"
+                )
+
+    def lost_updates(self) -> Iterator[Anomaly]:
+        """Yield the pairs of transactions that read the same elements and then appended."""
+        for length, writers in self.updates.items():
+            for first, second in pairwise(writers):
+                shown = _format_list(self.longest[:length])
+                sentence = f"T{first} and T{second} both read {self.key} as {shown}, and then appended to it"
+                yield Anomaly("lost-update", (first, second), sentence)
+
+    def _impossible_elements(
+        self, reader: int, shown: tuple[Any, ...], known: Collection[Any] = ()
+    ) -> Iterator[Anomaly]:
+        """Yield the anomalies of the elements of one read. The writers of `known` elements were checked before."""
+        read = _format_read(reader, self.key, shown)
+        for value, count in Counter(shown).items():
+            writer = self.writer.get(value)
+            if count > 1:
+                yield Anomaly("duplicate-elements", (reader,), f"{read}, which has {value!r} more than once")
+            elif writer is None and value not in known:
+                yield Anomaly("garbage-read", (reader,), f"{read}, but no transaction appended {value!r}")
+            elif writer is not None and writer.outcome is Outcome.FAIL and value not in known:
+                sentence = f"{read}, but T{writer.id}, which appended {value!r}, failed"
+                yield Anomaly("G1a", (reader, writer.id), sentence)
+
+
+def _index_lists(transactions: Iterable[Transaction]) -> list[_List]:
+    lists: dict[str, _List] = {}
+    for transaction in transactions:
+        for step in transaction.steps:
+            if step.key not in lists:
+                lists[step.key] = _List(step.key)
+            lists[step.key].add(transaction, step)
+    return list(lists.values())
+
+
+class _Edge(enum.Enum):
+    """The kinds of edge. Each value is the sentence that explains an edge from `first` to `second`."""
+
+    WW = "T{second} appended {value!r} to {key} after T{first} had appended to it"
+    WR = "T{second} read {value!r} in {key}, which T{first} appended"
+    RW = "T{first} read {key} without {value!r}, which T{second} appended"
+    REALTIME = "T{second} was called after T{first} had returned"
+
+
+class _Deadline(Struct, frozen=True):
+    at_s: float
+
+    def check(self) -> None:
+        if time.monotonic() > self.at_s:
+            raise TimeoutError
+
+
+def _dependency_graph(
+    lists: Iterable[_List], committed: Iterable[Transaction], deadline: _Deadline
+) -> DiGraph[int]:
+    """Return the graph of the committed transactions, whose nodes are their ids.
+
+    An append that no read shows follows the longest read, but its order among other such appends is unknown. The
+    node attribute `unread` maps the key of each such append to its value.
+    """
+    import networkx as nx
+
+    graph: DiGraph[int] = nx.DiGraph()
+    graph.add_nodes_from((each.id, {"unread": {}}) for each in committed)
+
+    def add(kind: _Edge, first: int, second: int, key: str, value: Any) -> None:
+        """Add an edge. Of two parallel edges, keep the one that makes a cycle more severe."""
+        parallel = graph.get_edge_data(first, second)
+        if first != second and (not parallel or parallel["kind"] is _Edge.RW or kind is _Edge.WW):
+            graph.add_edge(first, second, kind=kind, key=key, value=value)
+
+    for each in lists:
+        key, shown = each.key, set(each.longest)
+        order = [(each.writer[value].id, value) for value in each.longest]
+        unread = [
+            (id_, own[-1]) for id_, own in each.appends.items() if id_ in graph and own[-1] not in shown
+        ]
+        for writer, value in unread:
+            graph.nodes[writer]["unread"][key] = value
+        for length, (previous, _) in enumerate(order, 1):
+            for writer, value in order[length : length + 1] or unread:
+                add(_Edge.WW, previous, writer, key, value)
+        for reader, read in each.reads:
+            deadline.check()
+            if read:
+                add(_Edge.WR, order[len(read) - 1][0], reader, key, read[-1])
+            for writer, value in order[len(read) : len(read) + 1] or unread:
+                add(_Edge.RW, reader, writer, key, value)
+    return graph
+
+
+class _CycleSearch:
+    """Finds the most severe cycles of each strongly connected component. A cycle is a list of transaction ids."""
+
+    def __init__(
+        self, graph: DiGraph[int], transactions: Mapping[int, Transaction], deadline: _Deadline
+    ) -> None:
+        self._graph = graph
+        self._transactions = transactions
+        self._deadline = deadline
+        self._reported: set[int] = set()
+
+    def run(self, *, realtime: bool) -> Iterator[Anomaly]:
+        """Yield the cycles. Raises TimeoutError after the deadline."""
+        for component in self._components(self._graph):
+            for kinds in ((_Edge.WW,), (_Edge.WW, _Edge.WR)):
+                for part in self._components(_subgraph(component, component, kinds)):
+                    if self._reported.isdisjoint(part):
+                        yield self._report(self._short_cycle(part))
+            doubled = _without_adjacent_anti_dependencies(component)
+            for part in self._components(doubled):
+                if self._reported.isdisjoint(id_ for id_, _ in part):
+                    yield self._report(self._nonadjacent_cycle(component, part))
+            if self._reported.isdisjoint(component):
+                conflict = self._write_conflict(component, doubled)
+                yield conflict or self._report(self._short_cycle(component))
+                self._reported.update(component)
+        if realtime:
+            self._add_real_time()
+            for component in self._components(self._graph):
+                if self._reported.isdisjoint(component):
+                    yield self._report(self._short_cycle(component))
+
+    def _components(self, graph: DiGraph[Any]) -> Iterator[DiGraph[Any]]:
+        """Yield the strongly connected components that have a cycle."""
+        import networkx as nx
+
+        for nodes in nx.strongly_connected_components(graph):
+            self._deadline.check()
+            if len(nodes) > 1:
+                yield _subgraph(graph, nodes, tuple(_Edge))
+
+    def _path(self, graph: DiGraph[Any], source: Any, target: Any) -> list[Any]:
+        """Return a shortest path, or an empty list if there is none."""
+        import networkx as nx
+
+        self._deadline.check()
+        try:
+            return nx.bidirectional_shortest_path(graph, source, target)
+        except nx.NetworkXNoPath:
+            return []
+
+    def _short_cycle(self, component: DiGraph[int]) -> list[int]:
+        """Return a short cycle. The search starts from the edges that lead furthest back in time."""
+        import networkx as nx
+
+        edges = [edge for edge in component.edges if min(edge) >= 0]
+        edges.sort(key=lambda edge: self._transactions[edge[1]].call_ns - self._transactions[edge[0]].call_ns)
+        cycles = []
+        for first, second in edges[:_TRIES]:
+            self._deadline.check()
+            # The instants of real time have negative numbers, and do not count towards the length.
+            _, path = nx.bidirectional_dijkstra(component, second, first, lambda _, node, __: int(node >= 0))
+            cycles.append([node for node in path if node >= 0])
+        return min(cycles, key=len)
+
+    def _nonadjacent_cycle(self, component: DiGraph[int], part: DiGraph[tuple[int, bool]]) -> list[int]:
+        """Return a cycle with one anti-dependency, or else one whose anti-dependencies are not adjacent."""
+        anti_dependencies = [(first, second) for (first, _), (second, is_anti) in part.edges if is_anti]
+        others = _subgraph(component, {id_ for id_, _ in part}, (_Edge.WW, _Edge.WR))
+        for first, second in anti_dependencies:
+            if cycle := self._path(others, second, first):
+                return cycle
+        first, second = anti_dependencies[0]
+        cycle = []
+        for id_, _ in self._path(part, (second, True), (first, False)):
+            if (
+                id_ in cycle
+            ):  # The path visits both nodes of a transaction, and the loop between them qualifies.
+                return cycle[cycle.index(id_) :]
+            cycle.append(id_)
+        return cycle
+
+    def _write_conflict(self, component: DiGraph[int], doubled: DiGraph[tuple[int, bool]]) -> Anomaly | None:
+        """Find two unread appends to one list that violate snapshot isolation whichever of them came first."""
+
+        def cycle_if(first: int, second: int, key: str) -> Anomaly | None:
+            for is_anti in (False, True):
+                if path := self._path(doubled, (second, False), (first, is_anti)):
+                    edge = {"kind": _Edge.WW, "key": key, "value": self._graph.nodes[second]["unread"][key]}
+                    return self._describe([id_ for id_, _ in path], closing_edge=edge)
+            return None
+
+        writers = defaultdict(list)
+        for id_ in component:
+            for key in self._graph.nodes[id_]["unread"]:
+                writers[key].append(id_)
+        for key, ids in writers.items():
+            for first, second in combinations(ids, 2):
+                if (one := cycle_if(first, second, key)) and (other := cycle_if(second, first, key)):
+                    return Anomaly(
+                        max(one.name, other.name, key=ANOMALIES.index),
+                        tuple(dict.fromkeys(one.ids + other.ids)),
+                        f"T{first} and T{second} both appended to {key}, and either order creates a cycle",
+                        (f"If T{first} appended first:", *one.reasons, "Otherwise:", *other.reasons),
+                    )
+        return None
+
+    def _add_real_time(self) -> None:
+        """Add the real-time order with O(n) edges, as a chain of nodes for the instants at which calls returned.
+
+        A return and a call in the same nanosecond are concurrent, unless they belong to the same client.
+        """
+        committed = sorted((self._transactions[id_] for id_ in self._graph), key=lambda each: each.call_ns)
+        instants = sorted({each.return_ns for each in committed if each.outcome is Outcome.OK})
+        edges = [(-count, -count - 1) for count in range(1, len(instants))]
+        latest: dict[int, Transaction] = {}
+        for each in committed:
+            if count := bisect_left(instants, each.call_ns):
+                edges.append((-count, each.id))
+            previous = latest.get(each.process)
+            if (
+                previous
+                and previous.return_ns == each.call_ns
+                and not self._graph.has_edge(previous.id, each.id)
+            ):
+                edges.append((previous.id, each.id))
+            if each.outcome is Outcome.OK:
+                edges.append((each.id, -bisect_left(instants, each.return_ns) - 1))
+                latest[each.process] = each
+        self._graph.add_edges_from(edges, kind=_Edge.REALTIME)
+
+    def _report(self, cycle: list[int]) -> Anomaly:
+        self._reported.update(cycle)
+        start = cycle.index(min(cycle))
+        return self._describe(cycle[start:] + cycle[:start])
+
+    def _describe(self, cycle: list[int], closing_edge: Mapping[str, Any] | None = None) -> Anomaly:
+        """Name and explain a cycle. `closing_edge` is an assumed edge from its last transaction to its first."""
+        pairs = list(pairwise((*cycle, cycle[0])))
+        edges = [self._graph.get_edge_data(*pair) or {"kind": _Edge.REALTIME} for pair in pairs]
+        edges[-1] = {**(closing_edge or edges[-1])}
+        kinds = [edge["kind"] for edge in edges]
+        if (_Edge.RW, _Edge.RW) in pairwise((*kinds, kinds[0])):
+            name = "G2-item"
+        elif _Edge.RW in kinds:
+            name = "G-single" if kinds.count(_Edge.RW) == 1 else "G-nonadjacent"
+        else:
+            name = "G1c" if _Edge.WR in kinds else "G0"
+        reasons = tuple(
+            f"T{first} comes before T{second} ({kind.name.lower()}): "
+            + kind.value.format(first=first, second=second, **edge)
+            for (first, second), kind, edge in zip(pairs, kinds, edges, strict=True)
+        )
+        order = " < ".join(f"T{id_}" for id_ in cycle[:_SHOWN]) + " < …" * (len(cycle) > _SHOWN)
+        sentence = f"The transactions depend on each other in a cycle: {order} < T{cycle[0]}"
+        return Anomaly(name + "-realtime" * (_Edge.REALTIME in kinds), tuple(cycle), sentence, reasons)
+
+
+def _subgraph(graph: DiGraph[Any], nodes: Collection[Any], kinds: Collection[_Edge]) -> DiGraph[Any]:
+    """Copy some nodes, and the edges of some kinds between them. A copy is much faster to search than a view."""
+    import networkx as nx
+
+    copy: DiGraph[Any] = nx.DiGraph()
+    copy.add_nodes_from(sorted(nodes))
+    edges = graph.edges(sorted(nodes), data=True)
+    copy.add_edges_from(edge for edge in edges if edge[1] in nodes and edge[2]["kind"] in kinds)
+    return copy
+
+
+def _without_adjacent_anti_dependencies(graph: DiGraph[int]) -> DiGraph[tuple[int, bool]]:
+    """Return a graph whose paths are those of `graph` that have no two adjacent anti-dependencies.
+
+    Each transaction has two nodes. Only anti-dependencies enter `(id, True)`, and only other edges leave it.
+    """
+    import networkx as nx
+
+    doubled: DiGraph[tuple[int, bool]] = nx.DiGraph()
+    doubled.add_nodes_from((id_, is_anti) for id_ in graph for is_anti in (False, True))
+    for first, second, edge in graph.edges(data=True):
+        doubled.add_edge((first, False), (second, edge["kind"] is _Edge.RW), kind=edge["kind"])
+        if edge["kind"] is not _Edge.RW:
+            doubled.add_edge((first, True), (second, False), kind=edge["kind"])
+    return doubled
+
+
+def _finding(cases: Sequence[Anomaly], level: str, transactions: Mapping[int, Transaction]) -> Finding:
+    """Return the finding for the cases of one anomaly. It explains the first two."""
+    name, count = cases[0].name, plural(len(cases), "case")
+    involved = [[transactions[id_] for id_ in case.ids if id_ in transactions] for case in cases[:2]]
+    lines = [
+        line
+        for case, members in zip(cases, involved, strict=False)
+        for line in (case.sentence, *map(str, members), *case.reasons)
+    ]
+    if name not in FORBIDDEN[level]:
+        return Finding(
+            verdict=Verdict.HOLDS, title=f"{name}: {count}, which {level} allows", lines=tuple(lines)
+        )
+    *steps, last = in_order(StoryStep(each.call_ns, str(each)) for each in involved[0][:_SHOWN])
+    diagnosis = Diagnosis(
+        clause=name,
+        title=f"the transactions are not {level}: {count} of {name}",
+        sentence=f"{cases[0].sentence}.",
+        steps=(*steps, replace(last, decisive=True)),
+        operations=[id_ for case in cases[:_SHOWN] for id_ in case.ids],
+        follows=tuple(f"{RunTransactions.name}/{each}" for each in ANOMALIES[: ANOMALIES.index(name)]),
+        through=[case.ids for case in cases[:_SHOWN]],
+        consequence=(
+            len(cases),
+            "isolation anomaly follows from that",
+            "isolation anomalies follow from that",
+        ),
+    )
+    return violation(f"{name}: {count}", *lines, diagnosis=diagnosis)
+
+
+def _format_read(reader: int, key: str, shown: Sequence[Any]) -> str:
+    return f"T{reader} read {key} as {_format_list(shown)}"
+
+
+def _format_list(values: Sequence[Any]) -> str:
+    return f"[{'… ' * (len(values) > _SHOWN)}{', '.join(map(repr, values[-_SHOWN:]))}]"

@@ -1,0 +1,142 @@
+"""Checks the transfers of the workload `bank`: no audit shows half of one, and none is lost by half.
+
+A transfer changes two balances and appends its id. `durability` judges the loss of the id. Here the final balances
+must be those that the transfers with surviving ids add up to, whatever the faults and the isolation level.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from checkers.consistency.transactions import FORBIDDEN, ModelOptions
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.keys import answers_of, increments, unanswered_transactions
+from checkers.evidence.text import NO_FINAL_STATE, at, last_fault, with_story
+from harness.api import (
+    Checker,
+    CheckResult,
+    Diagnosis,
+    Finding,
+    Operation,
+    Outcome,
+    RecordedRun,
+    StoryStep,
+    decisive,
+    doubt,
+    result_of,
+    violation,
+)
+from harness.text import plural, share_of
+
+_EXAMPLES = 5
+"""A finding lists at most this many cases."""
+
+
+class Transfers(Checker):
+    """Checks that money is conserved in a run of the workload `bank`. O(operations)."""
+
+    name = "transfers"
+    position = 13
+
+    def __init__(self, options: Mapping[str, Any] = {}) -> None:
+        self._options = ModelOptions.read(options)
+
+    def fits(self, run: RecordedRun) -> bool:
+        return any(map(increments, run.history.called("txn")))
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        transactions, model = run.history.called("txn"), self._options.model(run)
+        audits = [each for each in transactions if _is_audit(run, each)]
+        unbalanced = [each for each in audits if _total(each) != 0]
+        summary = f"{plural(len(audits), 'audit')}, {len(unbalanced)} with a wrong total"
+        findings = (
+            [*_wrong_totals(unbalanced, len(audits))] if audits else [doubt("no audit was acknowledged")]
+        )
+        allows_read_skew = not run.contract.snapshot_reads and "G-single" not in FORBIDDEN[model]
+        if unbalanced and allows_read_skew and None not in map(_total, unbalanced):
+            summary, findings = f"{summary}, as {model} allows", []
+        findings += unanswered_transactions(run)
+        balances = _final_balances(run, transactions)
+        wrong = {key: (found, due) for key, (found, due) in balances.items() if found != due}
+        if balances:
+            summary += f"; {len(wrong)} of {plural(len(balances), 'final balance')} wrong"
+        elif not run.left_down:
+            findings.append(doubt(NO_FINAL_STATE))
+        figures = {
+            "audits": len(audits),
+            "wrong_totals": len(unbalanced),
+            "wrong_balances": len(wrong),
+        }
+        return result_of(self.name, summary, (*_wrong_balances(run, wrong), *findings), figures=figures)
+
+
+def _is_audit(run: RecordedRun, transaction: Operation) -> bool:
+    is_answered = transaction.outcome is Outcome.OK and answers_of(transaction) is not None
+    return is_answered and not run.workload.writes(transaction)
+
+
+def _total(audit: Operation) -> int | None:
+    """Return the sum of the balances that an audit read, or None if one is not an integer."""
+    balances = [balance for _, _, balance in audit.value if balance is not None]
+    return sum(balances) if all(type(each) is int for each in balances) else None
+
+
+def _wrong_totals(wrong: Sequence[Operation], audits: int) -> Iterator[Finding]:
+    if not wrong:
+        return
+    first, cases = wrong[0], [_describe_audit(each) for each in wrong]
+    call = StoryStep(first.call_ns, f"process {first.process} calls operation {first.id}, an audit")
+    diagnosis = Diagnosis(
+        clause="wrong-total",
+        title=f"{share_of(len(wrong), audits, 'audit')} showed a total other than 0",
+        sentence=f"At {at(first.return_ns or first.call_ns)} {cases[0]}.",
+        steps=(call, decisive(first.return_ns, cases[0])),
+        operations=[each.id for each in wrong],
+    )
+    title = f"{plural(len(wrong), 'audit')} with a total other than 0"
+    yield violation(title, *_examples(cases), diagnosis=diagnosis)
+
+
+def _describe_audit(audit: Operation) -> str:
+    total = _total(audit)
+    problem = "are not all integers" if total is None else f"add up to {total}"
+    return (
+        f"operation {audit.id} read the balances {[each[2] for each in audit.value]!r:.200}, which {problem}"
+    )
+
+
+def _final_balances(run: RecordedRun, transactions: Sequence[Operation]) -> dict[str, tuple[Any, int]]:
+    """Return each account's final balance, and the sum of the transfers whose ids the same read shows."""
+    ledger, due = RunFacts(run).ledger, Counter[str]()
+    survivors = set(ledger.id[ledger.present].tolist())
+    for transfer in transactions:
+        for key, amount in increments(transfer):
+            due[key] += amount if transfer.id in survivors else 0
+    shown = {
+        key: value for read in ledger.final_reads for key, value in zip(read.args[0], read.value, strict=True)
+    }
+    return {key: (shown[key] or 0, due[key]) for key in due if key in shown}
+
+
+def _wrong_balances(run: RecordedRun, wrong: Mapping[str, tuple[Any, int]]) -> Iterator[Finding]:
+    if not wrong:
+        return
+    cases = [
+        f"{key} is {found}, although the transfers whose ids survived add up to {due}"
+        for key, (found, due) in wrong.items()
+    ]
+    title = f"transfers took effect only in part, or twice: {plural(len(wrong), 'wrong balance')}"
+    faults = last_fault(run.episodes, run.contract.nodes, run.stopped_ns)
+    read = decisive(RunFacts(run).read_ns(next(iter(wrong))), f"the final read of {run.survivor}: {cases[0]}")
+    diagnosis = Diagnosis(
+        clause="whole-transfers",
+        title=title,
+        sentence=f"In the end {cases[0]}.",
+        follows=("durability/exactly-once", "convergence"),
+    )
+    yield violation(title, *_examples(cases), diagnosis=with_story(diagnosis, *faults, read))
+
+
+def _examples(cases: Sequence[str]) -> Sequence[str]:
+    more = len(cases) - _EXAMPLES
+    return (*cases[:_EXAMPLES], f"and {more} more") if more > 0 else cases

@@ -1,0 +1,424 @@
+"""What roles, faults, replies and reads show about a lost write of which no node has reported.
+
+A fault explains a loss only until the write's *horizon*. That is the reply to the next write that survived in
+the same log: by then the surviving history lacked the lost write. The *successor* is the node that replied.
+Without such a write, the survivor is the successor, and there is no horizon.
+
+Classifies a loss without reports, in a mode that promises copies on several nodes.
+
+The holders of the write are unknown, so the rules work with bounds on them. The node that acknowledged the write
+*certainly* held it, and so did the members of the sync set. A node *may* have held it if the write could reach
+that node in time. A system that keeps its promise had one of the *holder sets* between these bounds. A loss is
+
+- **forbidden** if no holder set has an excuse. Without any holder set, the write had too few copies;
+- **permitted** if a holder set has an excuse, and evidence shows that this excuse is what happened;
+- **unproved** otherwise.
+
+A primary that lacks the write shows that it never held the write, unless it has crashed in between. The crash may
+have cost it a copy that it had confirmed, and no contract permits that.
+
+Classifies a loss without reports, in a mode that promises only the primary's own disk.
+
+Such a mode permits a loss after the loss of that disk, or after a failover to a node that lacked the write. The
+loss is **permitted** only if evidence shows one of these. It is **unproved** if a failover may have escaped the
+samples of the roles, and **forbidden** otherwise.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from functools import cached_property
+from itertools import islice
+from operator import attrgetter
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from checkers.durability.classification import (
+    Breach,
+    Classification,
+    LossStatus,
+    forbidden,
+    permitted,
+    unproved,
+)
+from checkers.evidence.anomalous_reads import Sightings
+from checkers.evidence.copy_holders import Nodes, Reach, holder_sets
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import FOREVER, active_episodes, crashed, perhaps_alone
+from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.primaries import SAMPLE_NS, Promotion, Term, Terms
+from checkers.evidence.text import names
+from harness.api import Contract, Effect, Failover, Medium, Permit, RecordedRun
+from harness.text import plural
+
+
+class WriteTrace(Struct, frozen=True, kw_only=True):
+    """A write that certainly existed at `existed_ns`, and by the contract had its copies then.
+
+    If it is `degraded`, the contract promised only the primary's own copy.
+    """
+
+    write: LedgerRow
+    existed_ns: int
+    degraded: bool
+
+    @classmethod
+    def of(cls, write: LedgerRow, contract: Contract) -> "WriteTrace":
+        """Return the trace of an acknowledged write."""
+        return cls(write=write, existed_ns=write.end_ns, degraded=write.degraded and contract.degrades)
+
+
+class UnreportedLoss:
+    """The evidence about one lost write. `node` acknowledged the write. Like the `successor`, it may be unknown.
+
+    `horizon_ns` replaces the horizon by an earlier time, at which `node` lacked the write.
+    """
+
+    def __init__(self, facts: RunFacts, trace: WriteTrace, horizon_ns: int | None = None) -> None:
+        self.facts, self.run, self.contract = facts, facts.run, facts.contract
+        self.terms, self.reach = facts.run.derived(Terms), facts.run.derived(Reach)
+        self.node, self.call_ns, self.existed_ns = trace.write.node, trace.write.call_ns, trace.existed_ns
+        self.degraded = trace.degraded
+        self._write = trace.write
+        following = facts.next_survivor(trace.write.key, trace.existed_ns)
+        self.successor = following.node if following else facts.run.survivor
+        self.successor_ns = following.end_ns if following else FOREVER
+        self.horizon_ns = (
+            FOREVER if following is None or self._two_primaries(following) else self.successor_ns
+        )
+        if horizon_ns is not None:
+            self.successor, self.successor_ns, self.horizon_ns = self.node, horizon_ns, horizon_ns
+
+    @cached_property
+    def shrunk(self) -> bool:
+        """Whether all other members may have left the cluster before the acknowledgement."""
+        alone = self.run.derived(perhaps_alone)
+        return any(from_ns <= self.existed_ns and self.call_ns <= until_ns for from_ns, until_ns in alone)
+
+    @cached_property
+    def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
+        """The smallest sets of holders that would have kept the promise, each with its primary."""
+        witnessed = self.contract.witnessed and self.existed_ns >= self.facts.disturbed_ns
+        alone = self.degraded or witnessed or self.shrunk
+        return holder_sets(self.facts, self.node, self.call_ns, self.existed_ns, degraded=alone)
+
+    def destroyed(self, primary: str | None, until_ns: int | None = None) -> Nodes:
+        """Return the nodes whose promised copy a fault may have destroyed by a time, or else by the horizon.
+
+        The primary has its copy on disk in every mode. Damage has no horizon: it can make holes in a log.
+        """
+        in_memory = self.contract.medium is Medium.MEMORY
+        return frozenset(
+            gone.node
+            for gone in self.facts.destructions
+            if gone.until_ns >= self.call_ns
+            and max(gone.from_ns, self.call_ns) <= (until_ns or (FOREVER if gone.damage else self.horizon_ns))
+            and (gone.disk or (in_memory and gone.node != primary))
+        )
+
+    def intact_holders(self, until_ns: int | None = None) -> list[Nodes]:
+        """Return for each holder set the nodes whose copy was not destroyed at a time, or else at the horizon."""
+        gone = {primary: self.destroyed(primary, until_ns) for primary in self._primaries}
+        return [holders - gone[primary] for primary, holders in self.holder_sets]
+
+    def seen_on(self, node: str, at_ns: int) -> bool:
+        """Return whether a read proves that a node held the write when it became the primary, by `at_ns`."""
+        shown_ns = self._shown_ns(node)
+        return shown_ns is not None and node not in crashed(self.run, shown_ns, at_ns)
+
+    def at_final_cut(self) -> "UnreportedLoss | None":
+        """Return the loss as if the recovered primary had taken the write when it showed it before the final cut.
+
+        None if it did not show it, or if its disk was damaged: only a restart may bring that to light.
+        """
+        node = self.run.last_primary
+        damaged = any(each.damage and each.node == node for each in self.facts.destructions)
+        if not (self.run.final_cut_ns and node) or damaged:
+            return None
+        if (shown_ns := self._shown_ns(node) or 0) <= self.run.derived(_last_write_before_cut_ns):
+            return None
+        write = replace(self._write, node=node, call_ns=shown_ns)
+        trace = WriteTrace(write=write, existed_ns=shown_ns, degraded=self.degraded)
+        return UnreportedLoss(self.facts, trace)
+
+    def lacked_ns(self, node: str, promoted_ns: int = FOREVER) -> int | None:
+        """Return when a node first showed, as the primary, that it lacked the write. None if it never did.
+
+        Reads count from `promoted_ns` on. A replica may hold a write that it has not applied, and does not show.
+        """
+        since_ns = max(promoted_ns, self.existed_ns, (self._shown_ns(node) or 0) + 1)
+        reads = self.run.derived(Sightings).reads.get((node, self._write.key), ())
+        last_ns = (
+            self.successor_ns if node == self.successor else FOREVER if node == self.run.survivor else None
+        )
+        for read in islice(reads, bisect_left(reads, since_ns, key=attrgetter("return_ns")), None):
+            if read.call_ns >= since_ns and self.terms.serves(node, read.call_ns):
+                return min(read.return_ns, last_ns or FOREVER)
+        return last_ns
+
+    @cached_property
+    def deposed(self) -> bool:
+        """Whether another primary may have come between the write and the successor."""
+        successor = self.successor
+        if successor is None or (successor != self.node and (self.node or self._shown_ns(successor) is None)):
+            return True
+        return self.terms.renewed(successor, self.call_ns, self.horizon_ns + 2 * SAMPLE_NS)
+
+    @cached_property
+    def promotions(self) -> list[Promotion]:
+        """The promotions that may have dropped the write. A comparison of logs covers only earlier writes."""
+        begun = [each for each in self.terms.promotions if each.from_ns <= self.horizon_ns]
+        earlier = {each.node: each for each in begun if each.until_ns < self.call_ns}
+        later = (each for each in begun if each.until_ns >= self.call_ns)
+        return [
+            each if each.from_ns >= self.existed_ns else replace(each, compared=frozenset())
+            for each in (*filter(self._unheard_of, earlier.values()), *later)
+            if self.deposed and not self.seen_on(each.node, each.until_ns)
+        ]
+
+    @cached_property
+    def _primaries(self) -> set[str]:
+        return {primary for primary, _ in self.holder_sets}
+
+    def _shown_ns(self, node: str) -> int | None:
+        return self.run.derived(Sightings).last_shown.get((self._write.key, self._write.value), {}).get(node)
+
+    def _unheard_of(self, earlier: Promotion) -> bool:
+        """Return whether the write may have gone to a primary that had not heard of an earlier promotion."""
+        if self.run.reports:
+            former = (term.node for term in self.terms.terms if term.first_ns <= self.existed_ns)
+            return not self.contract.fenced and any(node != earlier.node for node in former)
+        return not all(self.terms.heard_of(primary, earlier, self.call_ns) for primary in self._primaries)
+
+    def _two_primaries(self, following: LedgerRow) -> bool:
+        """Return whether the following write may have survived through a second primary that won only later.
+
+        The successor may be that primary. Or the client may have sent the following write to both. A deposed
+        primary keeps such a write until it hears of its successor, and an operator may promote it before that.
+        """
+        led = self.terms.at(self.successor, self.successor_ns + 2 * SAMPLE_NS)
+        later = {each.node for each in self.terms.promotions if each.until_ns >= following.call_ns}
+        if led and any(self.terms.outdated(node, led, following.call_ns) for node in later):
+            return True
+        promotions = [each for each in self.terms.promotions if each.from_ns <= self.successor_ns]
+        if not promotions or self.node is None or self.successor is None:
+            return bool(promotions)
+        promoted = any(each.node == self.successor and each.until_ns >= self.call_ns for each in promotions)
+        followed = promoted or self.terms.stepped_down(self.successor, self.call_ns, self.successor_ns)
+        return (self.successor != self.node and not followed) or any(
+            term.node != self.successor
+            and term.first_ns <= self.successor_ns + 2 * SAMPLE_NS
+            and term.last_ns >= following.call_ns - SAMPLE_NS
+            for term in self.terms.terms
+        )
+
+
+def _last_write_before_cut_ns(run: RecordedRun) -> int:
+    calls_ns = RunFacts(run).ledger.call_ns
+    return int(calls_ns[calls_ns < run.final_cut_ns].max(initial=0))
+
+
+PROMOTIONS = 8
+"""At most this many promotions are examined for one write. That bounds the cost if a long run loses everything."""
+
+
+def classify_by_holders(loss: UnreportedLoss) -> Classification:
+    """Classify the loss of a write."""
+    promise = f"the contract promises copies {loss.contract.promise}"
+    if not loss.holder_sets:
+        return forbidden(Breach.COPY_REMAINED, f"{promise}, but the write could not reach enough nodes")
+    doubt = None
+    for excuse in _excuses(loss):
+        if excuse.status is LossStatus.PERMITTED:
+            return excuse
+        doubt = doubt or excuse
+    if doubt:
+        return doubt
+    if loss.degraded:
+        promise = "a degraded acknowledgement promises the primary's own disk"
+    gone = loss.destroyed(loss.node)
+    destruction = f"{_destruction(gone)}, but of no other node" if gone else "no fault destroyed a copy"
+    return forbidden(Breach.COPY_REMAINED, f"{promise}; {destruction}")
+
+
+def _excuses(loss: UnreportedLoss) -> Iterator[Classification]:
+    """Yield the excuses that some holder set has. Each stays unproved unless evidence shows it."""
+    intact = loss.intact_holders()
+    if not all(intact):
+        yield _destroyed(loss)
+    yield from filter(None, (_promoted(loss, promotion) for promotion in loss.promotions[:PROMOTIONS]))
+    if more := len(loss.promotions[PROMOTIONS:]):
+        yield unproved(f"{plural(more, 'further promotion')} came before any later write survived")
+    gave_up = not loss.run.reports or any(each.gave_up_on for each in loss.facts.lineage.elections.values())
+    if (
+        Permit.GAVE_UP_ON_PRIMARY in loss.contract.permits
+        and gave_up
+        and loss.deposed
+        and min(map(len, intact)) == 1
+    ):
+        reason = "one holder was left, and an election may give up on that node"
+        shown = _left(loss) == {loss.node} and loss.successor != loss.node
+        yield permitted(Permit.GAVE_UP_ON_PRIMARY, reason) if shown else unproved(reason)
+
+
+def _destroyed(loss: UnreportedLoss) -> Classification:
+    """Classify a write of which faults have destroyed every copy in some holder set."""
+    gone = loss.destroyed(loss.node)
+    if loss.degraded and loss.node in gone:
+        return permitted(Permit.HOLDERS_DISKS_LOST, f"the write was degraded, and {_destruction(gone)}")
+    if loss.shrunk and loss.node in gone:
+        return permitted(Permit.HOLDERS_DISKS_LOST, f"members had left the quorum, and {_destruction(gone)}")
+    if left := _left(loss):
+        return unproved(f"{_destruction(gone)}, but {names(left - gone or left)} may have kept a copy")
+    disks = {each.node for each in loss.facts.destructions if each.disk and each.until_ns >= loss.call_ns}
+    unflushed = loss.contract.medium is Medium.MEMORY and not gone <= disks
+    permit = Permit.UNFLUSHED_COPIES_LOST if unflushed else Permit.HOLDERS_DISKS_LOST
+    return permitted(permit, f"{_destruction(gone)}, and no other node held the write")
+
+
+def _left(loss: UnreportedLoss) -> Nodes:
+    """Return the nodes that may have held the write at its horizon."""
+    never = frozenset(
+        node
+        for node in loss.contract.nodes
+        if (at_ns := loss.lacked_ns(node)) and node not in crashed(loss.run, loss.call_ns, at_ns)
+    )
+    return loss.reach.left(loss.node, loss.call_ns, loss.horizon_ns, without=never)
+
+
+def _promoted(loss: UnreportedLoss, promotion: Promotion) -> Classification | None:
+    """Return what a promotion excuses, or None if the operator must have found the write in every holder set."""
+    asked, intact = promotion.compared | {promotion.node}, loss.intact_holders(promotion.until_ns)
+    if all(asked & holders for holders in intact):
+        forgotten = (
+            promotion.node in crashed(loss.run, promotion.until_ns, loss.call_ns) and promotion.epoch is None
+        )
+        if forgotten and promotion.until_ns < loss.call_ns and len(intact[0]) < len(loss.contract.nodes):
+            return unproved(f"{promotion}; that node crashed, and another one may have continued its history")
+        return None
+    later = promotion.shown and promotion.until_ns >= loss.call_ns
+    if later and asked.isdisjoint(loss.reach.left(loss.node, loss.call_ns, promotion.until_ns)):
+        return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{promotion}, which the write could not reach")
+    lacked_ns = loss.lacked_ns(promotion.node, promotion.until_ns)
+    if lacked_ns is None or not promotion.shown:
+        return unproved(f"{promotion}; nothing shows whether that node held the write")
+    if suspects := asked & crashed(loss.run, loss.call_ns, lacked_ns) & frozenset().union(*intact):
+        return unproved(f"{promotion}; {names(suspects)} had crashed, and may have lost a confirmed copy")
+    return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{promotion}, which did not hold the write")
+
+
+def _destruction(gone: Nodes) -> str:
+    return f"faults destroyed or damaged the data of {names(gone)}"
+
+
+def classify_by_roles(loss: UnreportedLoss) -> Classification:
+    """Classify the loss of a write."""
+    sampled = loss.terms.at(None, loss.existed_ns)
+    primary = loss.node or (sampled.node if sampled else None)
+    spared = _spared(loss, primary)
+    if primary in loss.destroyed(primary) and not spared:
+        reason = f"a fault destroyed or damaged the disk of {primary}, which acknowledged the write"
+        return permitted(Permit.PRIMARY_DISK_LOST, reason)
+    promotions = [each for each in loss.promotions if loss.node not in (each.node, *each.compared)]
+    replaced = loss.run.reports or loss.successor not in (None, primary)
+    for each in promotions:
+        if each.shown and each.compared:
+            return permitted(
+                Permit.FAILOVER_SUFFIX, f"after a failover to {each.node}, the most advanced replica"
+            )
+        if each.shown and (each.until_ns >= loss.call_ns or replaced):
+            return permitted(
+                Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{each}, and the write did not survive that"
+            )
+    if not promotions and (rival := _rival(loss)):
+        reason = f"{primary} accepted the write after {rival.node} had become primary of epoch {rival.epoch}"
+        return forbidden(Breach.STALE_PRIMARY, reason)
+    if takeover := _takeover(loss, primary):
+        return permitted(Permit.FAILOVER_SUFFIX, takeover)
+    if doubt := next(map(str, promotions), None) or _unseen_takeover(loss):
+        return unproved(doubt)
+    if spared:
+        reason = f"{primary} lost its disk and went on without the write, although {names(spared)} held it"
+        return forbidden(Breach.HOLDER_UNHEARD, reason, spared)
+    if loss.successor is not None and loss.node not in (None, loss.successor) and not loss.run.reports:
+        return forbidden(Breach.WINNER_HELD, f"{loss.successor} took over, and must have held the write then")
+    reason = "nothing shows a failover after the write, and no fault destroyed the primary's disk"
+    return forbidden(Breach.NO_FAILOVER, reason)
+
+
+def _spared(loss: UnreportedLoss, primary: str | None) -> list[str]:
+    """Return the replicas that had shown the write, if a primary lost only its own disk and went on."""
+    damaged = any(each.damage for each in loss.facts.destructions)
+    if damaged or loss.promotions or loss.successor != primary or loss.destroyed(primary) != {primary}:
+        return []
+    return [node for node in loss.contract.nodes if node != primary and loss.seen_on(node, loss.horizon_ns)]
+
+
+def _rival(loss: UnreportedLoss) -> Term | None:
+    """Return the successor's term if it began before the call, in a system that fences its former primary."""
+    if not loss.contract.fenced or loss.node is None or loss.successor in (None, loss.node):
+        return None
+    own, later = (
+        loss.terms.at(loss.node, loss.call_ns),
+        loss.terms.at(loss.successor, loss.call_ns - SAMPLE_NS),
+    )
+    if own is None or later is None or loss.terms.renewed(later.node, later.first_ns, loss.successor_ns):
+        return None
+    return later if later.epoch > own.epoch else None
+
+
+def _takeover(loss: UnreportedLoss, primary: str | None) -> str | None:
+    """Return the evidence that another node took over, and may have lacked the write."""
+    run = loss.run
+    for each in active_episodes(run.episodes, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
+        if each.has_effect(Effect.FAILED_OVER) and each.injection_proven:
+            return f"another server took over behind {names(each.targets)}"
+    since_ns = loss.call_ns - (0 if run.reports else SAMPLE_NS)
+    if not loss.contract.fenced and (own := loss.terms.at(loss.node, loss.call_ns)):
+        since_ns = min(since_ns, own.first_ns + 1)  # nothing tells a former primary that it has a rival
+    until_ns = loss.horizon_ns + 2 * SAMPLE_NS
+    terms = [
+        term
+        for term in loss.terms.terms
+        if since_ns <= term.first_ns <= until_ns and term.last_ns >= loss.call_ns - SAMPLE_NS
+    ]
+    for term in terms if loss.deposed else ():
+        if (term.node != primary or run.reports) and not _held(loss, term.node, term.first_ns):
+            return f"{term.node} took over" + (f" in epoch {term.epoch}" if term.epoch else "")
+    if run.reports or primary is None or loss.successor is None or loss.successor == primary:
+        return None
+    first_ns = min((term.first_ns for term in terms if term.node == loss.successor), default=loss.horizon_ns)
+    return None if _held(loss, loss.successor, first_ns) else f"{loss.successor} took over from {primary}"
+
+
+def _held(loss: UnreportedLoss, node: str, at_ns: int) -> bool:
+    """Return whether a node that took over by a time had shown the write, or had beaten the primary's log."""
+    return loss.seen_on(node, at_ns) or any(
+        each.node == node and loss.node in each.compared and each.from_ns <= at_ns + SAMPLE_NS
+        for each in loss.promotions
+    )
+
+
+def _unseen_takeover(loss: UnreportedLoss) -> str | None:
+    """Return why a failover may have happened although nothing shows one."""
+    run, terms = loss.run, loss.terms
+    if run.reports:
+        return None
+    if loss.node is None and (len(loss.contract.nodes) == 1 or not run.statuses or loss.destroyed(None)):
+        for each in active_episodes(run.episodes, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
+            if not each.idle and not each.has_effect(Effect.PROMOTED):
+                return f"{each.fault} in episode {each.id} may have led to a failover, but nothing shows one"
+    if loss.contract.failover is Failover.MANUAL or not run.statuses or not loss.deposed:
+        return None
+    first, last = (
+        terms.at(loss.node, loss.existed_ns),
+        terms.at(loss.successor, loss.horizon_ns + 2 * SAMPLE_NS),
+    )
+    watched = (
+        last is not None and last.last_ns >= min(loss.horizon_ns, run.statuses[-1].at_ns) - 2 * SAMPLE_NS
+    )
+    if first and last and watched and not terms.stepped_down(last.node, last.last_ns, loss.horizon_ns):
+        seen = {term.epoch for term in terms.terms if first.epoch < term.epoch <= last.epoch}
+        if first == last or (first.epoch and len(seen) == last.epoch - first.epoch):
+            return None
+    return "another node may have been the primary between two samples of the roles"

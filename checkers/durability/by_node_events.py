@@ -1,0 +1,376 @@
+"""Classifies the loss of an acknowledged write from the nodes' reports.
+
+The first of these questions that has an answer decides:
+
+1. Did a node reuse an epoch number? Then the order of events is unknown from that epoch on.
+2. Did a later entry of the same epoch survive? Then the log has a hole, which no contract permits.
+3. Which election dropped the write from the surviving history? If none did, only lost disks are an excuse.
+4. Did the winner or a voter hold the write on the promised medium? Then the election chose the wrong log. An
+   operator may promote a node that lacks the write, but the promoted node must keep what it holds. An operator
+   who takes the most advanced node compares all reachable logs, so none of these may have held the write.
+5. Was the write acknowledged with too few copies? Then no later event is an excuse.
+6. Which clause of the contract covers the fate of the copies? See `checkers.durability.by_node_events`.
+
+A node still owes a copy that it truncated, unless an earlier election was permitted to drop the write. A degraded
+acknowledgement promises only the copies that existed then. It gains full protection once an entry at the same or a
+later offset of the same history is acknowledged with all copies.
+
+Applies the clauses of a contract to a write that an election dropped.
+"""
+
+from collections.abc import Collection, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from checkers.durability.classification import (
+    Breach,
+    Classification,
+    LossStatus,
+    forbidden,
+    permitted,
+    unproved,
+)
+from checkers.evidence.copy_holders import Copies
+from checkers.evidence.copy_lifetimes import Copy, CopyLoss
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import FOREVER, suspects
+from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.node_events import NEVER
+from checkers.evidence.text import names, seconds
+from harness.api import Cause, Contract, Elected, Permit
+
+_ABOUT_COPIES = (
+    Permit.HOLDERS_DISKS_LOST,
+    Permit.PRIMARY_DISK_LOST,
+    Permit.UNFLUSHED_COPIES_LOST,
+    Permit.GAVE_UP_ON_PRIMARY,
+)
+
+
+class ReportClassifier:
+    """Classifies the lost writes of one run whose log entries are known."""
+
+    def __init__(self, facts: RunFacts, copies: Copies) -> None:
+        self._facts = facts
+        self._short = copies.short
+        ledger = facts.ledger
+        self._survived = ledger.offset_ranges(copies.judged & facts.survived)
+        self._full = ledger.offset_ranges(copies.judged & ~ledger.degraded)
+
+    def classify(self, write: LedgerRow, copies: Sequence[Copy]) -> Classification:
+        """Classify the loss of an acknowledged write."""
+        assert write.epoch is not None and write.offset is not None, "only traced writes are judged here"
+        classification = self._loss(write, tuple(copies), write.epoch, write.offset)
+        if classification.permit in _ABOUT_COPIES and (primary := self._unaccounted(write, copies)):
+            classification = unproved(
+                f"{primary} reported no copy of the write, and no fault struck its disk"
+            )
+        return replace(
+            classification, copies=tuple(copies), episodes=self._episodes(write, copies, classification)
+        )
+
+    def _unaccounted(self, write: LedgerRow, copies: Sequence[Copy]) -> str | None:
+        """Return the write's primary if nothing says what became of its own copy."""
+        facts, primary = self._facts, self._facts.primary_of(write)
+        known = {copy.node for copy in copies}
+        known.update(gone.node for gone in facts.destructions if gone.disk and gone.until_ns >= write.call_ns)
+        return None if primary in known or facts.lied_to(since_ns=write.call_ns) else primary
+
+    def _loss(self, write: LedgerRow, copies: tuple[Copy, ...], epoch: int, offset: int) -> Classification:
+        lineage, survivor_epoch = self._facts.lineage, self._facts.survivor_epoch
+        if max(epoch, survivor_epoch or 0) >= lineage.reliable_below:
+            forgetful = names({after.node for _, after in lineage.forgotten})
+            return unproved(f"{forgetful} had forgotten an epoch, so the order of epochs is unknown")
+        _, later = self._survived.get(epoch, (-1, -1))
+        if later > offset:
+            return forbidden(
+                Breach.NOT_IN_STATE, f"a hole in the log: offset {later} of epoch {epoch} survived"
+            )
+        if survivor_epoch is None:
+            return unproved("the election of the surviving primary was not reported")
+        contained = lineage.contains(survivor_epoch, epoch, offset)
+        if contained is None:
+            return unproved("an election before the surviving primary's was not reported")
+        if contained:
+            must = f"no election dropped the write: the log of epoch {survivor_epoch} must contain it"
+            return self._not_dropped(write, copies, forbidden(Breach.NOT_IN_STATE, must))
+        election = lineage.dropped_by(survivor_epoch, epoch, offset)
+        if election is None:
+            older = f"epoch {epoch} acknowledged the write, but the older epoch {survivor_epoch} survived"
+            return self._not_dropped(write, copies, forbidden(Breach.OLDER_EPOCH, older))
+        return self._dropped(write, copies, election)
+
+    def _not_dropped(
+        self, write: LedgerRow, copies: tuple[Copy, ...], objection: Classification
+    ) -> Classification:
+        """Classify a write that no election dropped. Only lost disks overrule the `objection`."""
+        counted = self._counted(copies)
+        if counted and not self._short[write.row] and all(copy.loss in DISK_GONE for copy in counted):
+            return disks_lost(self._facts.contract, counted)
+        lied_to = self._facts.lied_to(since_ns=write.call_ns)
+        if not counted and lied_to and not self._short[write.row]:
+            return disks_lied(self._facts.contract, lied_to)
+        return objection
+
+    def _dropped(self, write: LedgerRow, copies: tuple[Copy, ...], election: Elected) -> Classification:
+        """Classify a write that `election` dropped. Earlier elections count if they caused truncations."""
+        owed, gone, precedent = [], [], None
+        for copy in self._counted(copies):
+            if not copy.lost_by(election.at_ns + self._facts.tolerance_ns):
+                owed.append(copy)
+            elif copy.loss is not CopyLoss.TRUNCATED:
+                gone.append(copy)
+            elif (earlier := self._reason_to_cut(write, copy, election)) is None:
+                owed.append(copy)
+            else:
+                precedent = self._dropped(write, copies, earlier)
+                if precedent.status is not LossStatus.PERMITTED:
+                    return precedent
+        dropped = DroppedWrite(
+            contract=self._facts.contract,
+            write=write,
+            primary=self._facts.primary_of(write),
+            election=election,
+            owed=tuple(owed),
+            gone=tuple(gone),
+            promised_ns=self._promised_ns(write),
+            short=bool(self._short[write.row]),
+            precedent=precedent,
+            lied_to=self._facts.lied_to(
+                since_ns=write.call_ns, until_ns=election.at_ns + self._facts.tolerance_ns
+            ),
+            compared=self._compared(write, election),
+            tolerance_ns=self._facts.tolerance_ns,
+        )
+        classification = apply_clauses(dropped)
+        return classification if classification is precedent else replace(classification, election=election)
+
+    def _compared(self, write: LedgerRow, election: Elected) -> frozenset[str]:
+        """Return the nodes whose logs an operator compared for this election, after the write."""
+        promotion = self._facts.promotion_of(election)
+        return (
+            self._facts.asked(promotion) if promotion and write.end_ns <= promotion.from_ns else frozenset()
+        )
+
+    def _counted(self, copies: tuple[Copy, ...]) -> tuple[Copy, ...]:
+        medium = self._facts.contract.medium
+        return tuple(copy for copy in copies if copy.since_ns(medium) is not None)
+
+    def _reason_to_cut(self, write: LedgerRow, copy: Copy, before: Elected) -> Elected | None:
+        """Return the election before `before` that justifies the truncation of a copy.
+
+        The node followed the latest primary that lacked the write. An ancestor of that one may have dropped it.
+        """
+        assert write.epoch is not None and write.offset is not None and copy.lost_ns is not None
+        until_ns = copy.lost_ns + self._facts.tolerance_ns
+        earlier = [
+            election
+            for election in self._facts.lineage.drops(write.epoch, write.offset)
+            if election.at_ns <= until_ns and election.at_ns < before.at_ns
+        ]
+        followed = max(earlier, key=lambda election: election.at_ns, default=None)
+        first = followed and self._facts.lineage.dropped_by(followed.epoch, write.epoch, write.offset)
+        return first if first in earlier else followed
+
+    def _promised_ns(self, write: LedgerRow) -> int:
+        """Return until when a new copy counts as promised: forever, or until a degraded write's return."""
+        if not (write.degraded and self._facts.contract.degrades) or self._covered(write):
+            return FOREVER
+        return write.end_ns + self._facts.tolerance_ns
+
+    def _covered(self, write: LedgerRow) -> bool:
+        assert write.epoch is not None and write.offset is not None
+        return any(
+            last >= write.offset
+            if epoch == write.epoch
+            else self._facts.lineage.contains(epoch, write.epoch, write.offset)
+            for epoch, (_, last) in self._full.items()
+            if epoch >= write.epoch
+        )
+
+    def _episodes(
+        self, write: LedgerRow, copies: Sequence[Copy], classification: Classification
+    ) -> tuple[int, ...]:
+        """Return the faults that destroyed copies or deposed the primary. The clause's own cause comes first."""
+        until_ns = FOREVER if classification.election is None else classification.election.at_ns
+        lost = {copy.episode for copy in copies if copy.lost_by(until_ns)}
+        destroyed = [episode for episode in self._facts.run.episodes if episode.id in lost]
+        destroyed.sort(key=lambda episode: episode.from_ns, reverse=True)
+        primary = self._facts.primary_of(write)
+        deposed = suspects(self._facts.run.episodes, node=primary, since_ns=write.call_ns, until_ns=until_ns)
+        ordered = (*destroyed, *deposed) if classification.permit in _ABOUT_COPIES else (*deposed, *destroyed)
+        return tuple(dict.fromkeys(episode.id for episode in ordered))
+
+
+DISK_GONE = (CopyLoss.WIPED, CopyLoss.DAMAGED)
+
+_DISKS = (Permit.HOLDERS_DISKS_LOST, Permit.PRIMARY_DISK_LOST)
+"""The clauses about lost disks; every contract has one of them."""
+
+
+class DroppedWrite(Struct, frozen=True, kw_only=True):
+    """A lost write, the election that dropped it, and the state of its copies at that election."""
+
+    contract: Contract
+    write: LedgerRow
+    primary: str | None
+    """The node that acknowledged the write."""
+    election: Elected
+    owed: tuple[Copy, ...]
+    """The copies on the promised medium that no fault had destroyed. `gone` holds the others."""
+    gone: tuple[Copy, ...]
+    promised_ns: int
+    """Copies made after this time were not promised."""
+    short: bool
+    """The write was acknowledged with too few copies."""
+    precedent: Classification | None
+    """The classification at an earlier election, if that election made nodes truncate the write."""
+    lied_to: frozenset[str]
+    """The nodes whose disks lied about the flush and then lost power."""
+    compared: frozenset[str]
+    """The nodes whose logs an operator compared, to promote the most advanced."""
+    tolerance_ns: int
+
+    @property
+    def heard(self) -> frozenset[str]:
+        """The nodes whose logs counted. Without a comparison, an operator hears only the promoted node."""
+        by_hand = self.election.cause is Cause.OPERATOR
+        return frozenset({self.election.node, *self.compared, *(() if by_hand else self.election.heard)})
+
+    def since_ns(self, copy: Copy) -> int:
+        """Return when a copy reached the promised medium."""
+        since_ns = copy.since_ns(self.contract.medium)
+        return NEVER if since_ns is None else since_ns
+
+    def promised(self, copies: tuple[Copy, ...]) -> tuple[Copy, ...]:
+        """Return the copies that the acknowledgement promised."""
+        return tuple(copy for copy in copies if self.since_ns(copy) <= self.promised_ns)
+
+
+def apply_clauses(dropped: DroppedWrite) -> Classification:
+    """Return the first objection to the loss, or else the clause that excuses it."""
+    if objection := _wrong_log(dropped):
+        return objection
+    if dropped.short:
+        reason = "the write was acknowledged with fewer copies than promised, so nothing excuses it"
+        return forbidden(Breach.TOO_FEW_COPIES, reason)
+    if dropped.election.cause is Cause.OPERATOR and not dropped.compared:
+        reason = f"an operator promoted {dropped.election.node}, which did not hold the write"
+        return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, reason)
+    if Permit.FAILOVER_SUFFIX in dropped.contract.permits:
+        return _after_a_failover(dropped)
+    return _without_holders(dropped)
+
+
+def _wrong_log(dropped: DroppedWrite) -> Classification | None:
+    """Return an objection if the winner or a voter held the write."""
+    election = dropped.election
+    before_ns = election.at_ns - dropped.tolerance_ns
+    holders = {
+        copy.node: copy
+        for copy in dropped.owed
+        if copy.node in dropped.heard and dropped.since_ns(copy) < before_ns
+    }
+    if not holders:
+        return None
+    cut = [
+        node
+        for node, copy in holders.items()
+        if copy.loss is CopyLoss.TRUNCATED and copy.lost_by(election.at_ns)
+    ]
+    verb = "should have had" if cut else "had"
+    mistake = f"; {names(cut)} truncated the write, and no election justified that" if cut else ""
+    if election.node in holders:
+        reason = f"{election.node} {verb} the write when it became primary of epoch {election.epoch}"
+        return forbidden(Breach.WINNER_HELD, reason + mistake)
+    who = f"the election of {election.node} for epoch {election.epoch} heard {names(holders)}, which"
+    if dropped.compared:
+        compared = f"an operator compared the logs of {names(dropped.compared)}"
+        who = f"{compared} and promoted {election.node} as the most advanced, but {names(holders)}"
+    return forbidden(Breach.VOTER_HELD, f"{who} {verb} the write{mistake}", holders)
+
+
+def _after_a_failover(dropped: DroppedWrite) -> Classification:
+    """Apply the clauses of a mode that promises nothing beyond the primary's own disk."""
+    election, late_ns = dropped.election, dropped.write.call_ns - dropped.election.at_ns
+    if dropped.contract.fenced and late_ns > dropped.tolerance_ns:
+        return forbidden(
+            Breach.STALE_PRIMARY,
+            f"{dropped.primary or 'a stale primary'} accepted the write {seconds(late_ns)} after {election.node} "
+            f"had become primary of epoch {election.epoch}",
+        )
+    if dropped.precedent is not None:
+        return dropped.precedent
+    own = [copy for copy in dropped.gone if copy.node == dropped.primary and copy.loss in DISK_GONE]
+    if own and Permit.PRIMARY_DISK_LOST in dropped.contract.permits:
+        reason = f"a fault destroyed or damaged the disk of {dropped.primary}, and {_unheard(dropped)}"
+        return permitted(Permit.PRIMARY_DISK_LOST, reason)
+    if dropped.primary in dropped.lied_to:
+        return disks_lied(dropped.contract, {dropped.primary})
+    if election.node == dropped.primary:
+        return unproved(f"{election.node} was re-elected without the write, and never reported a copy")
+    return permitted(Permit.FAILOVER_SUFFIX, f"after a failover to {election.node}: {_unheard(dropped)}")
+
+
+def _unheard(dropped: DroppedWrite) -> str:
+    heard = dropped.compared or dropped.election.heard
+    return f"the election for epoch {dropped.election.epoch} heard {names(heard)}, and none held the write"
+
+
+def _without_holders(dropped: DroppedWrite) -> Classification:
+    """Apply the clauses of the modes that promise copies on several nodes.
+
+    Every copy that no fault destroyed is owed, whether or not the election heard its node. There are two
+    exceptions. The contract may let an election give up on the former primary. And an election can't know better
+    if a voter's disk lied.
+    """
+    owed, gone = dropped.promised(dropped.owed), dropped.promised(dropped.gone)
+    if misled := dropped.lied_to & dropped.heard:
+        return disks_lied(dropped.contract, misled)
+    missed = {copy.node for copy in owed}
+    if missed == {dropped.election.gave_up_on} and Permit.GAVE_UP_ON_PRIMARY in dropped.contract.permits:
+        reason = f"{dropped.election.gave_up_on} still held the write, and the election gave up on that node"
+        return permitted(Permit.GAVE_UP_ON_PRIMARY, reason)
+    if missed and dropped.compared and missed.isdisjoint(dropped.compared):
+        reason = f"{names(missed)} still held the write, and could not be reached when an operator promoted"
+        return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{reason} {dropped.election.node}")
+    if missed:
+        late = dropped.write.call_ns > dropped.election.at_ns + dropped.tolerance_ns
+        unfenced = late and missed & dropped.heard  # a voter took the write after its vote
+        return forbidden(
+            Breach.STALE_PRIMARY if unfenced else Breach.HOLDER_UNHEARD,
+            f"{names(missed)} still held the write, and {dropped.election.node} was elected without it",
+            missed - dropped.heard or missed,
+        )
+    if dropped.precedent is not None:
+        return dropped.precedent
+    if not gone and dropped.lied_to:
+        return disks_lied(dropped.contract, dropped.lied_to)
+    if not gone:
+        return unproved("no node reported a copy of the write")
+    if all(copy.loss in DISK_GONE for copy in gone):
+        return disks_lost(dropped.contract, gone)
+    unflushed = {copy.node for copy in gone if copy.disk_ns is None}
+    reason = f"{names(unflushed)} lost power before reporting a flush"
+    if wiped := {copy.node for copy in gone} - unflushed:
+        reason += f", faults destroyed or damaged the disks of {names(wiped)}"
+    return permitted(Permit.UNFLUSHED_COPIES_LOST, reason)
+
+
+def disks_lied(contract: Contract, nodes: Collection[str]) -> Classification:
+    """Classify a write that lying disks lost. Such disks count as lost disks."""
+    reason = f"the disks of {names(nodes)} lied about flushes, and may have lost the write in a power cut"
+    permit = next(permit for permit in _DISKS if permit in contract.permits)
+    return permitted(permit, reason)
+
+
+def disks_lost(contract: Contract, gone: tuple[Copy, ...]) -> Classification:
+    """Classify a write whose copies were all on lost disks."""
+    for permit in _DISKS:
+        if permit in contract.permits:
+            holders = names({copy.node for copy in gone})
+            return permitted(
+                permit, f"faults destroyed or damaged the disks of {holders}, and no other node held it"
+            )
+    return forbidden(Breach.DISKS_LOST, "all copies were on lost disks, which the contract does not excuse")

@@ -1,0 +1,76 @@
+"""The classification of one lost write: permitted, forbidden or unproved, with the reason."""
+
+import enum
+from collections.abc import Iterable
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from checkers.evidence.copy_lifetimes import Copy
+from harness.api import Elected, Permit
+
+
+class LossStatus(enum.StrEnum):
+    """The status of a loss under the contract, worst first."""
+
+    FORBIDDEN = "forbidden"
+    UNPROVED = "unproved"
+    PERMITTED = "permitted"
+
+
+class Breach(enum.StrEnum):
+    """How a forbidden loss came about, as far as the evidence shows."""
+
+    VOTER_HELD = "voter-held-the-write"
+    WINNER_HELD = "winner-held-the-write"
+    HOLDER_UNHEARD = "holder-not-heard"
+    STALE_PRIMARY = "old-primary-went-on"
+    OLDER_EPOCH = "older-epoch-survived"
+    NOT_IN_STATE = "in-the-log-but-not-in-the-state"
+    TOO_FEW_COPIES = "too-few-copies"
+    DISKS_LOST = "disks-lost"
+    AT_SWITCHOVER = "lost-at-a-switchover"
+    NO_FAILOVER = "no-failover"
+    COPY_REMAINED = "promised-copy-not-destroyed"
+
+
+class Classification(Struct, frozen=True, kw_only=True):
+    """The status of one lost write, with the reason and the evidence.
+
+    `permit` is the clause that excuses the loss. `election` dropped the write from the surviving history. `copies`
+    are all reported copies. `episodes` are the ids of the faults that explain the loss, main cause first.
+    """
+
+    status: LossStatus
+    reason: str
+    how: str = ""
+    """The breach or the permit, as a part of a cause's key."""
+    holders: tuple[str, ...] = ()
+    """The nodes whose copies the election should have kept."""
+    permit: Permit | None = None
+    election: Elected | None = None
+    copies: tuple[Copy, ...] = ()
+    episodes: tuple[int, ...] = ()
+
+    def overruled(self, status: LossStatus, reason: str) -> "Classification":
+        """Return the same evidence with another status, which no clause permits."""
+        return replace(self, status=status, permit=None, reason=reason)
+
+
+def permitted(permit: Permit, reason: str) -> Classification:
+    """Classify a loss as excused by a clause."""
+    return Classification(
+        status=LossStatus.PERMITTED, reason=reason, how=permit.replace("_", "-"), permit=permit
+    )
+
+
+def forbidden(how: Breach, reason: str, holders: Iterable[str] = ()) -> Classification:
+    """Classify a loss as a violation."""
+    return Classification(
+        status=LossStatus.FORBIDDEN, reason=reason, how=how.value, holders=tuple(sorted(holders))
+    )
+
+
+def unproved(reason: str) -> Classification:
+    """Classify a loss that the evidence does not decide."""
+    return Classification(status=LossStatus.UNPROVED, reason=reason, how="copies-unknown")

@@ -1,0 +1,145 @@
+"""Checks that each write had the promised copies when it was acknowledged.
+
+Too few copies are a violation even if nothing crashes. The evidence is what the nodes had reported when the client
+got its answer:
+
+- A copy counts if its node had reported it by then, even if a fault destroyed it before the answer arrived.
+- An unreported copy did not exist, provided that the node's reports are complete. A node reports in order and
+  before it acts, so any later report of the same process proves that.
+- A node made no copy if the write could not reach it from the first call until the reply. That is so if the node
+  was killed, paused or without power, or if evidence proves that every path to it was cut.
+- A node had no copy on disk if its flushes were held from the first call until the reply, whatever it reports.
+  The write may have been in its memory and flushed later, so a hold excuses no loss.
+- Otherwise the copy is unknown: the node's reports ended around then, or its next report is a restart. The write
+  is inconclusive if the unknown copies would make enough, and a violation if not.
+- A lying disk counts as holding everything written during the lie, because its node could not know better.
+- If the system may degrade, a degraded acknowledgement promises the primary's disk and the nodes last reported as
+  in sync. If that set changed between the call and the return, any of its states is enough.
+- If a witness records that state and no client is told, any write after a fault promises only the primary's disk.
+  A hold or a cut that ends well within the system's timers is no such fault.
+
+If a system reports nothing, this checker can prove too few copies, but never enough. A copy then also counts as
+missing if its confirmation had no path back to the primary.
+"""
+
+from collections.abc import Iterator
+from itertools import islice
+
+from msgspec.structs import replace
+
+from checkers.evidence.arrays import Mask
+from checkers.evidence.copy_holders import Copies, Holders, count_copies
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.missing_copies import late_copies, shortfalls
+from checkers.evidence.text import at, names, rest
+from harness.api import (
+    Checker,
+    CheckResult,
+    Finding,
+    Medium,
+    RecordedRun,
+    Verdict,
+    doubt,
+    not_judged,
+    result_of,
+    undecided,
+)
+from harness.text import plural
+
+STORIES = 10
+"""The number of acknowledgements that get a story. The others are only counted."""
+
+
+class CopiesAtAck(Checker):
+    """Checks that each write had the promised copies when it was acknowledged."""
+
+    name = "copies"
+    position = 2
+    judges_reports = True
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        """Judge every acknowledged write. About 4 µs a write."""
+        facts = RunFacts(run)
+        copies = count_copies(facts)
+        ledger = facts.ledger
+        acknowledged = ledger.operations(ledger.acknowledged())
+        degraded = ledger.operations(ledger.acknowledged() & ledger.degraded)
+        short, unproved, untraced = map(ledger.operations, (copies.short, copies.unproved, copies.untraced))
+        if not run.reports:
+            return _unreported(self.name, facts, copies)
+        figures = {"judged": acknowledged - untraced, "short": short, "unproved": unproved}
+        if known := [len(holders.disk) for holders in copies.patterns if not holders.unknown]:
+            figures["fewest_disks"] = min(known)
+        if not acknowledged:
+            return replace(undecided(self.name, "no write was acknowledged"), figures=figures)
+        unknown = "acknowledged with copies that can't be proved"
+        findings = [
+            *_findings(facts, copies),
+            *_stories(facts, copies, copies.unproved, Verdict.INCONCLUSIVE, unknown),
+        ]
+        if untraced:
+            title = f"{plural(untraced, 'acknowledged write')} without an epoch and offset in the reply"
+            findings.append(doubt(title))
+        if findings:
+            summary = f"of {plural(acknowledged, 'acknowledged write')}, {short} had too few copies"
+            summary += f"; {unproved + untraced} undecided" if unproved + untraced else ""
+        else:
+            summary = f"{plural(acknowledged - degraded, 'write')} acknowledged {run.contract.promise}"
+            summary += f"; {degraded} degraded, with fewer copies" if degraded else ""
+        return result_of(self.name, summary, findings, figures=figures)
+
+
+def _unreported(name: str, facts: RunFacts, copies: Copies) -> CheckResult:
+    ledger = facts.ledger
+    if not (short := ledger.operations(copies.short)):
+        return not_judged(
+            name, "the system does not report its copies, and every write could reach enough nodes"
+        )
+    held = any(copies.patterns[each].unflushed for each in set(copies.pattern[copies.short].tolist()))
+    acknowledged = plural(ledger.operations(ledger.acknowledged()), "acknowledged write")
+    summary = f"of {acknowledged}, {short} could reach too few {'disks' if held else 'nodes'}"
+    return result_of(name, summary, _findings(facts, copies), figures={"short": short})
+
+
+def _findings(facts: RunFacts, copies: Copies) -> Iterator[Finding]:
+    for mask, diagnosis in shortfalls(facts, copies):
+        for finding in _stories(facts, copies, mask, Verdict.VIOLATED, "acknowledged with too few copies"):
+            yield replace(finding, diagnosis=diagnosis)
+
+
+def _stories(facts: RunFacts, copies: Copies, mask: Mask, verdict: Verdict, what: str) -> Iterator[Finding]:
+    writes = facts.ledger.writes(mask)
+    for write in islice(writes, STORIES):
+        lines = tuple(_story(facts, write, copies.holders(write.row)))
+        yield Finding(verdict=verdict, title=f"{write.element} was {what}", lines=lines)
+    if others := [(write.epoch, write.offset) for write in writes]:
+        yield rest(verdict, what, others)
+
+
+def _story(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterator[str]:
+    contract, returned_ns = facts.contract, write.return_ns or 0
+    degraded = " (degraded)" if holders.demand else ""
+    entry = "" if write.offset is None else f" as offset {write.offset} of epoch {write.epoch}"
+    yield f"{at(returned_ns)}: acknowledged{degraded} by {holders.primary or 'an unknown primary'}{entry}"
+    if holders.demand:
+        others = " or ".join(names(nodes) for nodes in holders.demand if nodes)
+        yield "promised: on the primary's own disk" + (
+            f", and on the in-sync nodes: {others}" if others else ""
+        )
+    else:
+        yield f"promised: {contract.promise}"
+    if holders.unflushed:
+        yield f"since {at(write.call_ns)}, no flush could finish on {names(holders.unflushed)}"
+    if not facts.run.reports:
+        if len(holders.unknown) < len(contract.nodes):
+            yield f"since {at(write.call_ns)}, only {names(holders.unknown)} could store and confirm the write"
+        return
+    yield f"reported by then: on the disks of {names(holders.disk)}"
+    if contract.medium is Medium.MEMORY:
+        yield f"and in the memory of {names(holders.memory)}"
+    for at_ns, node, medium in late_copies(facts, write, holders):
+        delay_ms = (at_ns - returned_ns) / 1e6
+        yield f"{at(at_ns)}: {node} stored the write ({medium}), {delay_ms:.3f} ms after the answer"
+    for node in sorted(holders.unknown):
+        yield f"not known: the reports of {node} may be incomplete around then"

@@ -1,0 +1,271 @@
+"""Finds what no contract permits under any fault: resurrected, invented, repeated, torn and reordered writes.
+
+Checks what the system's own tool, such as SQLite's `integrity_check`, found in each node's files at the end.
+
+Damaged files are a violation even if every read was right. They prove nothing if a fault may have damaged a disk:
+replication can carry that damage to any node.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+
+import numpy as np
+from msgspec import Struct
+from msgspec.structs import replace
+
+from checkers.evidence.anomalous_reads import Sighting, Sightings
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.text import at, last_fault, names, with_story, write_steps
+from harness.api import (
+    Checker,
+    CheckResult,
+    Diagnosis,
+    Finding,
+    Operation,
+    Outcome,
+    RecordedRun,
+    StoryStep,
+    checker,
+    decisive,
+    doubt,
+    not_judged,
+    result_of,
+    runbook,
+    violation,
+)
+from harness.api.injection import UNSOUND_DISK
+from harness.history.history import FAIL, INFO
+from harness.text import plural
+
+STORIES = 10
+"""The number of findings of each kind. Further ones are only counted."""
+
+
+class _Damage(Struct, frozen=True):
+    """A finding about a `write`. The `read` showed `what` is wrong with a key; None stands for the final read."""
+
+    finding: Finding
+    key: str
+    write: LedgerRow | None
+    what: str
+    read: Sighting | None = None
+
+
+def integrity_violations(facts: RunFacts) -> Iterator[Finding]:
+    """Yield the violations that no mode excuses."""
+    for clause, title, find in (
+        ("failed-writes", "{} took effect after the client had reported a failure", _resurrected),
+        ("only-written-values", "reads showed {} that no client had made", _invented),
+        ("exactly-once", "{} took effect more than once", _repeated),
+        ("atomicity", "{} of several keys took effect only in part", _torn),
+        ("list-order", "reads of lists skipped or misplaced {}", _disordered),
+    ):
+        if found := list(find(facts)):
+            diagnosis = _diagnosis(facts, clause, title, found)
+            yield from (replace(each.finding, diagnosis=diagnosis) for each in found[:STORIES])
+            if more := len(found[STORIES:]):
+                yield violation(f"and {more} more of the same kind", diagnosis=diagnosis)
+    yield from _impossible_counters(facts)
+
+
+def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Damage]) -> Diagnosis:
+    first, ids = damages[0], list(dict.fromkeys(each.write.id for each in damages if each.write))
+    read = f"the final read of {facts.run.survivor}"
+    read_ns = facts.read_ns(first.key) or facts.run.stopped_ns
+    if first.read:
+        read, read_ns = first.read.read, first.read.return_ns
+    by_ns = first.write.end_ns if first.write and clause == "failed-writes" else read_ns
+    faults = last_fault(facts.run.episodes, facts.contract.nodes, by_ns)
+    diagnosis = Diagnosis(
+        clause=clause,
+        title=title.format(plural(len(ids or damages), "write")),
+        sentence=f"At {at(read_ns)} {read} showed {first.what}.",
+        operations=ids or [each.read.id for each in damages if each.read],
+        follows=("convergence", "durability/exactly-once") if clause == "list-order" else (),
+        through=list(zip(ids)),
+    )
+    written = write_steps(facts, first.write) if first.write else ()
+    return with_story(diagnosis, *written, *faults, decisive(read_ns, f"{read} shows {first.what}"))
+
+
+def _resurrected(facts: RunFacts) -> Iterator[_Damage]:
+    """Find failed writes that took effect."""
+    ledger, although = facts.ledger, "although the client had reported that this write certainly failed"
+    for write in ledger.writes((ledger.outcome == FAIL) & ledger.present):
+        finding = violation(
+            f"{write.element} was refused, but is in the final state",
+            f"{at(write.call_ns)}: called; the system answered that the write failed",
+            f"the final state of {facts.run.survivor} shows it",
+        )
+        yield _Damage(finding, write.key, write, f"{write.element}, {although}")
+    for (key, value), sighting in facts.run.derived(Sightings).refused.items():
+        if value not in ledger.final.get(key, ()):
+            finding = violation(f"{key}={value} was refused, but a read returned it", str(sighting))
+            yield _Damage(finding, key, facts.write_of(key, value), f"{key}={value}, {although}", sighting)
+
+
+def _invented(facts: RunFacts) -> Iterator[_Damage]:
+    """Find elements that nobody wrote."""
+    for key, value in facts.ledger.unwritten:
+        finding = violation(f"{key}={value} is in the final state, but nobody wrote it")
+        yield _Damage(finding, key, None, f"{key}={value}, which no client wrote")
+    seen = facts.run.derived(Sightings)
+    written = facts.ledger.absent() if seen.absent else {}
+    for (key, value), sighting in seen.absent.items():
+        if (key, value) not in written:
+            finding = violation(f"{key}={value} was read, but nobody wrote it", str(sighting))
+            yield _Damage(finding, key, None, f"{key}={value}, which no client wrote", sighting)
+
+
+def _repeated(facts: RunFacts) -> Iterator[_Damage]:
+    """Find elements that a list shows twice."""
+    for (key, value), sighting in facts.run.derived(Sightings).repeated.items():
+        finding = violation(
+            f"{key}={value} was written once, and is in its list more than once", str(sighting)
+        )
+        what = f"{key}={value} more than once, although a client had written it only once"
+        yield _Damage(finding, key, facts.write_of(key, value), what, sighting)
+
+
+def _torn(facts: RunFacts) -> Iterator[_Damage]:
+    """Find operations with several writes of which only some survived.
+
+    A `peek` shows its keys at one moment. An operation with an unknown outcome may take effect between two peeks,
+    and then the earlier peek rightly lacks its part.
+    """
+    ledger = facts.ledger
+    if not len(ledger.id):
+        return
+    starts = np.flatnonzero(np.concatenate([[True], ledger.id[1:] != ledger.id[:-1]]))
+    read = np.logical_and.reduceat(ledger.covered, starts)
+    some = np.logical_or.reduceat(ledger.present, starts)
+    every = np.logical_and.reduceat(ledger.present, starts)
+    ends = np.append(starts[1:], len(ledger.id))
+    partial = np.flatnonzero(read & some & ~every)
+    groups = [tuple(map(ledger.write, range(starts[each], ends[each]))) for each in partial]
+    reads = ledger.last_reads({write.key for writes in groups for write in writes})
+    for writes in groups:
+        present = [write for write in writes if ledger.present[write.row]]
+        missing = [write for write in writes if not ledger.present[write.row]]
+        if ledger.outcome[writes[0].row] == INFO and not _missed(reads, present, missing):
+            continue
+        finding = violation(
+            f"operation {writes[0].id} wrote {_elements(writes)} atomically, but only a part survived",
+            f"present: {_elements(present)}",
+            f"missing: {_elements(missing)}",
+        )
+        what = f"{present[0].element} but not {missing[0].element}, although one transaction had written both"
+        yield _Damage(finding, missing[0].key, missing[0], what)
+
+
+def _missed(
+    reads: Mapping[str, Operation], present: Sequence[LedgerRow], missing: Sequence[LedgerRow]
+) -> bool:
+    """Return whether one part was missing when another part was already present."""
+    return any(
+        reads[gone.key] is reads[seen.key] or reads[gone.key].call_ns >= (reads[seen.key].return_ns or 0)
+        for gone in missing
+        for seen in present
+    )
+
+
+def _disordered(facts: RunFacts) -> Iterator[_Damage]:
+    """Find reads of lists that the final list contradicts."""
+    for disorder in facts.run.derived(Sightings).disorders:
+        how = "without" if disorder.missing else "before"
+        finding = violation(
+            f"a read of {disorder.key} showed {disorder.second} {how} {disorder.first}",
+            str(disorder.sighting),
+            f"both were acknowledged by then, and the final list has {disorder.first} first",
+        )
+        key, first = disorder.key, disorder.first
+        what = f"{key}={disorder.second} {how} {key}={first}, which comes first in the final list"
+        yield _Damage(finding, key, facts.write_of(key, first), what, disorder.sighting)
+
+
+def _elements(writes: Sequence[LedgerRow]) -> str:
+    return ", ".join(write.element for write in writes)
+
+
+def _impossible_counters(facts: RunFacts) -> Iterator[Finding]:
+    """Find counters whose final value is out of bounds. A single increment leaves no trace, but the sum does.
+
+    The lower bound is the sum of the acknowledged increments that the surviving history certainly contains. The
+    upper bound is the sum of all increments that may have happened.
+    """
+    history, least, most = facts.run.history, Counter[str](), Counter[str]()
+    failed = Counter[str]()
+    for op in history.called("increment"):
+        key, amount = op.args[:2]
+        least[key] += amount if op.outcome is Outcome.OK and _survives(facts, op) else 0
+        (failed if op.outcome is Outcome.FAIL else most)[key] += amount
+    for key, read in sorted(facts.ledger.last_reads(set(least)).items()):
+        final = read.value[read.args[0].index(key)] or 0
+        if not least[key] <= final <= most[key]:
+            what = (
+                "lacks acknowledged increments" if final < least[key] else "has increments that nobody made"
+            )
+            yield violation(
+                f"{key} is {final} in the end: it {what}",
+                f"sum of the acknowledged increments that no failover dropped: {least[key]}",
+                f"sum of all increments that may have happened: {most[key]}",
+                diagnosis=_miscounted(facts, key, final, range(least[key], most[key] + 1), failed[key]),
+            )
+
+
+def _miscounted(facts: RunFacts, key: str, final: int, possible: range, failed: int) -> Diagnosis:
+    """Diagnose a counter. An excess follows from failed writes that took effect only if they can add up to it."""
+    least, most = possible.start, possible.stop - 1
+    history, refused = facts.run.history, 0 < final - most <= failed
+    if final < least:
+        clause, title = "counted-increments", "a counter lacks acknowledged increments"
+        bound = f"the acknowledged increments that must have survived add up to {least:,}"
+    else:
+        clause, title = "exactly-once", "a counter is higher than its increments allow"
+        bound = f"all increments that may have happened add up to {most:,}"
+    return Diagnosis(
+        clause=clause,
+        title=title,
+        sentence=f"In the end {key} was {final:,} on {facts.run.survivor}, although {bound}.",
+        steps=(
+            StoryStep(facts.run.stopped_ns, f"the clients have stopped; {bound}"),
+            decisive(
+                facts.read_ns(key), f"the final read of {facts.run.survivor} shows that {key} is {final:,}"
+            ),
+        ),
+        follows=("durability/failed-writes",) if refused else ("convergence",) if final < least else (),
+        through=() if refused else [[each.id for each in history.called("increment") if each.args[0] == key]],
+    )
+
+
+def _survives(facts: RunFacts, increment: Operation) -> bool:
+    lineage, epoch = facts.lineage, facts.survivor_epoch
+    if epoch is None or increment.epoch is None or increment.offset is None:
+        return not facts.primary_may_change
+    return epoch < lineage.reliable_below and bool(lineage.contains(epoch, increment.epoch, increment.offset))
+
+
+class Integrity(Checker):
+    """Checks that the system's own tool finds no damage in the files of any node."""
+
+    name = "integrity"
+
+    def fits(self, run: RecordedRun) -> bool:
+        """Return whether the system has checked its files."""
+        return bool(run.inspections)
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        if not run.inspections:
+            return not_judged(self.name, "the system has not checked its files")
+        tools = names(dict.fromkeys(each.by for each in run.inspections.values()))
+        damaged = {node: each for node, each in run.inspections.items() if each.damage}
+        if not damaged:
+            return result_of(self.name, f"{tools} found no damage on {names(run.inspections)}")
+        struck = [node for node in runbook.struck(run.episodes, UNSOUND_DISK) if node in run.contract.nodes]
+        excuse = f"a fault damaged the disk of {names(struck)}" if struck else checker.why(run)
+        findings = []
+        for node, each in damaged.items():
+            title = f"{each.by} found damage on {node}"
+            findings.append(doubt(title, excuse, *each.damage) if excuse else violation(title, *each.damage))
+        return result_of(self.name, f"{tools} found damage on {names(damaged)}", findings)

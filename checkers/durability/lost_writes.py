@@ -1,0 +1,245 @@
+"""Checks that every acknowledged write survived the faults, or that the contract permits its loss.
+
+An element is lost if its write was acknowledged and the survivor's final state lacks it. `checkers.durability`
+classifies each loss, and also finds the damage that no contract permits.
+
+A run proves nothing if no write was acknowledged, or if the final state could not be read. Only writes whose keys
+were read at the end can count as lost.
+
+Sums up the lost writes of a run, and picks the losses that get a story.
+
+Most losses leave only a few numbers behind, so memory stays small however many writes a run loses.
+"""
+
+from array import array
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import islice
+from typing import Any
+
+import numpy as np
+from msgspec.structs import replace
+
+from checkers.durability.classification import LossStatus
+from checkers.durability.classifier import LossClassifier, LostElement
+from checkers.durability.explanation import VERDICTS, loss_diagnosis, loss_story
+from checkers.durability.integrity import integrity_violations
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.text import at, becomes_primary, last_fault, names, rest, with_story
+from harness.api import (
+    Checker,
+    CheckResult,
+    Diagnosis,
+    Elected,
+    Episode,
+    Finding,
+    RecordedRun,
+    StoryStep,
+    Verdict,
+    decisive,
+    doubt,
+    result_of,
+    violation,
+)
+from harness.text import first_few, plural
+
+
+class Durability(Checker):
+    """Checks that no acknowledged write is lost unless the contract permits it."""
+
+    name = "durability"
+    position = 1
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        """Judge the run in two passes over its history."""
+        facts = RunFacts(run)
+        ledger = facts.ledger
+        rows = np.flatnonzero(ledger.lost()).tolist()
+        totals = LossTotals(run.episodes, LossClassifier(facts).classify(rows))
+        rivals = tuple(_rivals(facts))
+        others = (*integrity_violations(facts), *_gaps(facts))
+        story, diagnose = partial(loss_story, facts), partial(loss_diagnosis, facts)
+        findings = (*rivals, *totals.findings(story, diagnose, what="acknowledged and lost"), *others)
+        figures = {
+            "acknowledged": ledger.operations(ledger.acknowledged()),
+            "degraded": ledger.operations(ledger.acknowledged() & ledger.degraded),
+            "looked_for": ledger.operations(ledger.acknowledged() & ledger.covered),
+        }
+        if figures["looked_for"]:
+            figures |= {**totals.counts(), **totals.rpo()}
+        summary = _summary(run, figures) + _gone(facts, rows) + _besides((*rivals, *others))
+        applies = bool(findings or figures["looked_for"])
+        return result_of(self.name, summary, findings, figures=figures, applies=applies)
+
+
+def _rivals(facts: RunFacts) -> Iterator[Finding]:
+    for before, after in facts.lineage.forgotten:
+        if not facts.may_forget(before, after):
+            twice = "twice" if before.epoch == after.epoch else f"after epoch {before.epoch}"
+            lost = facts.lost_its_disk(before, after)
+            why = f"{names(after.heard)} elected it" if lost else "no fault destroyed its disk in between"
+            title = f"{after.node} began epoch {after.epoch} {twice}"
+            kind = "forgotten-with-the-disk" if lost else "forgotten"
+            when = f"at {at(before.at_ns)} and at {at(after.at_ns)}"
+            yield violation(title, f"{when}: {why}", diagnosis=_reused(facts, title, before, after, kind))
+    for first, second in facts.lineage.rivals:
+        forgetful = facts.lied_to(since_ns=0, until_ns=second.at_ns + facts.tolerance_ns)
+        title = f"epoch {first.epoch} had two primaries, {first.node} and {second.node}"
+        excuse = f"the disks of {names(forgetful)} may have lost a vote, because they lied about flushes"
+        yield (
+            doubt(title, excuse)
+            if forgetful
+            else violation(title, diagnosis=_reused(facts, title, first, second, "two-primaries"))
+        )
+
+
+def _reused(facts: RunFacts, title: str, first: Elected, second: Elected, kind: str) -> Diagnosis:
+    """Diagnose an epoch number that was used again. Nodes can't tell the entries of the two epochs apart."""
+    faults, ledger = last_fault(facts.run.episodes, second.heard, second.at_ns), facts.ledger
+    unanswered = (ledger.epoch < 0) & (ledger.call_ns >= first.at_ns)
+    diagnosis = Diagnosis(
+        clause="unique-epochs",
+        title=title,
+        sentence=f"At {at(second.at_ns)} {second.node} became primary of epoch {second.epoch}, although "
+        f"{first.node} had begun epoch {first.epoch} at {at(first.at_ns)}; epoch numbers must grow.",
+        operations=ledger.id[np.isin(ledger.epoch, (first.epoch, second.epoch)) | unanswered].tolist(),
+    )
+    began = StoryStep(first.at_ns, f"{becomes_primary(first)}, in epoch {first.epoch}")
+    again = decisive(second.at_ns, f"{becomes_primary(second)}, in epoch {second.epoch}", kind)
+    return with_story(diagnosis, began, *faults, again)
+
+
+def _gaps(facts: RunFacts) -> Iterator[Finding]:
+    """Yield the gaps in the run's evidence."""
+    ledger, survivor = facts.ledger, facts.run.survivor
+    acknowledged = ledger.acknowledged()
+    if not acknowledged.any():
+        yield doubt("no write was acknowledged: the run proves nothing")
+    elif survivor is None:
+        if facts.run.promise or not facts.run.left_down:
+            yield doubt("no primary survived whose state could be read")
+    elif unread := ledger.operations(acknowledged & ~ledger.covered):
+        title = f"the final reads of {survivor} left out the keys of {plural(unread, 'acknowledged write')}"
+        keys = sorted({write.key for write in ledger.writes(acknowledged & ~ledger.covered)})
+        yield doubt(title, f"keys {first_few(keys, 10)}")
+
+
+def _summary(run: RecordedRun, figures: dict[str, Any]) -> str:
+    acknowledged, looked_for = figures["acknowledged"], figures["looked_for"]
+    if not acknowledged:
+        return "no write was acknowledged"
+    summary = f"{plural(acknowledged, 'write')} acknowledged"
+    if not looked_for:
+        return f"{summary}, not looked for" + ("; no recovery is expected" if run.left_down else "")
+    if looked_for < acknowledged:
+        summary += f", {looked_for} of them looked for"
+    summary += f", {figures['lost']} lost"
+    if figures["lost"]:
+        summary += ": " + ", ".join(f"{figures[status]} {status}" for status in LossStatus if figures[status])
+        if not run.reports:
+            summary += ", by roles and faults alone, since the system does not report its copies"
+    return summary
+
+
+def _gone(facts: RunFacts, rows: Sequence[int]) -> str:
+    """Quote the survivor's error if writes were lost together with their key or table."""
+    ledger = facts.ledger
+    keys = (ledger.keys[code] for code in dict.fromkeys(ledger.key[rows].tolist()) if ledger.gone)
+    error = next((ledger.gone[key] for key in keys if key in ledger.gone), None)
+    return "" if error is None else f"; in the end {facts.run.survivor} says: {error}"
+
+
+def _besides(others: Sequence[Finding]) -> str:
+    """Summarize the violations other than losses."""
+    titles = [finding.title for finding in others if finding.verdict is Verdict.VIOLATED]
+    if not titles:
+        return ""
+    return f"; {titles[0]}" + (f", and {len(titles) - 1} more" if len(titles) > 1 else "")
+
+
+STORIES = 10
+"""The number of losses that get a story. The others are only counted."""
+
+
+class _LossGroup:
+    """Losses with the same status that came about in the same way."""
+
+    def __init__(self) -> None:
+        self.first: list[LostElement] = []
+        self.ids, self.epochs, self.offsets = array("q"), array("q"), array("q")
+
+
+class LossTotals:
+    """The totals of some losses of one run."""
+
+    def __init__(self, episodes: Iterable[Episode], losses: Iterable[LostElement]) -> None:
+        self._began = {episode.id: episode.from_ns for episode in episodes}
+        self._groups: dict[tuple[LossStatus, str], _LossGroup] = defaultdict(_LossGroup)
+        self._bytes = 0
+        self._acknowledged: dict[int, tuple[int, int]] = {}
+        """The times of the first and the last lost acknowledgement of each episode."""
+        for loss in losses:
+            self._add(loss)
+
+    def counts(self) -> dict[str, int]:
+        """Count the lost operations. Each counts once, under the worst status of its elements."""
+        counts, counted = {}, np.zeros(0, np.int64)
+        for status in LossStatus:
+            ids = np.concatenate((counted, *(group.ids for group in self._with(status))))
+            new = np.setdiff1d(ids, counted)
+            counts[str(status)], counted = len(new), np.concatenate((counted, new))
+        return {"lost": len(counted), **counts}
+
+    def rpo(self) -> dict[str, Any]:
+        """Return the loss in operations, bytes and seconds.
+
+        The seconds run from the oldest lost acknowledgement to the fault that caused the loss. If the primary kept
+        acknowledging during the fault, they run to the last lost acknowledgement.
+        """
+        ages = [
+            max(self._began[episode], last) - first for episode, (first, last) in self._acknowledged.items()
+        ]
+        return {
+            "rpo_operations": self.counts()["lost"],
+            "rpo_bytes": self._bytes,
+            "rpo_seconds": max(ages, default=0) / 1e9,
+        }
+
+    def findings(
+        self,
+        story: Callable[[LostElement], Finding],
+        diagnose: Callable[[LostElement, Sequence[int]], Diagnosis],
+        *,
+        what: str,
+    ) -> Iterator[Finding]:
+        """Yield the worst losses as stories, and the others as ranges of offsets under the title `what`.
+
+        `diagnose` gets the first loss of each group, and the ids of the group's operations.
+        """
+        left = STORIES
+        for status in LossStatus:
+            for group in self._with(status):
+                diagnosis = diagnose(group.first[0], array("q", dict.fromkeys(group.ids)))
+                found = list(map(story, group.first[:left]))
+                left -= len(found)
+                others = islice(zip(group.epochs, group.offsets, strict=True), len(found), None)
+                if entries := [entry if min(entry) >= 0 else (None, None) for entry in others]:
+                    found.append(rest(VERDICTS[status], f"{what}, {status}", entries))
+                yield from (replace(finding, diagnosis=diagnosis) for finding in found)
+
+    def _with(self, status: LossStatus) -> Iterator[_LossGroup]:
+        return (group for (each, _), group in self._groups.items() if each is status)
+
+    def _add(self, loss: LostElement) -> None:
+        write, group = loss.write, self._groups[loss.classification.status, loss.classification.how]
+        if len(group.first) < STORIES:
+            group.first.append(loss)
+        group.ids.append(write.id)
+        group.epochs.append(-1 if write.epoch is None else write.epoch)
+        group.offsets.append(-1 if write.offset is None else write.offset)
+        self._bytes += write.size_bytes
+        if loss.classification.episodes and write.return_ns is not None:
+            episode, at_ns = loss.classification.episodes[0], write.return_ns
+            first, last = self._acknowledged.get(episode, (at_ns, at_ns))
+            self._acknowledged[episode] = (min(first, at_ns), max(last, at_ns))

@@ -1,0 +1,294 @@
+"""Checks that a restarted node still has every entry that it reported as durable.
+
+A copy counts because its node reported it, so the report must be true at every restart. Other copies may hide the
+defect in this run, but not in every run. Likewise, a node may refuse its disk only if a fault damaged the disk.
+
+Entries may be missing if the node truncated them, has a new disk (a new identity), or has a disk that lied or lost
+data. After a flipped bit the node must refuse its disk instead of starting with less. If the power also failed,
+the node can't distinguish damaged last entries from a torn write, so it may drop them.
+
+A refusal is only inconclusive if something outside the run may have damaged the disk. That is the case if others
+can write to the disk, or if the node's process died earlier on a real machine.
+
+Checks that a node truncates only entries that its primary lacks.
+
+A rejoining node must truncate the entries that the new primary never had, and must keep all others. A wrongly
+truncated entry is usually fetched again a moment later, and is lost only if the primary dies in between. So the
+truncation is a violation in itself.
+
+The reference is the log of the followed primary, not the final state. An entry that the first new primary lacked
+may return with a second failover. The elections show which entries a primary began with, even if they are in its
+snapshot by now (`checkers.evidence.epochs`).
+
+The checker judges only reported truncations of acknowledged entries. A node that installs a snapshot truncates
+the entries that the snapshot lacks. Compaction, a new disk and a power cut are no truncations.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from checkers.evidence.arrays import Mask
+from checkers.evidence.epochs import Lineage
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.missing_copies import DISK_ERROR
+from checkers.evidence.text import at, last_fault, with_story, write_steps
+from harness.api import (
+    Applied,
+    Checker,
+    CheckResult,
+    Damaged,
+    Diagnosis,
+    Effect,
+    Elected,
+    Episode,
+    Finding,
+    Medium,
+    NodeEvent,
+    RecordedRun,
+    Started,
+    Stored,
+    StoryStep,
+    Truncated,
+    Verdict,
+    decisive,
+    doubt,
+    not_judged,
+    result_of,
+    violation,
+)
+from harness.api.injection import UNSOUND_DISK
+from harness.text import plural
+
+_AFTER = {Effect.BIT_FLIPPED: "after-a-flipped-bit", Effect.DISK_FAILED: DISK_ERROR}
+
+
+class Retention(Checker):
+    """Checks that nodes keep what they reported as durable."""
+
+    name = "retention"
+    position = 8
+    judges_reports = True
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        if not run.reports:
+            return not_judged(self.name, "the system does not report what it stores")
+        logs = {node: _DurableLog(node, run) for node in {event.node for event in run.events}}
+        findings: list[Finding] = []
+        for event in run.events:
+            if isinstance(event, Stored):
+                logs[event.node].store(event)
+            elif not isinstance(event, Applied):
+                findings.extend(logs[event.node].apply(event))
+        restarts = plural(sum(log.restarts for log in logs.values()), "restart")
+        if not findings and not any(log.restarts for log in logs.values()):
+            return not_judged(self.name, "no node restarted")
+        if not findings:
+            return result_of(self.name, f"all durable entries survived {restarts}")
+        return result_of(self.name, f"of {restarts}, {len(findings)} lost durable entries", findings)
+
+
+class _DurableLog:
+    """The entries that one node has reported on its disk."""
+
+    def __init__(self, node: str, run: RecordedRun) -> None:
+        self.restarts = 0
+        self._node = node
+        self._facts = RunFacts(run)
+        self._episodes = [episode for episode in run.episodes if node in episode.targets]
+        self._sealed = run.sealed or not run.strangers
+        self._deaths_ns = [death.at_ns for death in run.deaths if run.strangers and death.node == node]
+        self._identity: str | None = None
+        self._ranges: list[tuple[int, int, int, int]] = []
+        """(epoch, first offset, last offset, time of the report), by offset and without overlaps."""
+
+    def store(self, event: Stored) -> None:
+        """Record entries that are new on the disk."""
+        if event.medium is Medium.DISK and (not self._ranges or self._end() < (event.epoch, event.last)):
+            self._cut(event.first)
+            self._ranges.append((event.epoch, event.first, event.last, event.at_ns))
+
+    def apply(self, event: NodeEvent) -> Iterator[Finding]:
+        """Apply any other report, and yield what it violates."""
+        match event:
+            case Truncated(first=first):
+                self._cut(first)
+            case Started():
+                if event.identity == self._identity:
+                    self.restarts += 1
+                    yield from self._lacking(event)
+                self._identity = event.identity
+                self._ranges.clear()
+            case Damaged(at_ns=at_ns):
+                self.restarts += 1
+                if not self._struck(at_ns, UNSOUND_DISK):
+                    yield self._refusal(event)
+
+    def _lacking(self, started: Started) -> Iterator[Finding]:
+        if not self._ranges or self._may_forget(started.at_ns):
+            return
+        epoch, _, last, reported_ns = self._ranges[-1]
+        if started.log_offset > last or (started.log_epoch, started.log_offset) == (epoch, last):
+            return
+        yield violation(
+            f"{self._node} started without entry {last} of epoch {epoch}, which had been on its disk",
+            f"{at(reported_ns)}: {self._node} reported the entry on disk",
+            f"{at(started.at_ns)}: {self._node} started, and its log ended with entry {started.log_offset} "
+            f"of epoch {started.log_epoch}",
+            diagnosis=self._shortened(started),
+        )
+
+    def _refusal(self, event: Damaged) -> Finding:
+        kind = DISK_ERROR if self._struck(event.at_ns, (Effect.DISK_FAILED,)) else ""
+        diagnosis = Diagnosis(
+            clause="readable-disk",
+            title=f"{self._node} refused its disk, though no fault had damaged it",
+            sentence=f"At {at(event.at_ns)} {self._node} could not use its own files: {event.reason}.",
+            follows=(f"copies/ack/{kind}",) if kind else (),
+        )
+        sound = self._sealed and all(death_ns > event.at_ns for death_ns in self._deaths_ns)
+        return Finding(
+            verdict=Verdict.VIOLATED if sound else Verdict.INCONCLUSIVE,
+            title=diagnosis.title,
+            lines=(f"{at(event.at_ns)}: {event.reason}",),
+            diagnosis=self._with_story(diagnosis, event.at_ns, f"refuses its disk: {event.reason}", kind),
+        )
+
+    def _shortened(self, started: Started) -> Diagnosis:
+        node, ledger, (epoch, last) = self._node, self._facts.ledger, self._end()
+        end = f"entry {started.log_offset} of epoch {started.log_epoch}"
+        log = f"a log that ends with {end}" if started.log_offset else "an empty log"
+        gone = (ledger.epoch <= epoch) & (ledger.offset > started.log_offset) & (ledger.offset <= last)
+        kind = next((kind for effect, kind in _AFTER.items() if self._struck(started.at_ns, (effect,))), "")
+        diagnosis = Diagnosis(
+            clause="durable-entries",
+            title=f"{node} restarted without entries that it had reported as durable",
+            sentence=f"At {at(started.at_ns)} {node} started with {log}, although it had reported entry {last} "
+            f"of epoch {epoch} on its disk.",
+            operations=ledger.id[gone].tolist(),
+            follows=("copies",),
+            through=[ledger.id[gone].tolist()],
+        )
+        return self._with_story(diagnosis, started.at_ns, f"starts with {log}", kind)
+
+    def _with_story(self, diagnosis: Diagnosis, at_ns: int, deed: str, kind: str) -> Diagnosis:
+        """Add the story: the node's last report, its last fault, and what it did then."""
+        reports = (
+            StoryStep(reported_ns, f"{self._node} reports entry {last} of epoch {epoch} on its disk")
+            for epoch, _, last, reported_ns in self._ranges[-1:]
+        )
+        faults = last_fault(self._episodes, [self._node], at_ns)
+        return with_story(diagnosis, *reports, *faults, decisive(at_ns, f"{self._node} {deed}", kind))
+
+    def _end(self) -> tuple[int, int]:
+        epoch, _, last, _ = self._ranges[-1]
+        return epoch, last
+
+    def _cut(self, first: int) -> None:
+        """Forget all entries from `first` on."""
+        while self._ranges and self._ranges[-1][2] >= first:
+            epoch, begin, _, at_ns = self._ranges.pop()
+            if begin < first:
+                self._ranges.append((epoch, begin, first - 1, at_ns))
+
+    def _may_forget(self, at_ns: int) -> bool:
+        """Return whether faults excuse the loss of durable entries."""
+        if self._struck(at_ns, (Effect.DISK_DAMAGED, Effect.FLUSHES_LIED)):
+            return True
+        flips = self._struck(at_ns, (Effect.BIT_FLIPPED,))
+        return len(flips) > 1 or (bool(flips) and bool(self._struck(at_ns, (Effect.MEMORY_LOST,))))
+
+    def _struck(self, at_ns: int, effects: Sequence[Effect]) -> list[Episode]:
+        """Return the faults with one of these effects that may have struck the node by this time."""
+        by_ns = at_ns + self._facts.tolerance_ns
+        return [each for each in self._episodes if each.has_effect(*effects) and each.from_ns <= by_ns]
+
+
+STORIES = 10
+"""The number of truncations that get a story, violations first. The summary counts all."""
+
+
+class Truncation(Checker):
+    """Checks that no node truncates an acknowledged entry that its primary holds."""
+
+    name = "truncation"
+    position = 9
+    judges_reports = True
+
+    def check(self, run: RecordedRun) -> CheckResult:
+        """Judge the run in O(events), plus one pass over the writes for each suspicious truncation."""
+        if not run.reports:
+            return not_judged(self.name, "the system does not report what it cuts off its logs")
+        cuts = [event for event in run.events if isinstance(event, Truncated)]
+        if not cuts:
+            return not_judged(self.name, "no node reported that it cut its log")
+        if all(cut.follows is None for cut in cuts):
+            return not_judged(self.name, "nodes that cut their logs do not report which primary they follow")
+        facts = RunFacts(run)
+        findings = [finding for cut in cuts if (finding := _judged(facts, cut)) is not None]
+        findings.sort(key=lambda finding: finding.verdict is not Verdict.VIOLATED)
+        wrong = sum(finding.verdict is Verdict.VIOLATED for finding in findings)
+        summary = (
+            f"of {plural(len(cuts), 'truncation')}, {wrong or 'none'} removed what the current primary held"
+        )
+        if unproved := len(findings) - wrong:
+            summary += f"; {unproved} undecided"
+        figures = {"cuts": len(cuts), "wrong": wrong, "unproved": unproved}
+        return result_of(self.name, summary, findings[:STORIES], figures=figures)
+
+
+def _judged(facts: RunFacts, cut: Truncated) -> Finding | None:
+    """Return a finding if the truncation is wrong, or may be wrong."""
+    ledger, reach = facts.ledger, _reach(facts.lineage, cut)
+    last = cut.last if reach is None else min(cut.last, reach)
+    if last < cut.first:
+        return None
+    taken = (ledger.epoch == cut.epoch) & (ledger.offset >= cut.first) & (ledger.offset <= last)
+    acknowledged = ledger.acknowledged() & (ledger.return_ns <= cut.at_ns + facts.tolerance_ns)
+    certain = taken & acknowledged & (ledger.return_ns <= cut.at_ns - facts.tolerance_ns)
+    if cut.follows is not None and reach is not None and certain.any():
+        return _wrong(facts, cut, facts.lineage.elections[cut.follows], certain)
+    if not (acknowledged & (taken | (ledger.epoch < 0))).any():
+        return None
+    unknown = "the log of its primary" if reach is None else "whether the writes were acknowledged by then"
+    return doubt(
+        f"{cut.node} may have cut off acknowledged writes that its primary had",
+        f"{at(cut.at_ns)}: {_what(cut)}",
+        f"not known: {unknown}",
+    )
+
+
+def _wrong(facts: RunFacts, cut: Truncated, primary: Elected, taken: Mask) -> Finding:
+    write = next(facts.ledger.writes(taken))
+    count = plural(facts.ledger.operations(taken), "acknowledged write")
+    elected = f"{primary.node} became primary of epoch {primary.epoch}"
+    log = f"; its log ended with offset {primary.log_offset} of epoch {primary.log_epoch}"
+    story = [
+        (write.end_ns, f"{write.element} was acknowledged as offset {write.offset} of epoch {write.epoch}"),
+        (primary.at_ns, elected + log if primary.log_epoch else elected),
+        (cut.at_ns, _what(cut)),
+    ]
+    title = f"{cut.node} cut off {count} that its primary {primary.node} held"
+    faults = last_fault(facts.run.episodes, [cut.node, write.node], cut.at_ns)
+    how = "installs a snapshot that lacks" if cut.by_snapshot else "deletes"
+    deletes = f"{cut.node} follows {primary.node} and {how} the write, which {primary.node} holds"
+    diagnosis = Diagnosis(
+        clause="keep-shared-entries",
+        title=title,
+        sentence=f"At {at(cut.at_ns)} {_what(cut)} to follow {primary.node}, "
+        "although a node may delete only what its primary lacks.",
+        operations=facts.ledger.id[taken].tolist(),
+    )
+    diagnosis = with_story(diagnosis, *write_steps(facts, write), *faults, decisive(cut.at_ns, deletes))
+    return violation(title, *(f"{at(at_ns)}: {what}" for at_ns, what in sorted(story)), diagnosis=diagnosis)
+
+
+def _what(cut: Truncated) -> str:
+    how = "installed a snapshot that lacked" if cut.by_snapshot else "cut off"
+    return f"{cut.node} {how} offsets {cut.first} to {cut.last} of epoch {cut.epoch}"
+
+
+def _reach(lineage: Lineage, cut: Truncated) -> int | None:
+    """Return the last offset of the truncated epoch that the followed primary held, or None if unknown."""
+    ambiguous = min((lineage.reliable_below, *(first.epoch for first, _ in lineage.rivals)))
+    if cut.follows is None or cut.follows not in lineage.elections or cut.follows >= ambiguous:
+        return None
+    return lineage.reach(cut.follows, cut.epoch)

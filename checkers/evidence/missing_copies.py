@@ -1,0 +1,159 @@
+"""Explains acknowledgements that had too few copies: whose copy was missing, and in which situation."""
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+from msgspec.structs import replace
+
+from checkers.evidence.arrays import Mask
+from checkers.evidence.copy_holders import Copies, Holders
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import FOREVER, active_episodes
+from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.text import at, fault_step, listed
+from harness.api import Degraded, Diagnosis, Effect, Medium, Restored, SteppedDown, StoryStep, decisive
+from harness.api.checker import in_order
+from harness.text import share_of
+
+DISK_ERROR = "after-a-disk-error"
+
+
+def shortfalls(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask, Diagnosis]]:
+    """Group the ledger's rows with too few copies, and yield each group with its diagnosis.
+
+    If all rows were acknowledged in one special situation, that situation is the cause. Otherwise a primary that
+    does not wait for its own disk is one cause, and a missing copy on a replica is another.
+    """
+    if not copies.short.any():
+        return
+    row, covered, by_kind = _example(facts, copies.short), dict[str, Mask](), dict[str, StoryStep]()
+    for step, rows in _situations(facts, copies) if facts.run.reports else ():
+        covered[step.kind] = rows | covered.get(step.kind, rows)
+        if rows[row]:
+            by_kind[step.kind] = step
+    for kind, step in by_kind.items():
+        if covered[kind][copies.short].all():
+            yield copies.short, _diagnosis(facts, copies, copies.short, step)
+            return
+    own = _where(copies, [each.primary not in each.perhaps_disk for each in copies.patterns])
+    held = _where(copies, [_is_shown_by_hold(facts, each) for each in copies.patterns])
+    rest = copies.short & ~held
+    for mask in (held & own, held & ~own, rest & own, rest & ~own):
+        if mask.any():
+            yield mask, _diagnosis(facts, copies, mask, None)
+
+
+def late_copies(facts: RunFacts, write: LedgerRow, holders: Holders) -> list[tuple[int, str, Medium]]:
+    """Return the copies that nodes reported after the acknowledgement, by time."""
+    stored = (
+        (facts.reports.when_stored(node, medium, write.epoch, write.offset) or 0, node, medium)
+        for node in set(facts.contract.nodes) - holders.disk
+        for medium in Medium
+    )
+    return sorted(each for each in stored if each[0] > write.end_ns)
+
+
+def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[StoryStep, Mask]]:
+    """Yield the start of each special situation, with the rows that were acknowledged in it."""
+    ledger = facts.ledger
+    for episode in facts.run.episodes:
+        if episode.has_effect(Effect.DISK_FAILED):
+            lacking = [not each.perhaps_disk.issuperset(episode.targets) for each in copies.patterns]
+            step = StoryStep(
+                episode.from_ns, f"the disk of {listed(episode.targets)} begins to report errors", DISK_ERROR
+            )
+            yield step, _where(copies, lacking) & (ledger.return_ns >= episode.from_ns)
+    changes = [each for each in facts.run.events if isinstance(each, SteppedDown | Degraded | Restored)]
+    for place, event in enumerate(changes):
+        since = (ledger.epoch == event.epoch) & (ledger.return_ns >= event.at_ns - facts.tolerance_ns)
+        if isinstance(event, SteppedDown):
+            yield StoryStep(event.at_ns, f"{event.node} steps down", "after-stepping-down"), since
+        elif isinstance(event, Degraded):
+            end_ns = next((each.at_ns for each in changes[place + 1 :] if each.node == event.node), FOREVER)
+            rows, text = since & (ledger.call_ns <= end_ns), f"{event.node} goes on with fewer copies"
+            if facts.contract.degrades:
+                yield StoryStep(event.at_ns, text, "degraded-but-not-marked"), rows & ~ledger.degraded
+            else:
+                text += ", against its settings"
+                yield StoryStep(event.at_ns, text, "degraded-but-not-allowed"), rows
+
+
+def _is_shown_by_hold(facts: RunFacts, holders: Holders) -> bool:
+    """Return whether only held flushes show that a write had too few copies."""
+    return not facts.run.reports and replace(holders, unflushed=frozenset()).perhaps_enough(facts.contract)
+
+
+def _where(copies: Copies, patterns: Sequence[bool]) -> Mask:
+    """Return the rows with too few copies whose pattern of holders is marked."""
+    marked: Mask = np.array(patterns)[copies.pattern]
+    return copies.short & marked
+
+
+def _example(facts: RunFacts, mask: Mask) -> int:
+    """Return the row to tell. Degraded operation is a part of the cause only if all rows were degraded."""
+    full = mask & ~facts.ledger.degraded
+    return int((full if full.any() else mask).argmax())
+
+
+def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep | None) -> Diagnosis:
+    ledger, contract = facts.ledger, facts.contract
+    write = ledger.write(_example(facts, mask))
+    holders = copies.holders(write.row)
+    promise = "on the primary and on every node in sync" if holders.demand else contract.promise
+    if held := _is_shown_by_hold(facts, holders):
+        kind = "primary-not-flushed" if holders.primary in holders.unflushed else "replica-copy-missing"
+        state = f"while no flush could finish on {listed(holders.unflushed)}"
+    elif not facts.run.reports:
+        away = set(contract.nodes) - holders.unknown
+        kind, state = "acknowledged-while-cut-off", f"although {listed(away)} could not have confirmed a copy"
+    elif holders.primary not in holders.perhaps_disk:
+        kind, state = "primary-not-flushed", "before the write was on its own disk"
+    elif holders.unknown:  # these nodes may have had a copy, so "only" would claim too much
+        on_disk = contract.medium is Medium.DISK
+        lacking = set(contract.nodes) - (
+            holders.perhaps_disk if on_disk else holders.memory | holders.unknown
+        )
+        kind, state = "replica-copy-missing", f"before {listed(lacking)} had it{' on disk' * on_disk}"
+    elif contract.medium is Medium.DISK:
+        kind, state = "replica-copy-missing", f"when only {listed(holders.disk)} had it on disk"
+    else:
+        kind, state = "replica-copy-missing", f"when only {listed(holders.memory)} had it"
+    what = f"{write.element}{' as degraded' * write.degraded} {state}"
+    late = [
+        StoryStep(at_ns, f"{node} flushes the write")
+        for at_ns, node, medium in late_copies(facts, write, holders)
+        if medium is Medium.DISK
+    ]
+    acted = (each for each in facts.run.episodes if each.injection_proven)
+    faults = active_episodes(acted, since_ns=write.call_ns, until_ns=write.end_ns)[-2:]
+    # A situation that a fault began replaces the step of that fault.
+    context = [step for step in map(fault_step, faults) if not situation or step.at_ns != situation.at_ns]
+    primary = holders.primary or "the system"
+    count = share_of(ledger.operations(mask), ledger.operations(ledger.acknowledged()), "acknowledged write")
+    diagnosis = Diagnosis(
+        clause="degraded-ack" if holders.demand and not situation else "ack",
+        title=f"{count} had fewer copies than {contract.mode} promises",
+        sentence=f"At {at(write.end_ns)} {primary} acknowledged {what}; {contract.mode} promises that "
+        f"the write is {promise}.",
+        steps=in_order(
+            (
+                *context,
+                *filter(None, [situation]),
+                StoryStep(write.call_ns, f"a client writes {write.element}"),
+                decisive(write.end_ns, f"{primary} acknowledges {what}", "" if situation else kind),
+                *late[:2],
+            )
+        ),
+        episodes=tuple(each.id for each in faults),
+        operations=[write.id, *ledger.id[mask].tolist()],
+    )
+    if facts.run.reports or held:
+        return diagnosis
+    # The story of a loss is more complete: it also has the writes from before the cut was proved.
+    had = "acknowledged while too few nodes could be reached"
+    return replace(
+        diagnosis,
+        follows=("durability/forbidden-loss",),
+        through=[diagnosis.operations],
+        consequence=(ledger.operations(mask), f"write was {had}", f"writes were {had}"),
+    )

@@ -1,0 +1,143 @@
+"""The nodes' reports, indexed so that a million offsets can be looked up at once.
+
+A node reports each step before it acts on it, and its reports arrive in order. So a copy that was reported late
+was made late. Once a later report of the same process has arrived, an unreported copy did not exist.
+
+How far a node had got at a time, by its own reports.
+"""
+
+from array import array
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from checkers.evidence.arrays import Ints, Mask
+from harness.api import Applied, Degraded, Medium, NodeEvent, RecordedRun, Started, Stored, Truncated
+
+NEVER = (1 << 62) - 1
+"""The time of an event that was not reported."""
+
+
+class ReportIndex:
+    """All reports of a run by node. `events` must be sorted by time.
+
+    The position of a report is its index among all; it orders reports of the same nanosecond, too.
+    """
+
+    def __init__(self, events: Sequence[NodeEvent]) -> None:
+        self._all_ns = [event.at_ns for event in events]
+        self._stored: dict[tuple[str, Medium, int], list[Stored]] = defaultdict(list)
+        self._positions: dict[tuple[str, Medium, int], array[int]] = defaultdict(lambda: array("q"))
+        self._truncated: dict[str, list[tuple[int, Truncated]]] = defaultdict(list)
+        self._times: dict[str, list[int]] = defaultdict(list)
+        self._starts: dict[str, list[int]] = defaultdict(list)
+        self._degraded: dict[tuple[str, int], list[Degraded]] = defaultdict(list)
+        for position, event in enumerate(events):
+            times = self._times[event.node]
+            times.append(event.at_ns)
+            if isinstance(event, Stored):
+                self._stored[event.node, event.medium, event.epoch].append(event)
+                self._positions[event.node, event.medium, event.epoch].append(position)
+            elif isinstance(event, Started):
+                self._starts[event.node].append(len(times) - 1)
+            elif isinstance(event, Truncated):
+                self._truncated[event.node].append((position, event))
+            elif isinstance(event, Degraded):
+                self._degraded[event.node, event.epoch].append(event)
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """Return the nodes that reported anything, sorted."""
+        return tuple(sorted(self._times))
+
+    def epochs(self, node: str, medium: Medium) -> tuple[int, ...]:
+        """Return the epochs of which the node reported entries on `medium`, ascending."""
+        return tuple(sorted(epoch for name, kind, epoch in self._stored if (name, kind) == (node, medium)))
+
+    def position(self, time_ns: int) -> int:
+        """Return the position of the last report up to a time; -1 if there is none."""
+        return bisect_right(self._all_ns, time_ns) - 1
+
+    def truncations(self, node: str) -> tuple[tuple[int, Truncated], ...]:
+        """Return the node's truncations, each with the position of its report."""
+        return tuple(self._truncated.get(node, ()))
+
+    def degraded_states(
+        self, node: str | None, epoch: int | None, *, from_ns: int, until_ns: int
+    ) -> tuple[tuple[str, ...], ...]:
+        """Return each in-sync set that a degraded primary had between `from_ns` and `until_ns`."""
+        if node is None or epoch is None:
+            return ()
+        log = self._degraded.get((node, epoch), [])
+        begin = bisect_right(log, from_ns, key=lambda event: event.at_ns)
+        end = bisect_right(log, until_ns, key=lambda event: event.at_ns)
+        return tuple(event.in_sync for event in log[max(0, begin - 1) : end])
+
+    def degraded_by(self, time_ns: int) -> bool:
+        """Return whether any primary had reported degraded operation by this time."""
+        return any(log[0].at_ns <= time_ns for log in self._degraded.values())
+
+    def when_stored(self, node: str, medium: Medium, epoch: int | None, offset: int | None) -> int | None:
+        """Return when the node first reported one entry on `medium`; None if it did not. O(reports)."""
+        if epoch is None or offset is None:
+            return None
+        stored = self._stored.get((node, medium, epoch), ())
+        return next((event.at_ns for event in stored if event.first <= offset <= event.last), None)
+
+    def first_stored(
+        self, node: str, medium: Medium, epoch: int, offsets: Ints, *, after: int = -1, until: int = NEVER
+    ) -> Ints:
+        """Return when the node first reported each entry of `epoch` on `medium`; NEVER if it did not.
+
+        `offsets` must be sorted. Only reports at the positions after < position <= until count. O(reports of
+        the epoch times log n, and the lengths of their ranges).
+        """
+        first_ns = np.full(len(offsets), NEVER, dtype=np.int64)
+        log = node, medium, epoch
+        positions = self._positions.get(log, ())
+        events = self._stored.get(log, [])[bisect_right(positions, after) : bisect_right(positions, until)]
+        if events and len(offsets):
+            begins = np.searchsorted(offsets, [event.first for event in events], side="left").tolist()
+            ends = np.searchsorted(offsets, [event.last for event in events], side="right").tolist()
+            for event, begin, end in zip(reversed(events), reversed(begins), reversed(ends), strict=True):
+                first_ns[begin:end] = event.at_ns
+        return first_ns
+
+    def silent_since(self, node: str, times_ns: Ints) -> Mask:
+        """Return for each time whether the node's reports until then may be incomplete.
+
+        They are complete only if the same process reported something later.
+        """
+        at_ns = np.array(self._times.get(node, ()), dtype=np.int64)
+        broken = np.zeros(len(at_ns) + 1, dtype=np.bool_)
+        broken[[*self._starts.get(node, ()), -1]] = True
+        silent: Mask = broken[np.searchsorted(at_ns, times_ns, side="right")]
+        return silent
+
+
+class Position(NamedTuple):
+    """A node's last reported offset in memory, on disk, and in its readable state."""
+
+    memory: int
+    disk: int
+    applied: int
+
+
+def position_at(run: RecordedRun, node: str, time_ns: int) -> Position:
+    """Replay a node's reports up to a time. O(events)."""
+    memory = disk = applied = 0
+    for event in (each for each in run.events if each.node == node and each.at_ns <= time_ns):
+        match event:
+            case Started():
+                memory, disk, applied = event.log_offset, event.log_offset, event.applied
+            case Stored():
+                memory = max(memory, event.last)
+                disk = max(disk, event.last) if event.medium is Medium.DISK else disk
+            case Truncated():
+                memory, disk = min(memory, event.first - 1), min(disk, event.first - 1)
+            case Applied():
+                applied = event.offset
+    return Position(memory, disk, applied)

@@ -1,0 +1,172 @@
+"""Finds out who was the primary when, and whom operators promoted, from whatever the run has recorded.
+
+A node that reports its elections gives exact times. Otherwise samples of the roles have to do. They come four
+times a second, so they are late, and they can miss a short term.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Iterator
+from operator import attrgetter
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import FOREVER, crashed
+from harness.api import Cause, RecordedRun, Role
+from harness.api.observer import StatusSample
+
+SAMPLE_NS = 250_000_000
+"""The time between two samples of a node. Its answer may also be this much later than the time of its sample."""
+
+
+class Term(Struct, frozen=True, kw_only=True):
+    """`node` was the primary of `epoch` at `first_ns` and at `last_ns`. Epoch 0 means that the system has none."""
+
+    node: str
+    epoch: int
+    first_ns: int
+    last_ns: int
+
+
+class Promotion(Struct, frozen=True, kw_only=True):
+    """An operator promoted `node` between `from_ns` and `until_ns`, or tried to if that is not `shown`.
+
+    `compared` are the nodes whose logs the operator compared, to take the most advanced. `epoch` is None unless
+    the node stated its epoch before any crash.
+    """
+
+    node: str
+    from_ns: int
+    until_ns: int
+    shown: bool = True
+    compared: frozenset[str] = frozenset()
+    epoch: int | None = None
+
+    def __str__(self) -> str:
+        which = " as the most advanced node" * bool(self.compared)
+        return f"an operator promoted {self.node}{which}" + ("" if self.shown else ", or tried to")
+
+
+class Terms:
+    """The terms of the primaries and the promotions of one run, by time. Use `run.derived(Terms)`.
+
+    `changes_ns` are the starts and ends of the promotions. At `degraded_ns` a sample first shows a degraded node.
+    """
+
+    def __init__(self, run: RecordedRun) -> None:
+        facts = RunFacts(run)
+        self.terms = sorted((*_elected(facts), *_sampled(run)), key=lambda term: term.first_ns)
+        self.degraded_ns = min((each.at_ns for each in run.statuses if each.degraded), default=FOREVER)
+        self._answers: dict[str, list[StatusSample]] = defaultdict(list)
+        self._as_replica: dict[str, list[int]] = defaultdict(list)
+        for sample in run.statuses:
+            if sample.role is not None:
+                self._answers[sample.node].append(sample)
+            if sample.role in (Role.REPLICA, Role.UNKNOWN):
+                self._as_replica[sample.node].append(sample.at_ns)
+        promotions = (replace(each, epoch=self._epoch(run, each)) for each in _promotions(facts))
+        self.promotions = sorted(promotions, key=lambda promotion: promotion.from_ns)
+        self.changes_ns = {at_ns for each in self.promotions for at_ns in (each.from_ns, each.until_ns + 1)}
+
+    def at(self, node: str | None, at_ns: int) -> Term | None:
+        """Return the last term that a node had begun by a time. None stands for any node."""
+        begun = (term for term in reversed(self.terms) if term.first_ns <= at_ns)
+        return next((term for term in begun if node in (None, term.node)), None)
+
+    def newest(self, at_ns: int) -> Term | None:
+        """Return the term with the highest epoch of those that had begun by a time. Of equals, the last."""
+        begun = (term for term in reversed(self.terms) if term.first_ns <= at_ns)
+        return max(begun, key=attrgetter("epoch"), default=None)
+
+    def serves(self, node: str, at_ns: int) -> bool:
+        """Return whether the first sample of a node after a time comes soon, and shows it as the primary."""
+        sample = self._next(node, at_ns)
+        return sample is not None and sample.role is Role.PRIMARY and sample.at_ns <= at_ns + 2 * SAMPLE_NS
+
+    def stepped_down(self, node: str, since_ns: int, until_ns: int) -> bool:
+        """Return whether a sample shows that a node was not the primary at some time in the interval."""
+        times = self._as_replica[node]
+        place = bisect_left(times, since_ns)
+        return place < len(times) and times[place] <= until_ns
+
+    def heard_of(self, node: str, promotion: Promotion, by_ns: int) -> bool:
+        """Return whether a node had learned of a promotion by a time. Its epoch shows that, or else its role."""
+        own = self._answers[node]
+        before = bisect_right(own, by_ns, key=attrgetter("at_ns"))
+        if node == promotion.node or promotion.epoch is None or not before:
+            return node == promotion.node
+        if promotion.epoch:
+            return own[before - 1].epoch >= promotion.epoch
+        return self.stepped_down(node, promotion.until_ns, by_ns)
+
+    def outdated(self, node: str, term: Term, at_ns: int) -> bool:
+        """Return whether a former primary answered around a time, and had not yet heard of a later term."""
+        sample = self._next(node, at_ns - SAMPLE_NS)
+        if sample is None or sample.at_ns > at_ns + SAMPLE_NS or node == term.node:
+            return False
+        return sample.epoch < term.epoch and self.at(node, at_ns) is not None
+
+    def renewed(self, node: str, since_ns: int, until_ns: int) -> bool:
+        """Return whether a node left the role of the primary in the interval, or got it anew."""
+        return (
+            self.stepped_down(node, since_ns, until_ns)
+            or any(term.node == node and since_ns < term.first_ns <= until_ns for term in self.terms)
+            or any(each.node == node and since_ns < each.from_ns <= until_ns for each in self.promotions)
+        )
+
+    def _next(self, node: str, at_ns: int) -> StatusSample | None:
+        answers = self._answers[node]
+        place = bisect_left(answers, at_ns, key=attrgetter("at_ns"))
+        return answers[place] if place < len(answers) else None
+
+    def _epoch(self, run: RecordedRun, promotion: Promotion) -> int | None:
+        sample = self._next(promotion.node, promotion.until_ns)
+        whole = sample and promotion.node not in crashed(run, promotion.until_ns, sample.at_ns)
+        return sample.epoch if sample and whole else None
+
+
+def _elected(facts: RunFacts) -> Iterator[Term]:
+    for election in facts.lineage.elections.values():
+        at_ns = 0 if election.cause is Cause.BOOTSTRAP else election.at_ns + facts.tolerance_ns
+        yield Term(node=election.node, epoch=election.epoch, first_ns=at_ns, last_ns=at_ns)
+
+
+def _sampled(run: RecordedRun) -> Iterator[Term]:
+    """Yield a term for each series of samples in which a node claims the role. Silence does not end a series."""
+    current: dict[str, Term] = {}
+    for sample in run.statuses:
+        term = current.get(sample.node)
+        if sample.role is Role.PRIMARY and term is not None and term.epoch == sample.epoch:
+            current[sample.node] = replace(term, last_ns=sample.at_ns)
+        elif sample.role is not None:
+            if term is not None:
+                yield current.pop(sample.node)
+            if sample.role is Role.PRIMARY:
+                first_ns = 0 if sample.at_ns == run.statuses[0].at_ns else sample.at_ns
+                current[sample.node] = Term(
+                    node=sample.node, epoch=sample.epoch, first_ns=first_ns, last_ns=sample.at_ns
+                )
+    yield from current.values()
+
+
+def _promotions(facts: RunFacts) -> Iterator[Promotion]:
+    """Yield the promotions. A promotion ends when it is shown, however long its episode lasts."""
+    for episode in facts.promotions:
+        until_ns = episode.injected_ns if episode.injection_proven else None
+        for node in episode.targets:
+            yield Promotion(
+                node=node,
+                from_ns=episode.from_ns,
+                until_ns=FOREVER if until_ns is None else until_ns,
+                shown=episode.injection_proven,
+                compared=facts.asked(episode),
+            )
+    for election in facts.lineage.elections.values():
+        if election.cause is Cause.OPERATOR and facts.promotion_of(election) is None:
+            yield Promotion(
+                node=election.node,
+                from_ns=election.at_ns - facts.tolerance_ns,
+                until_ns=election.at_ns + facts.tolerance_ns,
+            )

@@ -1,0 +1,175 @@
+"""The writes that survive to the end of a run. Checkers of reads compare each read with these.
+
+Lost writes are left out, because `durability` and `dirty-read` judge them. If the contract lets a failover
+drop writes, a write may also disappear for a while, until its old holder is primary again. A read may miss such a
+write in an epoch whose election dropped it.
+"""
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from functools import lru_cache, partial
+from operator import attrgetter
+
+from msgspec import Struct
+
+from checkers.evidence.facts import RunFacts
+from checkers.evidence.fault_effects import FOREVER
+from checkers.evidence.text import (
+    NO_FINAL_STATE,
+    NO_RECOVERY,
+    at,
+    becomes_primary,
+    last_fault,
+    seconds,
+    with_story,
+)
+from harness.api import (
+    CheckResult,
+    Diagnosis,
+    Operation,
+    Permit,
+    RecordedRun,
+    StoryStep,
+    decisive,
+    not_judged,
+    undecided,
+)
+from harness.history.history import FAIL, OK
+from harness.text import plural
+
+CACHED_KEYS = 256
+"""The number of keys whose writes are kept as records. Clients read the keys that they have written last."""
+
+
+class SurvivingWrite(Struct, frozen=True, gc=False):
+    """One element of the final state. `return_ns` is FOREVER if its write was not acknowledged."""
+
+    key: str
+    value: int
+    process: int
+    call_ns: int
+    return_ns: int
+    epoch: int | None
+    offset: int | None
+    id: int
+    node: str | None
+
+    def __str__(self) -> str:
+        return f"{self.key}={self.value}"
+
+
+class KeyWrites(Struct, frozen=True):
+    """The surviving writes to one key by value, and the `acknowledged` ones in the order of their returns."""
+
+    by_value: dict[int, SurvivingWrite]
+    acknowledged: list[SurvivingWrite]
+
+
+class SurvivingWrites:
+    """The surviving writes of a run. `of` returns those to one key, which it builds from the ledger."""
+
+    def __init__(self, run: RecordedRun) -> None:
+        self._facts = RunFacts(run)
+        self.of = lru_cache(CACHED_KEYS)(partial(_key_writes, self._facts))
+
+    def before(self, key: str, time_ns: int) -> list[SurvivingWrite]:
+        """Return the writes to a key that were acknowledged strictly before a time, oldest first."""
+        writes = self.of(key).acknowledged
+        return writes[: bisect_left(writes, time_ns, key=attrgetter("return_ns"))]
+
+    def missed(self, read: Operation, *, before_ns: int) -> list[SurvivingWrite]:
+        """Return the writes acknowledged before `before_ns` that a read of their key does not show."""
+        seen = {value for _, value in self._facts.run.workload.sees(read)}
+        due = self.before(read.args[0], before_ns)
+        return [write for write in due if write.value not in seen and not self._dropped(write, read.epoch)]
+
+    def _dropped(self, write: SurvivingWrite, epoch: int | None) -> bool:
+        """Return whether the election of `epoch` (of any epoch, if None) was allowed to drop a write, and did."""
+        permitted = Permit.FAILOVER_SUFFIX in self._facts.contract.permits
+        if not permitted or write.epoch is None or write.offset is None:
+            return False
+        dropped = {election.epoch for election in self._facts.lineage.drops(write.epoch, write.offset)}
+        return bool(dropped) if epoch is None else epoch in dropped
+
+
+def _key_writes(facts: RunFacts, key: str) -> KeyWrites:
+    ledger, rows = facts.ledger, facts.rows_of(key)
+    rows = rows[ledger.present[rows] & (ledger.outcome[rows] != FAIL)]
+    columns = (
+        ledger.value, ledger.process, ledger.call_ns, ledger.return_ns, ledger.replied_epoch, ledger.offset,
+        ledger.id, ledger.node, ledger.outcome,
+    )  # fmt: skip
+    writes = [
+        SurvivingWrite(
+            key=key,
+            value=value,
+            process=process,
+            call_ns=call_ns,
+            return_ns=return_ns if outcome == OK and return_ns >= 0 else FOREVER,
+            epoch=None if epoch < 0 else epoch,
+            offset=None if offset < 0 else offset,
+            id=id_,
+            node=None if node < 0 else ledger.nodes[node],
+        )
+        for value, process, call_ns, return_ns, epoch, offset, id_, node, outcome in zip(
+            *(column[rows].tolist() for column in columns), strict=True
+        )
+    ]
+    acknowledged = sorted((each for each in writes if each.return_ns < FOREVER), key=attrgetter("return_ns"))
+    return KeyWrites({write.value: write for write in writes}, acknowledged)
+
+
+def without_final_state(checker: str, run: RecordedRun) -> CheckResult | None:
+    """Return the result of a checker of reads if the run has no final state, and None otherwise."""
+    if run.left_down:
+        return not_judged(checker, NO_RECOVERY)
+    return undecided(checker, NO_FINAL_STATE) if run.survivor is None else None
+
+
+def describe_miss(read: Operation, write: SurvivingWrite, *, role: str) -> tuple[str, ...]:
+    """Return the story of a read that missed a write. `role` says in which role the node answered."""
+    age = seconds(read.call_ns - write.return_ns)
+    return (
+        f"{at(write.return_ns)}: {write} was acknowledged",
+        f"{at(read.call_ns)}: process {read.process} read {write.key}, {age} later",
+        f"{at(read.return_ns or read.call_ns)}: {read.node or 'a node'} answered {role}, without {write}",
+        f"the final state contains {write}",
+    )
+
+
+def miss_diagnosis(
+    run: RecordedRun,
+    misses: Sequence[tuple[Operation, SurvivingWrite]],
+    *,
+    clause: str,
+    what: str,
+    role: str,
+    kind: str = "",
+) -> Diagnosis:
+    """Diagnose reads that missed writes. `what` says what the reads did, and `role` how the first was answered.
+
+    The misses follow from another cause if a node never applied these writes, or acknowledged them too early.
+    """
+    read, write = misses[0]
+    node, answered_ns = read.node or "a node", read.return_ns or read.call_ns
+    ids = list(dict.fromkeys(each.id for each, _ in misses))
+    faults = last_fault(run.episodes, [read.node, write.node], answered_ns)
+    elections = [each for each in RunFacts(run).lineage.elections.values() if each.at_ns <= answered_ns][1:]
+    early = ("copies",) if all(each.node == missed.node for each, missed in misses) else ()
+    acknowledger, since = write.node or "the system", ""
+    written = StoryStep(write.call_ns, f"a client writes {write}")
+    if write.return_ns <= read.call_ns:
+        since = f", which {acknowledger} had acknowledged {seconds(read.call_ns - write.return_ns)} earlier"
+        written = StoryStep(write.return_ns, f"{acknowledger} acknowledges {write}")
+    diagnosis = Diagnosis(
+        clause=clause,
+        title=f"{plural(len(ids), 'read')} {what}",
+        sentence=f"At {at(answered_ns)} {node} answered {role} without {write}{since}.",
+        operations=ids,
+        follows=("convergence", "durability/list-order", "durability/atomicity", "recency", *early),
+        through=[(each.id, missed.id) for each, missed in misses],
+    )
+    elected = (StoryStep(each.at_ns, becomes_primary(each)) for each in elections[-1:])
+    asked = StoryStep(read.call_ns, f"a client reads {write.key}")
+    answer = decisive(answered_ns, f"{node} answers {role} without the write", kind)
+    return with_story(diagnosis, *faults, *elected, written, asked, answer)

@@ -1,0 +1,188 @@
+"""Chooses the checkers for a run, and runs them. An installed checker checks every run that it fits.
+
+Turns the failure of a checker into a result, so that the other checkers' findings still count.
+
+What each check means, in one sentence for readers of a report.
+"""
+
+import contextlib
+import errno
+import gc
+import traceback
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cache, partial
+
+from harness import plugins
+from harness.analysis import grouping, log_patterns, preconditions
+from harness.api.checker import (
+    Checker,
+    CheckResult,
+    Finding,
+    RecordedRun,
+    apply_undeclared_faults,
+    not_judged,
+    result_of,
+    undecided,
+)
+from harness.errors import AckedError, DamagedError, SettingError, UsageError
+from harness.scenario import assembly
+from harness.scenario.scenario import Asked
+from harness.verdict import Verdict
+
+GROUP = "acked.checkers"
+
+CHOICE = "choice"
+"""The name of the result which says that no checker applies."""
+
+
+def third_party() -> tuple[str, ...]:
+    """Return the names of the checkers that other packages have installed."""
+    return plugins.third_party(GROUP)
+
+
+def judge_run(run: RecordedRun, asked: Sequence[Asked], others: Sequence[str]) -> tuple[CheckResult, ...]:
+    """Return the result of each checker of a run. `others` is what `third_party` returned during the run.
+
+    The run is inconclusive if no checker applies, or if one that the scenario or the workload needs does not.
+    """
+    if run.workload.checkers is not None:
+        usual = run.workload.checkers
+    else:
+        usual = tuple(checker.name for checker in _built_in() if _fits(checker, run))
+    needed = [Asked(name=run.workload.needed_checker)] if run.workload.needed_checker else []
+    wanted = {each.name: each for each in (*needed, *asked)}
+    results = []
+    for name in dict.fromkeys((*usual, *wanted, *others)):
+        entry, chosen = wanted.get(name, Asked(name=name)), name in wanted or name in usual
+        result = guarded(name, partial(_check_run, entry, run, chosen=chosen))
+        if name in wanted and not result.applies:
+            result = undecided(result.checker, f"asked for, but {result.summary}")
+        results.append(result)
+    if not any(result.applies for result in results):
+        results.append(undecided(CHOICE, "no checker applies to this run"))
+    return tuple(results)
+
+
+def judge_reports(run: RecordedRun) -> tuple[CheckResult, ...]:
+    """Return the results of the checkers that need only the nodes' reports, and nothing of the run's end."""
+    chosen = (each for each in _built_in() if each.judges_reports)
+    return tuple(guarded(each.name, partial(each.check, run)) for each in chosen)
+
+
+def _check(checker: Checker, run: RecordedRun) -> CheckResult:
+    """Run a checker, and weaken a verdict that the evidence does not support."""
+
+    def check(assumed: RecordedRun) -> CheckResult:
+        result = checker.check(assumed)
+        if not isinstance(result, CheckResult):
+            raise TypeError(
+                f"{checker.name} returned {result!r:.100}; expected a harness.api.checker.CheckResult"
+            )
+        if not type(checker).__module__.startswith("checkers."):
+            grouping.refuse_malformed(result)
+        return result
+
+    with blaming_damage(run):
+        return apply_undeclared_faults(check, run)
+
+
+def _check_run(asked: Asked, run: RecordedRun, *, chosen: bool) -> CheckResult:
+    try:
+        checker = assembly.checker(asked)
+        if chosen or _fits(checker, run):
+            return _check(checker, run)
+    except SettingError as error:
+        raise UsageError(f"{error.field}: {error}") from error
+    operations = ", ".join(sorted(run.history.names)) or "none"
+    return not_judged(checker.name, f"it is not for these operations: {operations}")
+
+
+@cache
+def _built_in() -> Sequence[Checker]:
+    """Return Acked's own checkers, in the order of their results."""
+    names = (name for name in plugins.installed(GROUP) if name not in third_party())
+    checkers = (assembly.checker(Asked(name=name)) for name in names)
+    return sorted(checkers, key=lambda checker: checker.position)
+
+
+def _fits(checker: Checker, run: RecordedRun) -> bool:
+    try:
+        return checker.fits(run)
+    except Exception:
+        return True  # run the checker, so that the user sees how it fails
+
+
+def guarded(name: str, check: Callable[[], CheckResult]) -> CheckResult:
+    """Return a checker's result, or an error with the traceback if the checker fails.
+
+    A lack of memory is inconclusive. SettingError passes through, because the user must fix it.
+    """
+    try:
+        return check()
+    except SettingError:
+        raise
+    except (DamagedError, UsageError) as error:  # bad input needs no traceback
+        return result_of(name, str(error), [Finding(verdict=Verdict.ERROR, title=str(error))])
+    except Exception as error:
+        if ran_out(error):
+            result = out_of_memory(name, error)
+        else:
+            summary = f"the checker failed: {type(error).__name__}: {error}"
+            lines = tuple(traceback.format_exc().splitlines())
+            result = result_of(name, summary, [Finding(verdict=Verdict.ERROR, title=summary, lines=lines)])
+    gc.collect()  # free the failed checker's memory for the next one
+    return result
+
+
+@contextlib.contextmanager
+def blaming_damage(run: RecordedRun) -> Iterator[None]:
+    """Turn a failure into DamagedError if the run's history contains a malformed operation."""
+    try:
+        yield
+    except SettingError:
+        raise
+    except (TypeError, ValueError, LookupError, AttributeError, ArithmeticError) as error:
+        for operation in run.history:
+            if wrong := run.workload.malformed(operation):
+                raise DamagedError(f"the history is damaged: operation {operation.id}: {wrong}") from error
+        raise
+
+
+def ran_out(error: BaseException) -> bool:
+    """Return whether an error means that this process ran out of memory."""
+    match error:
+        case MemoryError():
+            return True
+        case OSError():
+            return error.errno == errno.ENOMEM
+        case RuntimeError():
+            return "can't start new thread" in str(error)
+    return False
+
+
+def out_of_memory(name: str, error: BaseException) -> CheckResult:
+    """Return the inconclusive result of a check that ran out of memory."""
+    return undecided(name, f"not enough memory{f': {error}' if str(error) else ''}")
+
+
+_GROUP = "acked.checkers"
+
+OF_THE_HARNESS: Mapping[str, str] = {
+    preconditions.NAME: (
+        "Checks that the evidence can prove something: operations succeeded, and any faults acted."
+    ),
+    log_patterns.NAME: "Searches the nodes' logs for messages that must not appear.",
+    "expectations": "Checks what the scenario's author expects of the run, beyond the promise of the mode.",
+}
+
+
+def meaning(checker: str) -> str:
+    """Return the first sentence of the checker's docstring, or "" if the checker is not installed."""
+    if checker not in plugins.installed(_GROUP):  # the name may be a file, which a report must not execute
+        return OF_THE_HARNESS.get(checker, "")
+    try:
+        docstring = plugins.lookup(_GROUP, checker).__doc__ or ""
+    except AckedError:
+        return ""
+    sentence, stop, _ = " ".join(docstring.split("\n\n")[0].split()).partition(". ")
+    return sentence + stop.strip()

@@ -1,0 +1,181 @@
+"""Folds findings into causes.
+
+Findings with the same verdict and key are one cause. A finding joins another cause only if its diagnosis says that
+it follows from that cause, and the operations bear that out. Titles are never parsed, and verdicts never mix.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from harness.api.checker import CheckResult, Diagnosis, Finding, StoryStep
+from harness.history.record.result import RootCause, packed, ranges
+from harness.text import brief, plural
+from harness.verdict import Verdict
+
+STEPS = 7
+"""A finding without a diagnosis lends this many of its lines to the story."""
+
+_GRAVEST_FIRST = (Verdict.VIOLATED, Verdict.ERROR, Verdict.INCONCLUSIVE, Verdict.HOLDS)
+
+
+def fold(
+    new: Sequence[CheckResult], checks: Sequence[CheckResult] = (), causes: Sequence[RootCause] = ()
+) -> tuple[tuple[CheckResult, ...], tuple[RootCause, ...]]:
+    """Add `new` results to `checks` that were folded into `causes` earlier, and return all of both.
+
+    The gravest cause comes first: by verdict, then by lost writes, then in the order of the checks. The returned
+    checks have no diagnoses, which may be large.
+    """
+    symptoms = [each for index, check in enumerate(new, len(checks)) for each in _symptoms(index, check)]
+    for symptom in symptoms:
+        symptom.parent = _explanation(symptom, symptoms)
+    groups: dict[tuple[Verdict, str], list[_Symptom]] = {}
+    for symptom in symptoms:
+        groups.setdefault((symptom.verdict, symptom.root.key), []).append(symptom)
+    stripped = (
+        replace(check, findings=tuple(replace(each, diagnosis=UNSET) for each in check.findings))
+        for check in new
+    )
+    return (*checks, *stripped), tuple(sorted((*causes, *map(_cause, groups.values())), key=_gravity))
+
+
+def refuse_malformed(check: CheckResult) -> None:
+    """Raise TypeError if a plug-in's findings can't be folded and saved. They would cost all other verdicts."""
+    try:
+        msgspec.json.decode(msgspec.json.encode(fold([check])[1]), type=list[RootCause])
+        for symptom in _symptoms(0, check):  # these parts are used only beside the findings of other checks
+            _consequences([symptom.diagnosis])
+            frozenset().union(*symptom.diagnosis.through)
+    except (TypeError, ValueError, AttributeError, msgspec.MsgspecError) as error:
+        raise TypeError(f"{check.checker}: expected a Finding, with a Diagnosis or none: {error}") from error
+
+
+@dataclass(eq=False)
+class _Symptom:
+    """The findings of one check that share a diagnosis."""
+
+    checker: str
+    verdict: Verdict
+    diagnosis: Diagnosis
+    findings: list[tuple[int, int]] = field(default_factory=list)
+    parent: "_Symptom | None" = None
+
+    @cached_property
+    def key(self) -> str:
+        shape = "+".join(sorted({step.kind for step in self.diagnosis.steps if step.kind}))
+        return "/".join(filter(None, (self.checker, self.diagnosis.clause, shape)))
+
+    @cached_property
+    def operations(self) -> frozenset[int]:
+        return frozenset(map(int, self.diagnosis.operations))
+
+    @property
+    def root(self) -> "_Symptom":
+        return self.parent.root if self.parent else self
+
+
+def _symptoms(index: int, check: CheckResult) -> Iterator[_Symptom]:
+    found: dict[tuple[Verdict, int], _Symptom] = {}
+    for place, finding in enumerate(check.findings):
+        if finding.verdict is Verdict.HOLDS and finding.diagnosis is UNSET:
+            continue
+        shared = finding.verdict, id(finding.diagnosis)
+        if shared not in found:
+            diagnosis = _undiagnosed(check, finding) if finding.diagnosis is UNSET else finding.diagnosis
+            found[shared] = _Symptom(check.checker, finding.verdict, diagnosis)
+        found[shared].findings.append((index, place))
+    # A check may rank below its findings, and then its own verdict counts.
+    allowed = _GRAVEST_FIRST[_GRAVEST_FIRST.index(check.verdict) :]
+    yield from (each for each in found.values() if each.verdict in allowed)
+    if check.verdict not in (Verdict.HOLDS, *(verdict for verdict, _ in found)):
+        yield _Symptom(check.checker, check.verdict, Diagnosis(clause="", title=str(check.summary)))
+
+
+def steps_of(lines: Sequence[str]) -> tuple[StoryStep, ...]:
+    """Return the first lines of a finding as a story."""
+    return tuple(StoryStep(None, str(line)) for line in lines[:STEPS])
+
+
+def _undiagnosed(check: CheckResult, first: Finding) -> Diagnosis:
+    """Return the little that titles and lines say. The lines of an error are a traceback, not a story."""
+    _, *more = (
+        each.title for each in check.findings if each.verdict is first.verdict and each.diagnosis is UNSET
+    )
+    sentence = f"The check '{check.checker}' reports this"
+    if more:
+        sentence += f", and {plural(len(more), 'more finding')}{', such as' * (len(more) > 1)}: {more[0]}"
+    steps = () if first.verdict is Verdict.ERROR else steps_of(first.lines)
+    return Diagnosis(clause="", title=str(first.title), sentence=f"{sentence}.", steps=steps)
+
+
+def _explanation(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | None:
+    """Return the symptom from which this one follows, or None if any part of it is unexplained."""
+    if symptom.verdict is not Verdict.VIOLATED:  # several checks may lack the same evidence
+        for other in symptoms[: symptoms.index(symptom)]:
+            alike = other.verdict is symptom.verdict and other.diagnosis.title == symptom.diagnosis.title
+            if alike and not other.diagnosis.clause:
+                return other
+    candidates = [
+        other
+        for name in symptom.diagnosis.follows
+        for other in symptoms
+        if f"{other.key}/".startswith(f"{name}/") and other.verdict is symptom.verdict
+        if other.root is not symptom
+    ]
+    votes = Counter[_Symptom]()
+    for ids in symptom.diagnosis.through:
+        match = next((other for other in candidates if not other.operations.isdisjoint(ids)), None)
+        if match is None:
+            return None
+        votes[match] += 1
+    return max(candidates, key=votes.__getitem__, default=None)
+
+
+def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
+    roots = [each for each in symptoms if each.parent is None]
+    followers = sorted((each for each in symptoms if each.parent), key=lambda each: not each.diagnosis.lost)
+    root, diagnosis = roots[0], roots[0].diagnosis
+    losses = [each for each in symptoms if each.diagnosis.lost]
+    loss = next((each.diagnosis for each in (root, *losses) if each.diagnosis.lost), None)
+    shorten = str if root.verdict is Verdict.ERROR else brief
+    return RootCause(
+        verdict=root.verdict,
+        checker=root.checker,
+        clause=diagnosis.clause,
+        key=root.key,
+        title=shorten(diagnosis.title),
+        sentence=shorten(diagnosis.sentence),
+        steps=tuple(replace(step, text=shorten(step.text)) for step in diagnosis.steps),
+        consequences=_consequences(
+            each.diagnosis for each in followers if each.diagnosis.title != diagnosis.title
+        ),
+        findings=tuple(place for each in (*roots, *followers) for place in each.findings),
+        episodes=tuple(dict.fromkeys(id_ for each in (root, *losses) for id_ in each.diagnosis.episodes)),
+        operation=next(map(int, diagnosis.operations), None),
+        operations=packed(id_ for each in roots for id_ in each.operations),
+        lost=packed(id_ for each in losses for id_ in each.operations),
+        lost_write=next(map(int, loss.operations), None) if loss else None,
+        lost_ns=loss.lost_ns if loss else None,
+    )
+
+
+def _consequences(diagnoses: Iterable[Diagnosis]) -> tuple[str, ...]:
+    """Return one phrase for each kind of consequence, with the counts added up."""
+    counts, titles = Counter[tuple[str, str]](), []
+    for diagnosis in diagnoses:
+        if diagnosis.consequence:
+            counts[diagnosis.consequence[1:]] += diagnosis.consequence[0]
+        else:
+            titles.append(brief(diagnosis.title))
+    counted = (f"{count:,} {one if count == 1 else many}" for (one, many), count in counts.items())
+    return (*counted, *dict.fromkeys(titles))
+
+
+def _gravity(cause: RootCause) -> tuple[int, int]:
+    return _GRAVEST_FIRST.index(cause.verdict), -sum(map(len, ranges(cause.lost)))

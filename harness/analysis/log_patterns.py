@@ -1,0 +1,94 @@
+"""Searches the system's logs for forbidden lines. A match is a violation, whatever the clients saw.
+
+A panic or a checksum error may appear only in a log. The patterns depend on the system, so the user gives them.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+
+from harness.api.checker import CheckResult, doubt, result_of, violation
+from harness.api.machine import LOG_CUT
+from harness.errors import DamagedError, UsageError
+from harness.history import json_lines
+from harness.history.record import node_events
+from harness.history.record.run_directory import LOGS
+from harness.masking import Mask
+from harness.text import plural
+
+NAME = "log-patterns"
+
+EXAMPLES = 5
+"""The number of matching lines to show for each pattern."""
+
+_LONGEST = 300
+
+
+def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]], mask: Mask) -> CheckResult:
+    """Search the named logs. Without a match, empty or incomplete logs are inconclusive. Quotes are masked."""
+    counts = {pattern.pattern: 0 for pattern in patterns}
+    examples: dict[str, list[str]] = {pattern.pattern: [] for pattern in patterns}
+    lines, cut = 0, []
+    for name, log in logs.items():
+        for number, line in enumerate(log, start=1):
+            if line.startswith(LOG_CUT):
+                cut.append(f"{name}:{number}: {mask.text(line.rstrip())[:_LONGEST]}")
+                continue
+            lines += 1
+            for pattern in patterns:
+                if pattern.search(line):
+                    counts[pattern.pattern] += 1
+                    if len(examples[pattern.pattern]) < EXAMPLES:
+                        quote = mask.text(line.rstrip())[:_LONGEST]
+                        examples[pattern.pattern].append(f"{name}:{number}: {quote}")
+    findings = [
+        violation(f"{plural(count, 'line')} of logs with {pattern}", *examples[pattern])
+        for pattern, count in counts.items()
+        if count
+    ]
+    if not lines:
+        findings.append(doubt("there is no log to search"))
+    if cut:
+        findings.append(
+            doubt(f"{plural(len(cut), 'log')} not complete: the missing lines were not searched", *cut)
+        )
+    found = sum(counts.values())
+    summary = f"{plural(lines, 'line')} of {plural(len(logs), 'log')}: {found} found"
+    anomalies = ("log-pattern",) if found else ()
+    return result_of(NAME, summary, findings, figures={"lines": lines, "found": counts}, anomalies=anomalies)
+
+
+def compiled(patterns: Sequence[str]) -> tuple[re.Pattern[str], ...]:
+    """Compile the patterns. Raises UsageError for an invalid one."""
+    found = []
+    for pattern in patterns:
+        try:
+            found.append(re.compile(pattern))
+        except re.error as error:
+            raise UsageError(f"--log-pattern {pattern}: not a regular expression: {error}") from error
+    return tuple(found)
+
+
+def logs_of_run(run: Path) -> Mapping[str, Iterable[str]]:
+    """Return the lines of all logs and all node reports in a run's folder."""
+    kept = {str(path.relative_to(run)): _heard(path) for path in node_events.files(run)}
+    return {**logs_in(run / LOGS), **kept}
+
+
+def _heard(path: Path) -> Iterator[str]:
+    for _, heard in json_lines.read(path, node_events.ReportLine):
+        yield LOG_CUT if heard.cut else heard.line
+
+
+def logs_in(folder: Path) -> Mapping[str, Iterable[str]]:
+    """Return a lazy reader for each file in a folder. Links are skipped, because the folder may be untrusted."""
+    paths = sorted(path for path in folder.rglob("*") if path.is_file() and not path.is_symlink())
+    return {str(path.relative_to(folder)): _lines(path) for path in paths}
+
+
+def _lines(path: Path) -> Iterator[str]:
+    try:
+        with path.open(encoding="utf-8", errors="backslashreplace") as file:
+            yield from file
+    except OSError as error:
+        raise DamagedError(f"{path}: can't be read: {error.strerror or error}") from error

@@ -1,0 +1,287 @@
+"""Judges a recorded run: `acked run` does so at its end, and `acked check` at any later time.
+
+The verdict depends only on what is in the run's folder, so anyone can reproduce it.
+
+Checks a run against the expectations of its scenario.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from itertools import starmap
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from harness import host, plugins
+from harness.analysis import checking, grouping, preconditions, statistics, step_preconditions
+from harness.analysis.checking import blaming_damage, guarded, out_of_memory
+from harness.analysis.grouping import steps_of
+from harness.api import System, checker
+from harness.api.checker import (
+    Answer,
+    CheckResult,
+    Diagnosis,
+    Finding,
+    Limits,
+    RecordedRun,
+    Results,
+    not_judged,
+    result_of,
+    undecided,
+)
+from harness.api.configuration import Measurement
+from harness.api.system import shortest_timer_s
+from harness.history.history import without_positions
+from harness.history.record.recording import Recording
+from harness.history.record.result import RootCause, Rpo, RunResult
+from harness.history.record.run_directory import RESULTS_FILE
+from harness.history.record.run_state import RunState
+from harness.scenario import assembly
+from harness.scenario.scenario import FINAL_CUT, Scenario
+from harness.text import plural
+from harness.verdict import Verdict, merge
+
+READING = "reading"
+"""The name of the result which says that the recorded run does not fit into memory."""
+
+
+def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = False) -> RunResult:
+    """Judge a recorded run.
+
+    The run itself passes `live`. For any other caller, a folder without results means that the harness was
+    killed. A checker that raises gets the verdict `error` and does not hide what the other checkers find.
+    Raises UsageError if the folder holds no run, and DamagedError if a file is damaged.
+    """
+    scenario, state = recording.scenario, recording.state or RunState()
+    if state.skipped is not None:
+        return unjudged(scenario, state, Verdict.INCONCLUSIVE)
+    if state.stranger or not recording.has_history:
+        return unjudged(scenario, state, Verdict.ERROR if state.error else Verdict.INCONCLUSIVE)
+    name, limits = recording.system.name, limits or Limits()
+    killed = not live and not (recording.folder / RESULTS_FILE).exists()
+    with recording.blaming_scenario(), host.limit(limits.memory_limit_mb or host.available_mb()):
+        try:
+            run = for_checkers(recording, state, limits)
+        except MemoryError:
+            check = out_of_memory(READING, MemoryError("the recorded run does not fit"))
+            verdict = Verdict.ERROR if state.error else check.verdict
+            return with_checks(unjudged(scenario, state, verdict), [check])
+        with blaming_damage(run):
+            result = _judge(run, recording, killed=killed)
+            return replace(
+                result, system=name, version=state.version, server=state.server, settings=state.settings
+            )
+
+
+def unjudged(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult:
+    """Return a result without checks, as for a run that was skipped or failed to start."""
+    return RunResult(
+        name=scenario.name,
+        verdict=verdict,
+        mode=scenario.mode,
+        seed=scenario.seed,
+        promise=scenario.promise,
+        machines=scenario.machines,
+        faults=preconditions.tally(scenario.faults if state.skipped else (), ()),
+        skipped=state.skipped,
+        applies=not scenario.does_not_apply,
+        interrupted=state.interrupted,
+        error=state.error,
+        warnings=state.warnings,
+        deaths=state.deaths,
+        saturation=state.saturation,
+        seconds=state.seconds,
+    )
+
+
+def with_checks(result: RunResult, new: Sequence[CheckResult]) -> RunResult:
+    """Return the result with more checks, their causes, and the verdict of all."""
+    checks, causes = grouping.fold(new, result.checks, result.causes)
+    verdict = merge((result.verdict, *(check.verdict for check in new)))
+    return replace(result, verdict=verdict, checks=checks, causes=causes)
+
+
+def for_checkers(recording: Recording, state: RunState, limits: Limits) -> RecordedRun:
+    """Return the evidence of a recorded run, as checkers take it."""
+    scenario, stopped_ns = recording.scenario, state.final_cut_ns or state.stopped_ns
+    if stopped_ns is None:
+        stopped_ns = max((each.return_ns or each.call_ns for each in recording.history), default=0)
+    history, reports = recording.history, recording.reports
+    if plugins.implements(recording.system, System.report) and not reports.complete:
+        # A new primary may answer for an entry of an older epoch. Only its reported election would tell.
+        history = without_positions(history)
+    return RecordedRun(
+        contract=recording.system.contract().under(recording.episodes),
+        workload=recording.workload,
+        history=history,
+        events=reports.events,
+        episodes=recording.episodes,
+        clock_error_ns=reports.clock_error_ns,
+        reports=reports.complete,
+        statuses=() if reports.complete else recording.statuses,
+        survivor=state.survivor,
+        first_primary=state.first_primary,
+        last_primary=state.last_primary,
+        recovered=state.recovered,
+        protected=state.protected,
+        counted=state.counted,
+        recovery_s=scenario.recovery_s,
+        settled=state.settled,
+        catching_up=state.catching_up,
+        stalled_primary=state.stalled_primary,
+        inspections=state.inspections,
+        deaths=state.deaths,
+        strangers=not assembly.is_simulator(scenario.machines),
+        sealed=state.sealed,
+        shortest_timer_s=shortest_timer_s(recording.system),
+        impossible={
+            effect: state.left_out[number]
+            for number, step in enumerate(scenario.faults)
+            if number in state.left_out
+            for effect in assembly.fault(step, recording.system).effects or ()
+        },
+        promise=scenario.promise,
+        limits=limits,
+        stopped_ns=stopped_ns,
+        final_cut_ns=state.final_cut_ns,
+        cut_short=state.cut_short or state.stopped_ns is None,
+        recovery_expected=scenario.recovery_expected,
+    )
+
+
+def _judge_before_cut(run: RecordedRun, recording: Recording) -> Mapping[str, CheckResult]:
+    """Judge the reports that came before the limit on evidence. A violation that they prove must not vanish."""
+    reports = recording.reports
+    if reports.cut_ns is None:
+        return {}
+    ended = recording.history.until(reports.cut_ns)
+    early = replace(run, history=ended, events=reports.before_cut, reports=True, statuses=(), survivor=None)
+    until = f"the evidence reached its limit at {reports.cut_ns / 1e9:.3f} s; until then"
+    return {
+        each.checker: replace(each, summary=f"{until}, {each.summary}")
+        if each.verdict is Verdict.VIOLATED
+        else not_judged(each.checker, f"{until} it proves no violation")
+        for each in checking.judge_reports(early)
+    }
+
+
+def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult:
+    scenario, state, early = recording.scenario, recording.state, _judge_before_cut(run, recording)
+    facts = tuple(dict.fromkeys(step_preconditions.of_run(run, recording)))
+    measured = statistics.measure(run.history, run.workload, run.episodes, state)
+    optional = {number for number, step in enumerate(recording.steps) if step.optional}
+    sound = preconditions.judge(
+        state,
+        run.episodes,
+        acknowledged=measured.by_clients,
+        premises=facts,
+        planned=len(recording.steps) + bool(run.final_cut_ns),
+        optional=optional,
+        drawn=scenario.drawn,
+        recovery_expected=run.recovery_expected,
+        killed=killed,
+    )
+    checks = [sound]
+    for check in checking.judge_run(
+        run, scenario.checkers, state.installed if state else checking.third_party()
+    ):
+        earlier = early.get(check.checker, check)
+        checks.append(earlier if earlier.verdict is Verdict.VIOLATED or not check.applies else check)
+    if scenario.expect:
+        answered = partial(check_expectations, scenario.expect, results=tuple(checks))
+        checks.append(guarded("expectations", partial(checker.apply_undeclared_faults, answered, run)))
+    uncut = scenario.final_power_cut and not run.final_cut_ns
+    if uncut and all(check.verdict is Verdict.HOLDS for check in checks):
+        checks[0] = undecided(preconditions.NAME, "the final power cut did not take place")
+    result = _conclude(scenario, state or RunState(), measured, checks, run)
+    why = next((each.text for each in facts if not each.applies), "")
+    if why and result.verdict is Verdict.HOLDS:
+        result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)
+    faults = preconditions.tally(
+        scenario.faults + (FINAL_CUT,) * bool(run.final_cut_ns), run.episodes, optional
+    )
+    return replace(result, faults=faults, premises=facts, failovers=count_failovers(run))
+
+
+def _conclude(
+    scenario: Scenario,
+    state: RunState,
+    measured: statistics.Figures,
+    checks: Sequence[CheckResult],
+    run: RecordedRun,
+) -> RunResult:
+    verdict = Verdict.HOLDS if state.error is None else Verdict.ERROR
+    cut = ("the last line of the history was cut off and is left out",) if run.history.truncated else ()
+    stopped_ns = state.stopped_ns or run.stopped_ns
+    probed = next((each.figures.get("measurement") for each in checks if each.checker == "waits"), None)
+    result = replace(
+        with_checks(unjudged(scenario, state, verdict), checks),
+        acknowledged=measured.acknowledged,
+        clients_s=0.0 if state.started_ns is None else max(0, stopped_ns - state.started_ns) / 1e9,
+        failed=measured.failed,
+        unknown=measured.unknown,
+        rto=measured.rto,
+        outages=measured.outages,
+        latency=measured.latency,
+        measurement=msgspec.convert(probed, Measurement | None),
+        stretches=measured.stretches,
+        episodes=tuple(run.episodes),
+        warnings=(*state.warnings, *cut),
+    )
+    if state.survivor is None and (state.error or state.recovered is None):
+        result = replace(result, causes=tuple(_without_echoes(result)))
+    # All figures on losses come from one checker, because other checkers give the same names other meanings.
+    losses = next((check.figures for check in checks if "lost" in check.figures), None)
+    return result if losses is None else _with_losses(result, losses)
+
+
+def _without_echoes(result: RunResult) -> Iterator[RootCause]:
+    """Yield the causes of a run that ended early, without the checks that merely lack the rest of the run."""
+    explained = result.error is not None
+    for cause in result.causes:
+        if not explained or cause.clause or cause.verdict is not Verdict.INCONCLUSIVE:
+            yield cause
+        explained = explained or cause.checker == preconditions.NAME
+
+
+def _with_losses(result: RunResult, losses: Mapping[str, Any]) -> RunResult:
+    return replace(
+        result,
+        looked_for=losses.get("looked_for", result.acknowledged),
+        lost=losses["lost"],
+        permitted=losses.get("permitted", 0),
+        forbidden=losses.get("forbidden", 0),
+        rpo=Rpo(
+            operations=losses.get("rpo_operations", 0),
+            bytes=losses.get("rpo_bytes", 0),
+            seconds=losses.get("rpo_seconds", 0.0),
+        ),
+    )
+
+
+def check_expectations(expect: Mapping[str, Any], run: RecordedRun, results: Results) -> CheckResult:
+    """Judge a run by a scenario's expectations; `results` are those of the other checkers."""
+    answers = {
+        name: expectation.answer(value, run, results)
+        for name, (expectation, value) in assembly.expectations(expect).items()
+    }
+    as_expected = sum(answer.verdict is Verdict.HOLDS for answer in answers.values())
+    figures = {figure: value for answer in answers.values() for figure, value in answer.figures.items()}
+    summary = f"{as_expected} of {plural(len(answers), 'expectation')} met"
+    return result_of("expectations", summary, starmap(_finding, answers.items()), figures=figures)
+
+
+def _finding(name: str, answer: Answer) -> Finding:
+    finding = Finding(verdict=answer.verdict, title=f"{name}: {answer.seen}", lines=answer.lines)
+    if answer.verdict is Verdict.HOLDS:
+        return finding
+    outcome = "contradicts" if answer.verdict is Verdict.VIOLATED else "does not show"
+    sentence = f"The run {outcome} what the scenario expects under '{name}'."
+    plain = Diagnosis(clause=name, title=answer.seen, sentence=sentence, steps=steps_of(answer.lines))
+    return replace(finding, diagnosis=answer.diagnosis or plain)
+
+
+def count_failovers(run: RecordedRun) -> int:
+    """Return `RunResult.failovers`, whether or not the scenario expects a failover."""
+    return int(check_expectations({"failover": "shown"}, run, ()).figures.get("failovers", 0))

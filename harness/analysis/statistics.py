@@ -1,0 +1,169 @@
+"""Measures a run: the number of writes, their latency, the outages, and the recovery time."""
+
+from array import array
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from harness.api.injection import Episode
+from harness.api.workload import Workload
+from harness.history.history import History, Outcome
+from harness.history.record.result import P99_WRITES, Latency, Outage, Stretch
+from harness.history.record.run_state import RunState
+
+if TYPE_CHECKING:
+    import numpy as np
+    from numpy.typing import NDArray
+
+OUTAGE_NS = 250_000_000
+"""A gap between acknowledgements is an outage only if it lasts at least this long."""
+
+OUTAGE_GAPS = 10
+"""An outage must also last this many times the median gap."""
+
+OUTAGE_WRITES = 3
+"""During a fault, this many writes in a row without an acknowledgement replace the rule of `OUTAGE_GAPS`."""
+
+
+class Figures(Struct, frozen=True, kw_only=True):
+    """The writes by outcome. Only `by_clients` and `latency` exclude the harness's own writes."""
+
+    acknowledged: int
+    failed: int
+    unknown: int
+    by_clients: int
+    latency: Latency
+    rto: float | None
+    outages: tuple[Outage, ...]
+    stretches: tuple[Stretch, ...]
+
+
+def measure(
+    history: History, workload: Workload, episodes: Sequence[Episode], state: RunState | None = None
+) -> Figures:
+    """Read the history once and return its figures; holds 17 bytes for each write."""
+    import numpy as np
+
+    counts = dict.fromkeys(Outcome, 0)
+    calls, returns = array("q"), array("q")
+    own_returns, unanswered, degraded = array("q"), array("q"), array("b")
+    busy_ns = 0
+    # After an operator's promotion, the harness's writes measure its own wait and not the system's recovery.
+    helped_ns = min((episode.from_ns for episode in episodes if episode.compared), default=None)
+    for operation in history:
+        is_client = operation.process >= 0
+        if is_client:
+            busy_ns = max(busy_ns, operation.return_ns or operation.call_ns)
+        if not workload.writes(operation):
+            continue
+        counts[operation.outcome] += 1
+        if operation.outcome is Outcome.OK and operation.return_ns is not None:
+            if is_client:
+                calls.append(operation.call_ns)
+                returns.append(operation.return_ns)
+                degraded.append(operation.degraded)
+            elif helped_ns is None or operation.return_ns < helped_ns:
+                own_returns.append(operation.return_ns)
+        elif is_client:
+            unanswered.append(operation.call_ns)
+    called, returned = np.asarray(calls), np.asarray(returns)
+
+    def stretch(name: str, from_ns: int, until_ns: int) -> Stretch:
+        tried = np.concatenate((called, np.asarray(unanswered)))
+        answered = (called >= from_ns) & (returned <= until_ns)
+        return Stretch(
+            episode=name,
+            seconds=max(0, until_ns - from_ns) / 1e9,
+            called=int(((tried >= from_ns) & (tried <= until_ns)).sum()),
+            acknowledged=int(answered.sum()),
+            degraded=int(np.asarray(degraded)[answered].sum()),
+            latency=_latency(returned[answered] - called[answered]),
+        )
+
+    def waited(begin_ns: int, by_ns: int) -> bool:
+        """Return whether a client called a write by `by_ns`, and had no acknowledgement of it at `begin_ns`."""
+        in_vain = np.asarray(unanswered)
+        slow = (called <= by_ns) & (returned > begin_ns)
+        return bool(slow.any() or ((in_vain >= begin_ns) & (in_vain <= by_ns)).any())
+
+    acks_ns = np.sort(np.concatenate((returned, np.asarray(own_returns))))
+    faults = [
+        each for each in episodes if each.injected_ns is not None and not each.idle and not each.compared
+    ]
+    outages = tuple(_outages(acks_ns, np.sort(np.asarray(unanswered)), busy_ns, faults, waited))
+    return Figures(
+        acknowledged=counts[Outcome.OK],
+        failed=counts[Outcome.FAIL],
+        unknown=counts[Outcome.INFO],
+        stretches=tuple(stretch(*span) for span in _spans(episodes, state)),
+        by_clients=len(returns),
+        latency=_latency(returned - called),
+        rto=_rto(outages, faults),
+        outages=outages,
+    )
+
+
+def _spans(episodes: Sequence[Episode], state: RunState | None) -> Iterator[tuple[str, int, int]]:
+    """Yield the name, start and end of each name's last episode."""
+    if state is None or state.stopped_ns is None:
+        return
+    for name, episode in {
+        each.name: each for each in episodes if each.name and each.injection_proven
+    }.items():
+        if episode.injected_ns is not None and episode.healing_ns is not None:
+            yield name, episode.injected_ns, min(episode.healing_ns, state.stopped_ns)
+
+
+def _latency(spans_ns: "NDArray[np.int64]") -> Latency:
+    import numpy as np
+
+    if not len(spans_ns):
+        return Latency()
+    p50, p99 = np.quantile(spans_ns, (0.5, 0.99)) / 1e9
+    return Latency(p50=float(p50), p99=float(p99) if len(spans_ns) >= P99_WRITES else None)
+
+
+def _outages(
+    acks_ns: "NDArray[np.int64]",
+    unanswered_ns: "NDArray[np.int64]",
+    busy_ns: int,
+    faults: Sequence[Episode],
+    waited: Callable[[int, int], bool],
+) -> Iterator[Outage]:
+    """Yield the long gaps between acknowledgements, and the gap after the last acknowledgement.
+
+    The clients worked until `busy_ns`. `unanswered_ns` holds the sorted calls of the unacknowledged writes.
+    If a fault struck as a gap began, the outage starts with that fault. Any other gap may be a pause of the
+    workload, so it counts only if a write `waited` in it.
+    """
+    import numpy as np
+
+    gaps = np.diff(acks_ns)
+    shortest = max(OUTAGE_NS, OUTAGE_GAPS * int(np.median(gaps)) if len(gaps) else 0)
+    ends_ns = np.append(acks_ns[1:], busy_ns)
+    spans = np.minimum(ends_ns, busy_ns) - acks_ns
+    refusals = np.searchsorted(unanswered_ns, ends_ns) - np.searchsorted(unanswered_ns, acks_ns)
+    long, refused = spans >= shortest, (spans >= OUTAGE_NS) & (refusals >= OUTAGE_WRITES)
+    for index in np.flatnonzero(long | refused):
+        begin, end, ended = int(acks_ns[index]), int(ends_ns[index]), bool(index < len(gaps))
+        active = [
+            each for each in faults if each.from_ns < end and (each.until_ns is None or each.until_ns > begin)
+        ]
+        struck = [each.from_ns for each in active if abs(each.from_ns - begin) <= OUTAGE_NS]
+        stalled = long[index] and ((struck and ended) or waited(begin, end - shortest))
+        if stalled or (refused[index] and active):
+            from_ns = max(struck, default=begin)
+            names = (f"{each.fault} of {', '.join(each.targets)}".removesuffix(" of ") for each in active)
+            yield Outage(
+                from_ns=from_ns,
+                seconds=(end - from_ns) / 1e9,
+                faults=tuple(dict.fromkeys(names)),
+                ended=ended,
+            )
+
+
+def _rto(outages: Sequence[Outage], faults: Sequence[Episode]) -> float | None:
+    """An outage after a heal counts, because a system may depose its primary only then."""
+    since = [each for each in outages if each.faults or any(f.from_ns <= each.from_ns for f in faults)]
+    return max((each.seconds for each in since), default=None) if all(each.ended for each in since) else None

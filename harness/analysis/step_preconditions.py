@@ -1,0 +1,307 @@
+"""Decides whether a premise of a step was met, and states the facts.
+
+A step waits until the run so far meets its premises. The judge later asks the same function about the record.
+No premise requires misbehaviour: where a server may block, it is enough that clients kept calling.
+"""
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from statistics import median
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness.api.checker import RecordedRun
+from harness.api.injection import Effect, Episode
+from harness.api.observer import StatusSample
+from harness.api.system import Role
+from harness.history.history import Operation, Outcome
+from harness.history.record.recording import Recording
+from harness.history.record.result import Fact
+from harness.scenario.scenario import Claim, Premise
+from harness.text import plural
+
+BLOCKED_LATENCIES = 5
+"""Writes count as blocked only after this many times their usual latency."""
+
+STEPPED_DOWN_SAMPLES = 2
+"""A primary has stepped down once it has denied its role this many times in a row."""
+
+SILENT_START_S = 15.0
+"""The time allowed for the start of a server that never answers, as some do without their peers."""
+
+CONNECT_S = 0.6
+"""The time that a blank replica gets to ask for its copy, once it answers."""
+
+
+class Observed(Struct, frozen=True):
+    """What premises rest on. `writes` are those of the clients, including the ones that have not returned."""
+
+    episodes: Sequence[Episode]
+    writes: Collection[Operation]
+    samples: Sequence[StatusSample]
+
+
+def of_run(run: RecordedRun, recording: Recording) -> Iterator[Fact]:
+    """Yield the facts about all premises of a recorded run, in the order of time."""
+    steps, episodes = recording.steps, {each.id: each for each in run.episodes if not each.compared}
+    due = [
+        (premise, episode, during, (episode.healing_ns or run.stopped_ns) if during else episode.from_ns)
+        for id_, step in enumerate(steps)
+        if (episode := episodes.get(id_))
+        for during, premises in ((False, step.before), (True, step.during))
+        for premise in premises
+    ]
+    if due:
+        writes = [op for op in run.history if op.process >= 0 and run.workload.writes(op)]
+        observed = Observed(run.episodes, writes, recording.statuses)
+        for premise, episode, during, until_ns in sorted(due, key=lambda each: each[-1]):
+            never = Fact(that=premise.that, met=False, text=f"{_label(episode)} did not happen")
+            fact = establish(premise, episode, observed, min(until_ns, run.stopped_ns), during=during)
+            yield fact if fact and episode.injected_ns is not None else never
+
+
+def establish(
+    premise: Premise, episode: Episode, observed: Observed, until_ns: int, *, during: bool
+) -> Fact | None:
+    """Return the fact about a premise of an episode by a time. None if it refers to a step that did not happen."""
+    named = {each.name: each for each in observed.episodes if each.injected_ns is not None}
+    if any(name not in named for name in premise.names):
+        return None
+    origin = named[name] if (name := premise.after or premise.since) else episode
+    from_ns: int | None = 0
+    when = "before the first step" if episode.id == 0 else f"before {_label(episode)}"
+    if premise.after:
+        from_ns, when = origin.until_ns, f"after {_label(origin)} had ended"
+    elif premise.since or during:
+        from_ns, when = origin.struck_ns, f"after {_label(origin)} had struck"
+    if from_ns is None:
+        return None
+    nodes = named[premise.of].aimed_at if premise.of else ()
+    return _CLAIMS[premise.that](_Window(premise, episode, observed, nodes, from_ns, until_ns, when))
+
+
+@dataclass(frozen=True)
+class _Window:
+    """The time that a premise is about, and the `nodes` that it names. `when` describes that time."""
+
+    premise: Premise
+    episode: Episode
+    observed: Observed
+    nodes: tuple[str, ...]
+    from_ns: int
+    until_ns: int
+    when: str
+
+    @property
+    def who(self) -> str:
+        return ", ".join(self.nodes) or "the system"
+
+    @cached_property
+    def samples(self) -> list[StatusSample]:
+        return [each for each in self.observed.samples if self.from_ns <= each.at_ns <= self.until_ns]
+
+    @cached_property
+    def replaced_ns(self) -> int:
+        """When another node first claimed to be the primary, or else the end of the window."""
+        claims = (each for each in self.samples if each.role is Role.PRIMARY and each.node not in self.nodes)
+        return min((each.at_ns for each in claims), default=self.until_ns)
+
+    @cached_property
+    def answers(self) -> list[StatusSample]:
+        return [each for each in self.samples if each.node in self.nodes and each.role is not None]
+
+    def up_s(self) -> float:
+        """Return the time since the first answer, or 0 without one."""
+        return (self.until_ns - self.answers[0].at_ns) / 1e9 if self.answers else 0.0
+
+    def last_offset(self) -> int | None:
+        """Return how far the named node had got before the window, if it said so."""
+        earlier = (each for each in reversed(self.observed.samples) if each.at_ns < self.from_ns)
+        return next((each.offset for each in earlier if each.node in self.nodes and each.offset), None)
+
+    def went_elsewhere(self, write: Operation) -> bool:
+        """Return whether another node got a write. If the client names no node, the roles at that time decide."""
+        if not self.nodes:
+            return False
+        return write.node not in self.nodes if write.node else write.call_ns > self.replaced_ns
+
+    def end_ns(self, write: Operation) -> int:
+        return min(write.return_ns or self.until_ns, self.until_ns)
+
+    def ended(self) -> Iterator[Operation]:
+        """Yield the writes that were called and that returned within the window."""
+        for write in self.observed.writes:
+            if (
+                write.return_ns is not None
+                and self.from_ns <= write.call_ns <= write.return_ns <= self.until_ns
+            ):
+                yield write
+
+    def acknowledged(self, *, elsewhere: bool = False) -> list[Operation]:
+        return [
+            op for op in self.ended() if op.outcome is Outcome.OK and self.went_elsewhere(op) is elsewhere
+        ]
+
+    def seconds(self, at_ns: int) -> float:
+        return round(max(0, at_ns - self.from_ns) / 1e9, 3)
+
+    def fact(self, text: str, *, met: bool) -> Fact:
+        return Fact(that=self.premise.that, met=met, text=text)
+
+    def counted(self, text: str, count: int) -> Fact:
+        met = count >= self.premise.count
+        return self.fact(text if met or not count else f"{text}, but it takes {self.premise.count}", met=met)
+
+
+def _acknowledged(window: _Window) -> Fact:
+    count = len(window.acknowledged())
+    return window.counted(f"{window.who} acknowledged {plural(count, 'write')} {window.when}", count)
+
+
+def _writing(window: _Window) -> Fact:
+    since_ns = window.until_ns - window.premise.seconds * 1e9
+    count = sum(window.end_ns(write) >= since_ns for write in window.acknowledged())
+    last = f"in the last {window.premise.seconds:g} s before {_label(window.episode)}"
+    return window.counted(f"{window.who} acknowledged {plural(count, 'write')} {last}", count)
+
+
+def _successor(window: _Window) -> Fact:
+    count = len(window.acknowledged(elsewhere=True))
+    if not count:
+        waited = f"in the {window.seconds(window.until_ns):.1f} s {window.when}"
+        return window.fact(f"no successor of {window.who} acknowledged a write {waited}", met=False)
+    text = f"a successor of {window.who} acknowledged {plural(count, 'write')} {window.when}"
+    return window.counted(text, count)
+
+
+def _tried(window: _Window) -> Fact:
+    """The wait counts from the first write that was open to the last, so idle clients add nothing."""
+    writes = [
+        write
+        for write in window.observed.writes
+        if write.call_ns <= window.until_ns
+        and window.end_ns(write) > window.from_ns
+        and not window.went_elsewhere(write)
+    ]
+    if not writes:
+        return window.fact(f"no client wrote to {window.who} {window.when}", met=False)
+    first_ns = max(window.from_ns, min(write.call_ns for write in writes))
+    waited_s = (max(map(window.end_ns, writes)) - first_ns) / 1e9
+    met = waited_s >= window.premise.seconds and waited_s >= BLOCKED_LATENCIES * _usual_latency_s(window)
+    gave_up_s, stepped_down_s, did = None, _stepped_down_s(window), "acknowledged none"
+    if acknowledged := window.acknowledged():
+        gave_up_s = window.seconds(min(map(window.end_ns, acknowledged)))
+        did = f"acknowledged {len(acknowledged):,}, the first after {gave_up_s:.2f} s"
+    if stepped_down_s is not None:
+        did += f", and stepped down after {stepped_down_s:.1f} s"
+    tried = f"clients tried {plural(len(writes), 'write')} for {waited_s:.1f} s"
+    return Fact(
+        that=Claim.TRIED,
+        met=met or len(acknowledged) >= window.premise.count or stepped_down_s is not None,
+        text=f"{tried} {window.when}; {window.who} {did}",
+        waited_s=round(waited_s, 3),
+        gave_up_s=gave_up_s,
+        stepped_down_s=stepped_down_s,
+    )
+
+
+def _usual_latency_s(window: _Window) -> float:
+    calm_ns = min(each.from_ns for each in (*window.observed.episodes, window.episode))
+    latencies = [
+        write.return_ns - write.call_ns
+        for write in window.observed.writes
+        if write.outcome is Outcome.OK and write.return_ns is not None and write.return_ns <= calm_ns
+    ]
+    return median(latencies or [0]) / 1e9
+
+
+def _stepped_down_s(window: _Window) -> float | None:
+    """Silence is no evidence: a primary whose writes block may be unable to answer."""
+    answers = window.answers
+    led_ns = max((each.at_ns for each in answers if each.role is Role.PRIMARY), default=-1)
+    denials = [each.at_ns for each in answers if each.at_ns > led_ns]
+    return window.seconds(denials[0]) if len(denials) >= STEPPED_DOWN_SAMPLES else None
+
+
+def _returned(window: _Window) -> Fact:
+    for each in window.observed.episodes:
+        wiped = each.has_effect(Effect.DISK_LOST) and each.from_ns <= window.until_ns
+        if wiped and set(each.targets).intersection(window.nodes):
+            return window.fact(f"{window.who} came back without its disk", met=False)
+    count = sum(write.node in window.nodes for write in window.ended())
+    text = f"{window.who} was back with its disk {window.when}, and clients sent it {plural(count, 'write')}"
+    return window.counted(text, count)
+
+
+def _ran(window: _Window) -> Fact:
+    """A server's timers begin only when it has started, and its first answer shows that."""
+    wanted_s, took_s = window.premise.seconds, window.seconds(window.until_ns)
+    if not window.answers:
+        text = f"{window.who} ran for {took_s:.1f} s {window.when}, and never answered"
+        return window.fact(text, met=took_s >= wanted_s + max(SILENT_START_S, wanted_s))
+    met = window.up_s() >= wanted_s or len(window.acknowledged()) >= window.premise.count
+    return window.fact(f"{window.who} answered for {window.up_s():.1f} s {window.when}", met=met)
+
+
+def _caught_up(window: _Window) -> Fact:
+    """A replica whose lag is shorter than the window has all that the primary had when the window began."""
+    met = any(
+        each.role in (Role.PRIMARY, Role.REPLICA)
+        and (each.offset is not None or window.last_offset() is None)
+        and (each.lag_s or 0) <= window.seconds(each.at_ns)
+        for each in window.answers
+    )
+    return window.fact(f"{window.who} {'caught' if met else 'did not catch'} up {window.when}", met=met)
+
+
+def _rebuilding(window: _Window) -> Fact:
+    """Many servers are silent until their copy is whole, so `seconds` of silence count as copying."""
+    had, took_s = window.last_offset(), window.seconds(window.until_ns)
+    if had and any((each.offset or 0) >= had for each in window.answers):
+        return window.fact(f"{window.who} had its data back before {_label(window.episode)}", met=False)
+    if window.answers and window.answers[-1].needs_operator:
+        return window.fact(f"{window.who} had not joined the cluster, so its copy had not begun", met=False)
+    state = "still lacked data that it had before" if had and window.answers else "had shown no whole copy"
+    text = f"{window.who} {state}, {took_s:.1f} s {window.when}"
+    return window.fact(text, met=window.up_s() >= CONNECT_S or took_s >= window.premise.seconds)
+
+
+def _struck(window: _Window) -> Fact:
+    episode = window.episode
+    struck = episode.targets if episode.injection_proven else ()
+    if missed := ", ".join(node for node in episode.aimed_at if node not in struck):
+        return window.fact(f"nothing shows that the server on {missed} met the {episode.fault}", met=False)
+    text = f"the {episode.fault} struck the {'servers' if struck[1:] else 'server'} on {', '.join(struck)}"
+    return window.counted(text, len(struck))
+
+
+def _needed_room(window: _Window) -> Fact:
+    nodes, count = ", ".join(window.episode.aimed_at), len(window.acknowledged())
+    if window.episode.idle and count >= window.premise.count:
+        text = f"{nodes} acknowledged {plural(count, 'write')} on its full disk, and needed no new space"
+        return replace(window.fact(text, met=False), applies=False)
+    if window.episode.injection_proven and not window.episode.spared:
+        return window.fact(f"{nodes} needed room on its full disk", met=True)
+    return _struck(window)
+
+
+def _label(episode: Episode) -> str:
+    if episode.has_effect(Effect.SWITCHED_OVER):
+        return f"the switchover to {', '.join(episode.targets)}"
+    return f"the {episode.fault} of {', '.join(episode.aimed_at)}".removesuffix(" of ")
+
+
+_CLAIMS: Mapping[Claim, Callable[[_Window], Fact]] = {
+    Claim.ACKNOWLEDGED: _acknowledged,
+    Claim.WRITING: _writing,
+    Claim.TRIED: _tried,
+    Claim.SUCCESSOR: _successor,
+    Claim.RETURNED: _returned,
+    Claim.RAN: _ran,
+    Claim.CAUGHT_UP: _caught_up,
+    Claim.REBUILDING: _rebuilding,
+    Claim.STRUCK: _struck,
+    Claim.NEEDED_ROOM: _needed_room,
+}

@@ -1,0 +1,269 @@
+"""Clients in any language: a program that reads requests and writes answers, one JSON object a line.
+
+One program serves all clients of a run, so a slow start (a JVM's) is paid once. Whatever goes wrong with the
+program leaves the outcome of an operation unknown. `docs/how-to/write-an-adapter.md` describes the lines.
+
+A client that sends each operation to the node that takes writes, as a proxy in front of a cluster does.
+"""
+
+import asyncio
+import contextlib
+import functools
+import itertools
+import os
+import signal
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Literal
+
+import msgspec
+
+from harness.errors import DoesNotExist, MissingError, NodeError, OperationFailed, UsageError
+from harness.files import Scratch
+from harness.history.history import Reply
+
+HELLO_S = 30.0
+"""How long the program may take to start."""
+
+_LONGEST_LINE_BYTES = 1 << 28
+_MALFORMED = (msgspec.DecodeError, ValueError, RecursionError)
+_WITH_VALUE = ("get", "get_within", "peek", "txn", "cas", "increment")
+
+Server = Callable[[], Mapping[str, Any]]
+"""Returns what the program needs to reach the server that a client uses now, such as its address."""
+
+
+class _Answer(Reply, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    id: int
+    outcome: Literal["ok", "fail", "absent", "info", "unsupported"]
+    error: str = ""
+    value: Any = msgspec.UNSET
+
+
+class _Addressed(msgspec.Struct):
+    id: int
+
+
+class ClientProgram:
+    """Runs a client program on the harness's host. A system starts it in `setup`, stops it in `disconnect`.
+
+    The program's environment is PATH, LANG, a HOME that is empty, and `env`.
+    """
+
+    def __init__(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None) -> None:
+        self._argv = tuple(argv)
+        self._env = env or {}
+        self._home: Scratch | None = None
+        self._ids = itertools.count(1)
+        self._starting = asyncio.Lock()
+        self._running: _Running | None = None
+
+    async def start(self) -> None:
+        """Start the program and wait until it answers; raises MissingError, NodeError or UsageError."""
+        try:
+            async with asyncio.timeout(HELLO_S):
+                await self.request({"f": "hello"})
+        except TimeoutError as error:
+            raise NodeError(f"{self._argv[0]} does not answer `hello`: does it flush each line?") from error
+
+    async def stop(self) -> None:
+        """Kill the program and its children."""
+        if self._running is not None:
+            await self._running.stop()
+        if self._home is not None:
+            self._home.close()
+            self._home = None
+
+    def client(self, server: Server) -> "ProgramClient":
+        """Return a client for `System.client`."""
+        return ProgramClient(self, next(self._ids), server)
+
+    async def request(self, fields: Mapping[str, Any]) -> Reply:
+        """Send a request and return the answer. A program that has exited is started again."""
+        async with self._starting:
+            if self._running is None or self._running.exited:
+                self._running = _Running(self._argv[0], await self._spawn())
+        answer = await self._running.ask(next(self._ids), fields)
+        match answer.outcome:
+            case "ok" if answer.error:
+                raise NodeError(f"{self._argv[0]} answered `ok` with the error {answer.error!r}")
+            case "ok" if answer.value is msgspec.UNSET and fields["f"] in _WITH_VALUE:
+                raise NodeError(f"{self._argv[0]} answered `{fields['f']}` without a value")
+            case "ok":
+                given = ((name, getattr(answer, name)) for name in Reply.__struct_fields__)
+                return Reply(**{name: value for name, value in given if value is not msgspec.UNSET})
+            case "fail":
+                raise OperationFailed(answer.error)
+            case "absent":
+                raise DoesNotExist(answer.error)
+            case "unsupported":
+                raise UsageError(f"{self._argv[0]} does not have the operation {fields['f']!r}")
+        raise NodeError(answer.error)
+
+    def notify(self, fields: Mapping[str, Any]) -> None:
+        """Send a request without waiting for its answer, if the program runs."""
+        if self._running is not None:
+            self._running.send(next(self._ids), fields)
+
+    async def _spawn(self) -> asyncio.subprocess.Process:
+        pipe = asyncio.subprocess.PIPE
+        self._home = self._home or Scratch()
+        env = {"PATH": os.environ.get("PATH", os.defpath), "HOME": str(self._home.path), "LANG": "C.UTF-8"}
+        try:  # in a session of its own, because the final reads need the program after a Ctrl-C
+            return await asyncio.create_subprocess_exec(
+                *self._argv,
+                stdin=pipe,
+                stdout=pipe,
+                env={**env, **self._env},
+                limit=_LONGEST_LINE_BYTES,
+                start_new_session=True,
+            )
+        except OSError as error:
+            raise MissingError(f"the client program {self._argv[0]} can't be started: {error}") from error
+        except NotImplementedError as error:  # the simulator's event loop
+            raise UsageError(f"a simulation can't run {self._argv[0]}: use machines: local") from error
+
+
+class ProgramClient:
+    """A `Client` that passes every operation to a `ClientProgram`."""
+
+    def __init__(self, program: ClientProgram, number: int, server: Server) -> None:
+        self._program = program
+        self._number = number
+        self._server = server
+
+    def __getattr__(self, f: str) -> Callable[..., Awaitable[Reply]]:
+        if f.startswith("_"):
+            raise AttributeError(f)
+        return functools.partial(self._call, f)
+
+    async def close(self) -> None:
+        """Ask the program to drop this client's connections."""
+        self._program.notify({"client": self._number, "f": "close"})
+
+    async def _call(self, f: str, *args: Any) -> Reply:
+        return await self._program.request(
+            {"client": self._number, "server": self._server(), "f": f, "args": args}
+        )
+
+
+class _Running:
+    """One process of the program, and the requests that wait for its answers."""
+
+    def __init__(self, name: str, process: asyncio.subprocess.Process) -> None:
+        self.exited = False
+        self._name = name
+        self._process = process
+        self._waiting: dict[int, asyncio.Future[_Answer]] = {}
+        self._reader = asyncio.create_task(self._read())
+
+    def send(self, id_: int, fields: Mapping[str, Any]) -> None:
+        if self._process.stdin is not None and not self._process.stdin.is_closing():
+            self._process.stdin.write(msgspec.json.encode({"id": id_, **fields}) + b"\n")
+
+    async def ask(self, id_: int, fields: Mapping[str, Any]) -> _Answer:
+        self._waiting[id_] = asyncio.get_running_loop().create_future()
+        try:
+            self.send(id_, fields)
+            return await self._waiting[id_]
+        finally:
+            del self._waiting[id_]
+
+    async def stop(self) -> None:
+        if not self.exited:  # otherwise the process id may have a new owner
+            self._kill()
+        await self._reader
+
+    def _kill(self) -> None:
+        if self._process.stdin is not None:
+            self._process.stdin.close()
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self._process.pid, signal.SIGKILL)  # the program may be a wrapper, such as `go run`
+
+    def _answers(self, line: bytes) -> list[_Answer]:
+        """Read a line. A malformed one means "unknown" for its request, or without an id for all open ones."""
+        try:
+            return [msgspec.json.decode(line, type=_Answer)]
+        except _MALFORMED as error:
+            why = f"{self._name} wrote {line[:100]!r}, which is not an answer: {error}"
+        try:
+            ids = [msgspec.json.decode(line, type=_Addressed).id]
+        except _MALFORMED:
+            ids = list(self._waiting)
+        return [_Answer(id=each, outcome="info", error=why) for each in ids]
+
+    async def _read(self) -> None:
+        assert self._process.stdout is not None, "the program was started with a pipe"
+        failure = NodeError(f"{self._name} exited")
+        try:
+            while (line := await self._process.stdout.readline()).endswith(b"\n"):
+                for answer in self._answers(line):
+                    waiting = self._waiting.get(answer.id)  # gone after a time-out
+                    if waiting is not None and not waiting.done():
+                        waiting.set_result(answer)
+        except ValueError:
+            failure = NodeError(f"{self._name} wrote a line of more than {_LONGEST_LINE_BYTES >> 20} MiB")
+        self.exited = True
+        for waiting in self._waiting.values():
+            if not waiting.done():
+                waiting.set_exception(failure)
+        self._kill()
+        await self._process.wait()
+
+
+class RoutedClient:
+    """Has the operations of the clients that `connect` makes. `route` is `System.route`.
+
+    It never repeats an operation, so each outcome is that of one node's client.
+    """
+
+    def __init__(
+        self, connect: Callable[[str], Any], route: Callable[[int, str | None], Awaitable[str]], turn: int
+    ) -> None:
+        self._connect, self._route, self._turn = connect, route, turn
+        self._node: str | None = None
+        self._client: Any = None
+        self._answered = False
+
+    def __getattr__(self, f: str) -> Callable[..., Awaitable[Reply]]:
+        if f.startswith("_"):
+            raise AttributeError(f)
+        return partial(self._call, f)
+
+    async def close(self) -> None:
+        """Drop the connection."""
+        client, self._client, self._node = self._client, None, None
+        if client is not None:
+            await client.close()
+
+    async def _call(self, f: str, *args: Any) -> Reply:
+        current, self._answered = self._node if self._answered else None, False
+        try:
+            node = await self._route(self._turn, current)
+        except (NodeError, OSError, OperationFailed) as error:
+            self._turn += 1
+            raise OperationFailed(f"nothing was sent: {error}") from error
+        if node != self._node:
+            await self.close()
+            self._node, self._client = node, self._connect(node)
+        try:
+            reply = await find_operation(self._client, f)(*args)
+        except DoesNotExist:
+            self._answered = True  # an answer about the data, which the run wants to hear repeated
+            raise
+        except OperationFailed:
+            self._turn += 1
+            raise
+        self._answered = True
+        return reply
+
+
+def find_operation(client: object, f: str) -> Callable[..., Awaitable[Reply]]:
+    """Return a client's method for an operation. Raises UsageError if it has none."""
+    method: Callable[..., Awaitable[Reply]] | None = getattr(client, f, None)
+    if method is None:
+        raise UsageError(
+            f"the workload asks for the operation {f!r}, "
+            f"which the system's client ({type(client).__name__}) does not have"
+        )
+    return method

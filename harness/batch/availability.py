@@ -1,0 +1,225 @@
+"""Tries this host before a batch of runs, so that a lack is reported once and not by every run.
+
+`acked doctor` shows the same checks, so the two agree.
+
+Finds out on which kinds of machines a fault or a scenario works on this host, by asking the machines.
+
+Each kind is tried in a child process, because `enter` may move a process into other namespaces for good. Nothing
+contacts the user's hosts or virtual machines.
+
+Adapts a search to its machines, which are simulated or run real processes.
+"""
+
+import asyncio
+import contextlib
+import multiprocessing
+import os
+import signal
+import tempfile
+from collections.abc import Collection, Iterable, Mapping
+from multiprocessing.connection import Connection
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness import files, plugins
+from harness.api import Ability, Cluster, ClusterConfig
+from harness.api.backend import Host, Hosts, MachineKind
+from harness.api.machine import require
+from harness.api.system import set_up
+from harness.errors import AckedError, UsageError
+from harness.files import Scratch
+from harness.history.record.run_directory import ELSEWHERE
+from harness.run import capabilities
+from harness.scenario import assembly
+from harness.scenario.assembly import in_search
+from harness.scenario.generated import fault_steps, scenarios
+from harness.scenario.generated.scenarios import Aim
+from harness.scenario.scenario import MOST_NODES, Scenario
+
+LEAST_FREE_BYTES = 16 << 20
+
+
+def require_host(machines: Iterable[str], results: Path) -> None:
+    """Raise an AckedError with the remedy, unless these kinds of machines can run here and save in `results`."""
+    for name in dict.fromkeys(machines):
+        kind = plugins.make(MachineKind, name)
+        kind.refuse_folder(results)
+        if plugins.implements(kind, MachineKind.probe_host):
+            with trial_folder(results) as folder:
+                require(kind.probe_host(folder))
+
+
+def trial_folder(results: Path) -> Scratch:
+    """Return a temporary folder in `results`, or where that would be made. Raises an AckedError."""
+    with files.explain_write_errors(results, ELSEWHERE):
+        try:
+            place = next(filter(os.path.lexists, (results, *results.parents)), results).absolute()
+            with tempfile.TemporaryFile(dir=place) as file:
+                os.posix_fallocate(file.fileno(), 0, LEAST_FREE_BYTES)
+            return Scratch(place)
+        except OSError as error:
+            error.filename = results  # the user does not know the temporary name
+            raise
+
+
+Subject = Scenario | tuple[Ability, ...]
+"""A scenario, or the abilities of machines that a fault needs."""
+
+
+class MachineSupport(Struct, frozen=True):
+    """Whether something works on one kind of machines. None means that only a run can tell."""
+
+    works: bool | None
+    why: str = ""
+
+
+def by_machines(subjects: Mapping[str, Subject]) -> dict[str, dict[str, MachineSupport]]:
+    """Return the availability of each subject on each installed kind of machines, and start no machines."""
+    found = {kind: on_kind(kind, subjects, start=False) for kind in plugins.installed("acked.backends")}
+    return {name: {kind: found[kind][name] for kind in found} for name in subjects}
+
+
+def on_kind(
+    kind: str, subjects: Mapping[str, Subject], *, start: bool = True
+) -> Mapping[str, MachineSupport]:
+    """Return the availability of each subject on one kind of machines. Call this before any thread starts.
+
+    With `start`, machines of this host come up for a moment, and the system looks for its programs on them.
+    """
+    context = multiprocessing.get_context("fork")
+    here, there = context.Pipe(duplex=False)
+    with Scratch() as folder, here:
+        child = context.Process(target=_answer, args=(kind, subjects, folder, start, there))
+        with there:
+            child.start()
+        try:
+            answers: Mapping[str, MachineSupport] = here.recv()
+        except EOFError:
+            return dict.fromkeys(subjects, MachineSupport(None, "the process that tried these machines died"))
+        finally:
+            child.kill()
+            child.join()
+    return answers
+
+
+def _answer(
+    name: str, subjects: Mapping[str, Subject], folder: Path, start: bool, parent: Connection
+) -> None:
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent ends this process
+    try:
+        with plugins.blame(f"the machines {name}"):
+            trial = _MachineTrial(name, folder, start=start)
+            trial.kind.enter()
+            own_loop = plugins.implements(trial.kind, MachineKind.new_event_loop)
+            with asyncio.Runner(loop_factory=trial.kind.new_event_loop if own_loop else None) as runner:
+                answers = {each: runner.run(trial.judge(subject)) for each, subject in subjects.items()}
+    except AckedError as error:
+        answers = dict.fromkeys(subjects, MachineSupport(False, " ".join(str(error).split())))
+    parent.send(answers)
+
+
+def _find_missing_servers(scenario: Scenario | None) -> str:
+    """Say how to install the servers that a scenario needs and this host lacks."""
+    if scenario is None:
+        return ""
+    checks = plugins.import_builtin("find-servers")(scenario.system, scenario.settings)
+    return "; ".join(check.detail for check in checks if not check.ok)
+
+
+class _MachineTrial:
+    """Tries subjects on one kind of machines, and starts the machines only once for each build of a system."""
+
+    def __init__(self, name: str, folder: Path, *, start: bool) -> None:
+        kind = plugins.make(MachineKind, name)
+        unnamed = Hosts(hosts=(Host(host="127.0.0.1"),) * MOST_NODES)
+        self.kind = kind.on_hosts(unnamed) if plugins.implements(kind, MachineKind.on_hosts) else kind
+        self._remote, self._folder, self._may_start = assembly.is_exclusive(name), folder, start
+        self._clusters: dict[int, Cluster] = {}
+        self._refusals: dict[object, str | None] = {}
+
+    async def judge(self, subject: Subject) -> MachineSupport:
+        """Return whether these machines can run a scenario, or have the abilities."""
+        scenario = subject if isinstance(subject, Scenario) else None
+        build = scenario and (scenario.system, *map(scenario.settings.get, ("version", "build")))
+        if scenario and assembly.is_endpoints(scenario.machines):  # its set-up would write to the database
+            return MachineSupport(None, "the case needs a database of your own")
+        no_programs = self.kind.no_shell or plugins.implements(self.kind, MachineKind.new_event_loop)
+        if scenario and no_programs and not assembly.can_simulate(scenario.system):
+            return MachineSupport(False, f"{scenario.system} needs machines that run real programs")
+        if scenario and self.kind.no_shell:
+            return MachineSupport(False, self.kind.no_shell)
+        if not self._remote and build not in self._refusals:
+            self._refusals[build] = (
+                await self._start(scenario) if self._may_start else _find_missing_servers(scenario)
+            )
+        try:
+            why = self._refusals.get(build) or self._lacking(subject)
+        except AckedError as error:
+            why = str(error)
+        if why:
+            return MachineSupport(False, why)
+        if self._remote:
+            return MachineSupport(None, "depends on what the hosts permit; a run finds that out")
+        return MachineSupport(True)
+
+    def _lacking(self, subject: Subject) -> str | None:
+        nodes = subject.nodes if isinstance(subject, Scenario) else 1
+        cluster = self._clusters[nodes] = self._clusters.get(nodes) or self._cluster(nodes)
+        if not isinstance(subject, Scenario):
+            reasons = (
+                cluster.missing.get(each.__name__, f"the fault needs {capabilities.describe(each)}")
+                for each in subject
+                if not capabilities.offered(each, cluster, None)
+            )
+            return next(map(str, reasons), None)
+        system = assembly.system(subject)
+        plan = [(step, assembly.fault(step, system)) for step in subject.faults]
+        feasible = capabilities.feasible(plan, cluster=cluster, system=system)
+        return capabilities.lacking(feasible, cluster=cluster, system=system)
+
+    async def _start(self, scenario: Scenario | None) -> str | None:
+        """Start the machines and let the system look for its programs. Return what went wrong."""
+        try:
+            async with contextlib.AsyncExitStack() as afterwards:
+                cluster = self._cluster(scenario.nodes if scenario else 1)
+                afterwards.push_async_callback(cluster.down)
+                await cluster.up()
+                if scenario:
+                    system = assembly.system(scenario)
+                    afterwards.push_async_callback(system.disconnect)
+                    with plugins.blame(scenario.system):
+                        await set_up(system, cluster)
+        except AckedError as error:
+            return str(error)
+        return None
+
+    def _cluster(self, nodes: int) -> Cluster:
+        return self.kind.cluster(ClusterConfig(names=assembly.node_names(nodes), folder=self._folder))
+
+
+def fit(aim: Aim, named: Collection[str] = ()) -> Aim:
+    """Ask the machines which abilities they lack here, and return the aim without the faults that need those.
+
+    Raises UsageError if the machines do not work, lack the system's programs, or can't do a fault that is `named`.
+    """
+    kind = aim.machines
+    if assembly.is_simulator(kind):
+        return aim
+    if assembly.runs_on_hosts(kind):
+        raise UsageError(f"--machines {kind}: a search does not run on your hosts")
+    needed = (each for fault in in_search() for each in fault_steps.needs(fault).values())
+    subjects = {
+        each.__name__: (each,) for each in (*capabilities.BUILT_IN, *needed) if isinstance(each, type)
+    }
+    sample = replace(scenarios.scenario(0, aim), faults=())
+    answers = on_kind(kind, {"": sample, **subjects})
+    if answers[""].works is False:
+        raise UsageError(f"on {kind} machines: {answers[''].why}")
+    aim = replace(aim, lacking=tuple(sorted(name for name in subjects if answers[name].works is False)))
+    if impossible := [name for name in named if name not in fault_steps.possible(aim.lacking)]:
+        raise UsageError(f"--fault {impossible[0]}: {kind} machines can't do that here")
+    return replace(
+        aim, faults=tuple(name for name in aim.faults if name in fault_steps.possible(aim.lacking))
+    )

@@ -1,0 +1,203 @@
+"""Reads and writes the folder of a batch.
+
+progress.json                   a BatchRecord: what the batch tests, and its progress
+journal.jsonl                   the journal: a JournalEntry on each line
+acked-files.txt                 the files that the batch made
+cells/RUN/, cells/RUN.yaml      the folder and the scenario of a run, until they are pruned
+shortest/*.json, *.yaml, *-run/ a Shortest, its scenario as a file, and a run of that
+failed/*.yaml                   the scenarios that failed
+batch.json, report.html, junit.xml, summary.md      the reports, which are made from the files above
+"""
+
+import contextlib
+import fcntl
+import hashlib
+import os
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+from importlib import metadata
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness import files
+from harness.batch import known_bad
+from harness.batch.fingerprint import Fingerprints
+from harness.batch.records import Batch, BatchRecord, JournalEntry, Shortest
+from harness.errors import DamagedError, UsageError
+from harness.history import json_lines
+from harness.history.record import run_directory
+from harness.history.record.run_directory import PROGRESS_FILE
+from harness.scenario.scenario import Scenario
+from harness.text import escape_invisible, plural
+
+T = TypeVar("T", bound=Struct)
+
+JOURNAL = "journal.jsonl"
+SHORTEST = "shortest"
+FAILED = "failed"
+
+
+@contextlib.contextmanager
+def lock(root: Path) -> Iterator[bool]:
+    """Yield whether this process got the lock of a results directory. The kernel releases it after a kill."""
+    with files.explain_write_errors(root, "; name another place with --results"):
+        root.mkdir(parents=True, exist_ok=True)
+        flags = os.O_CREAT | os.O_RDWR | os.O_NOFOLLOW
+        descriptor = os.open(files.claim(root / ".nightly.lock"), flags, 0o644)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            yield False
+        else:
+            yield True
+    finally:
+        os.close(descriptor)
+
+
+def new_record(
+    command: str, scenarios: Sequence[Scenario], identity: object, *, budget_s: float | None, now: datetime
+) -> BatchRecord:
+    """Return the record of a batch that begins. To resume it, the `identity` of its suite must be the same."""
+    harness = metadata.version("acked") + (f" at {commit}" if (commit := run_directory.of_acked()) else "")
+    return BatchRecord(
+        command=command,
+        digest=hashlib.sha256(msgspec.json.encode((command, identity, harness))).hexdigest()[:16],
+        tested=Fingerprints().of(*scenarios),
+        harness=harness,
+        started=now,
+        updated=now,
+        budget_s=budget_s,
+    )
+
+
+def resume_record(folder: Path, old: BatchRecord, new: BatchRecord, advice: str) -> BatchRecord:
+    """Return the `old` record with the limits of the `new` one. Raises UsageError if they test something else."""
+    if (old.tested, old.digest) != (new.tested, new.digest):
+        raise UsageError(
+            f"{folder}: the scenarios, a build, an adapter or Acked have changed since these runs began; {advice}"
+        )
+    lost = max(0, old.runs - _count(_runs(folder, []), old))
+    return replace(
+        old,
+        known=new.known,
+        allow_skipped=new.allow_skipped,
+        updated=new.updated,
+        budget_s=new.budget_s,
+        starts=old.starts + 1,
+        missing=max(old.missing, lost),  # a second run of the lost seeds might miss a violation
+    )
+
+
+def record_in(folder: Path) -> BatchRecord | None:
+    """Return the record of a batch, or None if the directory has no readable one."""
+    return next(_records(folder, PROGRESS_FILE, BatchRecord, []), None)
+
+
+def refuse_old_format(folder: Path) -> None:
+    """Raise UsageError if Acked 0.3 recorded a batch in this directory."""
+    if any(folder.glob("shard-*-of-*.json")):
+        raise UsageError(
+            f"{folder}: Acked 0.3 recorded this batch, and this release cannot read its journal. "
+            "Move the directory away, or use another one."
+        )
+
+
+def read(folder: Path) -> Batch:
+    """Read a batch, which may still be running. Raises DamagedError only if its record is not readable."""
+    damaged: list[str] = []
+    if (record := next(_records(folder, PROGRESS_FILE, BatchRecord, damaged), None)) is None:
+        raise DamagedError(damaged[0] if damaged else f"{folder}: not the folder of a batch")
+    path, runs = folder / JOURNAL, list(_runs(folder, damaged))
+    if (found := _count(runs, record)) < record.runs:
+        damaged.append(f"{path}: holds only {found} of {plural(record.runs, 'run')}")
+    elif record.missing:
+        damaged.append(f"{path}: had lost {plural(record.missing, 'run')} when it resumed")
+    elif record.finished and _regular(folder, JOURNAL) and json_lines.is_torn(path):
+        damaged.append(f"{path}: its last line is incomplete")
+    batch = Batch(
+        name=escape_invisible(folder.name),
+        folder=folder,
+        record=record,
+        runs=tuple(sorted(runs, key=lambda run: run.started)),
+        shortest=tuple(_records(folder, f"{SHORTEST}/*.json", Shortest, damaged)),
+        damaged=tuple(damaged),
+    )
+    return known_bad.heed(
+        batch, {cell.name: (cell.scenario, cell.system, cell.machines) for cell in record.cells}
+    )
+
+
+def save_record(folder: Path, record: BatchRecord) -> None:
+    """Replace the record of a batch."""
+    files.write_json(folder / PROGRESS_FILE, record)
+
+
+def add_run(folder: Path, run: JournalEntry) -> None:
+    """Append a run to the journal. An incomplete last line, which a crash can leave, is dropped."""
+    path = folder / JOURNAL
+    flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
+    with (
+        files.explain_write_errors(path),
+        os.fdopen(os.open(files.claim(path), flags, 0o666), "a+b") as journal,
+    ):
+        if journal.tell() and os.pread(journal.fileno(), 1, journal.tell() - 1) != b"\n":
+            journal.truncate(path.read_bytes().rfind(b"\n") + 1)
+        journal.write(msgspec.json.encode(run) + b"\n")
+        journal.flush()
+        if run.summary.folder:  # the many runs without a folder are cheap to repeat
+            os.fsync(journal.fileno())
+
+
+def shortest_file(cell: str, key: str) -> Path:
+    """Return the path of a shortest scenario, relative to the batch's folder."""
+    return Path(SHORTEST, f"{cell}-{hashlib.sha256(key.encode()).hexdigest()[:8]}.yaml")
+
+
+def shortest_run(cell: str, key: str) -> Path:
+    """Return the folder of a run of a shortest scenario, relative to the batch's folder."""
+    return Path(SHORTEST, f"{shortest_file(cell, key).stem}-run")
+
+
+def save_shortest(folder: Path, shortest: Shortest, scenario: str) -> None:
+    """Save a shortest scenario and its record, unless the batch has a shorter one from before a crash."""
+    path = folder / shortest_file(shortest.cell, shortest.key)
+    for old in _records(path.parent, f"{path.stem}.json", Shortest, []):
+        if old.size < shortest.size:
+            files.write_json(path.with_suffix(".json"), replace(old, complete=shortest.complete))
+            return
+    with files.explain_write_errors(path):
+        files.claim(path.parent).mkdir(exist_ok=True)
+    files.write(path, scenario.encode())
+    files.write_json(path.with_suffix(".json"), shortest)
+
+
+def _count(runs: Iterable[JournalEntry], record: BatchRecord) -> int:
+    """Count the different runs of planned cells. A damaged line can still be well-formed."""
+    planned = {cell.name for cell in record.cells}
+    counted = (run for run in runs if not planned or run.cell in planned)
+    return len({(run.cell, run.summary.seed, run.summary.name) for run in counted})
+
+
+def _regular(folder: Path, pattern: str) -> list[Path]:
+    return sorted(path for path in folder.glob(pattern) if path.is_file() and not path.is_symlink())
+
+
+def _records(folder: Path, pattern: str, kind: type[T], damaged: list[str]) -> Iterator[T]:
+    for path in _regular(folder, pattern):
+        try:
+            yield json_lines.read_record(path, kind)
+        except DamagedError as error:
+            damaged.append(str(error))
+
+
+def _runs(folder: Path, damaged: list[str]) -> Iterator[JournalEntry]:
+    try:
+        for path in _regular(folder, JOURNAL):
+            yield from (run for _, run in json_lines.read(path, JournalEntry, on_damage=damaged.append))
+    except DamagedError as error:
+        damaged.append(str(error))

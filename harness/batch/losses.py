@@ -1,0 +1,175 @@
+"""The answer of a verification: which failures lose acknowledged writes, in each mode or with a configuration."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from harness.api.configuration import Measurement
+from harness.batch.suite import PlannedRun
+from harness.history.record.batch_result import CellResult, CellState, LossesByMode, ProbeAnswer
+from harness.history.record.result import Fact
+from harness.history.record.summary import RunSummary
+from harness.report import overview, summary_text
+from harness.scenario.builtin.fault_scenarios import NO_FAILURES, of_system
+from harness.scenario.builtin.probe import PROBE
+from harness.scenario.builtin.steps import Group
+from harness.scenario.scenario import Claim
+from harness.text import plural
+from harness.verdict import Verdict
+
+
+def losses_by_mode(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> LossesByMode | None:
+    """Return the answer for each mode, or None if no failure was planned."""
+    failures = {name: each for run in planned for name, each in of_system(run.scenario.system).items()}
+    runs = [run for run in planned if run.fault in failures]
+    several = len({run.scenario.machines for run in runs}) > 1
+    rows: dict[str, list[PlannedRun]] = {}
+    for run in runs:
+        rows.setdefault(run.scenario.mode + f" on {run.scenario.machines} machines" * several, []).append(run)
+    if not rows:
+        return None
+    named = {run.fault for run in runs}
+    return LossesByMode(
+        modes={mode: _describe(row, cells, counted=False) for mode, row in rows.items() if named != {PROBE}},
+        failures={name: (each.what, each.asks) for name, each in failures.items() if name in named},
+        groups={
+            group.value: names
+            for group in Group
+            if (names := tuple(name for name in failures if name in named and failures[name].group is group))
+        },
+    )
+
+
+def count_losses(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterator[str]:
+    """Yield the parts of the headline. A failure counts once, and as passed only if it held wherever it applies.
+
+    The baseline and the cells that are not `planned` never count as passes, but their troubles are named.
+    """
+    by_name = {cell.name: cell for cell in cells}
+    tests = [run for run in planned if run.fault not in NO_FAILURES]
+    runs = [run for run in tests if run.fault in of_system(run.scenario.system)]
+    asked = [run for run in runs if by_name[run.cell].state.counts]
+    if names := {run.fault for run in asked}:
+        passed = names - {run.fault for run in asked if by_name[run.cell].state.verdict is not Verdict.HOLDS}
+        mode, *more = {run.scenario.mode for run in asked}
+        who = f"each of {len(more) + 1} modes" if more else mode
+        share = f"{len(passed)} of {plural(len(names), 'failure')}"
+        yield (
+            f"in {share}, {who} kept its promise"
+            if passed
+            else "no failure passed" + " in all modes" * bool(more)
+        )
+    if others := [by_name[run.cell] for run in tests if run not in runs]:
+        yield overview.kept(others, "other run" if names else "run")
+    yield from () if tests else [*_probed(cells), "no failure was tried"]
+    yield from overview.troubles(cells, "run")
+    made = {run.cell: example for run in runs if (example := by_name[run.cell].example)}
+    permitted = {name for name, run in made.items() if run.permitted and run.verdict is Verdict.HOLDS}
+    if losing := {run.scenario.mode for run in runs if run.cell in permitted}:
+        yield f"{' and '.join(sorted(losing))} had permitted losses"
+    if calm := [name for name, run in made.items() if run.lost and run.only_planned_work]:
+        yield f"writes were lost although no machine failed: {overview.some(calm)}"
+
+
+def nothing_asked(failures: Mapping[str, str | None], cells: Sequence[CellResult]) -> list[str]:
+    """Return a gap if none of the cells' `failures` applies, or if only probes ran and could measure nothing."""
+    if all(failures.get(cell.name) == PROBE for cell in cells):
+        states = {copy.state for each in _measurements(cells) for copy in each.copies}
+        return ["these machines let the probe hold back no copy"] if states == {"impossible"} else []
+    asked = {cell.state for cell in cells if failures.get(cell.name) not in (None, *NO_FAILURES)}
+    return ["no failure applies"] if asked == {CellState.INAPPLICABLE} else []
+
+
+def headline(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> str:
+    """Return the answer for a configuration in one line. `planned` has its runs of failures."""
+    files = next((each.scenario.config.files for each in planned if each.scenario.config), ())
+    tested = (
+        f"{run.system} {run.version}" for cell in cells if (run := cell.example) and run.fault and run.version
+    )
+    system = next(tested, planned[0].scenario.system)
+    if all(each.fault == PROBE for each in planned):
+        return f"{system} with {', '.join(files)}: {'; '.join(count_losses(planned, cells))}"
+    return f"{system} with {', '.join(files)} {_describe(planned, cells, counted=True)}"
+
+
+def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer]:
+    """Yield what the probes among these runs have measured. Each title ends with the `suffix`."""
+    several = len({run.machines for run in runs}) > 1
+    for run in runs:
+        if run.measurement:
+            title = run.mode + f" on {run.machines} machines" * several + suffix
+            found = ProbeAnswer(title=title, folder=run.folder, measurement=run.measurement)
+            alike = (each for each in runs if (each.mode, each.machines) == (run.mode, run.machines))
+            facts = (fact for each in alike if each.fault == "replicas-down" for fact in each.premises)
+            tried = next((fact for fact in facts if fact.that == Claim.TRIED and fact.met), None)
+            if tried and any(each.promised for each in run.measurement.copies[1:]):
+                text = f"With all replicas down, the primary {_alone(tried)}."
+                found = replace(found, without_replicas=text, gave_up_s=tried.gave_up_s)
+            yield found
+
+
+def _alone(tried: Fact) -> str:
+    if tried.gave_up_s is not None:
+        return f"gave up waiting after {tried.gave_up_s:.1f} s"
+    if tried.stepped_down_s is not None:
+        return f"stepped down after {tried.stepped_down_s:.1f} s"
+    return f"had not given up waiting after {tried.waited_s:.1f} s"
+
+
+def _measurements(cells: Sequence[CellResult]) -> list[Measurement]:
+    return [cell.example.measurement for cell in cells if cell.example and cell.example.measurement]
+
+
+def _probed(cells: Sequence[CellResult]) -> Iterator[str]:
+    found = _measurements(cells)
+    measured = [copy.measured is not None for each in found for copy in each.copies]
+    if any(each.broken for each in found):
+        yield "an acknowledgement waits for less than is promised"
+    elif any(measured):
+        yield "the probe refuted no promise" + ("" if all(measured) else ", but did not measure every copy")
+    elif found:
+        yield "the probe measured nothing"
+
+
+def _describe(planned: Sequence[PlannedRun], cells: Sequence[CellResult], *, counted: bool) -> str:
+    """Name the failures by what they did. If they are only `counted`, each counts once, for the worst it did.
+
+    A failure is harmless only if all its cells held, and lost writes were looked for.
+    """
+    by_name = {cell.name: cell for cell in cells}
+    void = [
+        each for each in planned if (run := by_name[each.cell].example) and not run.applies and not run.lost
+    ]
+    planned = [each for each in planned if each not in void]
+    losing, broken, unjudged = {}, [], []
+    for name, cell in ((str(each.fault), by_name[each.cell]) for each in planned):
+        run = cell.example
+        if run and run.lost:
+            losing[name] = (
+                f"{name} ({summary_text.loss(run)}{', although no machine failed' * run.only_planned_work})"
+            )
+        if cell.state is CellState.FAILING:
+            if not run or not run.lost or _breaks_more(run):
+                broken.append(name)
+        elif not run or run.lost is None or cell.state.verdict is not Verdict.HOLDS:
+            unjudged.append(name)
+    names, told = {each.fault for each in planned}, set(losing)
+    harmless = names - {*losing, *broken, *unjudged}
+    if losing:
+        share = f"{len(losing)} of {plural(len(names - NO_FAILURES | told), 'failure')}"
+        text = f"loses acknowledged writes in {share if counted else ', '.join(losing.values())}"
+    elif count := len(harmless - NO_FAILURES):
+        text = f"loses no acknowledged write in {plural(count, 'failure')}"
+    else:
+        text = "loses no acknowledged write without a failure" if harmless else "passed no failure"
+    for words, found in (("it breaks another promise in", broken), ("Acked could not judge", unjudged)):
+        if which := len(set(found) - told) if counted else ", ".join(found):
+            text += f"; {words} {which}"
+        told.update(found)
+    return text + f"; {len(void)} did not apply" * bool(void)
+
+
+def _breaks_more(run: RunSummary) -> bool:
+    """Return whether a violated run has a violation that its lost writes do not explain."""
+    checkers = {check.checker for check in run.checks if check.verdict is Verdict.VIOLATED}
+    return not run.forbidden and checkers != {overview.EXPECTATIONS}

@@ -1,0 +1,302 @@
+"""The entries of `acked list`. Each entry comes from the plug-in itself, so no second list can go stale.
+
+The JSON Schemas of the commands' `--json` output, which `acked list schemas` prints.
+"""
+
+import inspect
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness import plugins
+from harness.analysis.checking import OF_THE_HARNESS
+from harness.api import Fault, System, Workload
+from harness.api.contract import TEXTS, Mode
+from harness.api.options import OptionField, OptionSurvey
+from harness.batch import availability
+from harness.batch.availability import MachineSupport, Subject
+from harness.errors import AckedError, SettingError, UsageError
+from harness.fuzz.search import FuzzResult
+from harness.history.record.batch_result import BatchResult
+from harness.history.record.summary import CommandFailure, RunSummary
+from harness.nightly.outcome import NightResult
+from harness.nightly.plan import CellList
+from harness.run import capabilities
+from harness.scenario import assembly, scenario, scenario_file
+from harness.scenario.builtin import known_issues, matrix
+from harness.scenario.scenario import ROLES, WAIT_S, Asked, Condition, Scenario
+from harness.scenario.yaml_document import hint
+from harness.text import suggest
+from harness.verify.verification import VerifyResult
+
+T = TypeVar("T")
+
+SYSTEM = "only with"
+"""The label of the fact that says what a fault needs of the system. The list shows it, too."""
+
+OF_EVERY_STEP = (
+    OptionField("at_s", required=True, meaning="when the fault strikes, in seconds after the clients start"),
+    OptionField("for_s", meaning="how long the fault lasts; without it, until the clients stop"),
+    OptionField("when", meaning="a condition for which the fault waits after at_s", allowed=tuple(Condition)),
+    OptionField("until", meaning="such a condition, for which the heal waits after for_s"),
+    OptionField(
+        "before", meaning="premises for which the fault waits; a run that misses one is inconclusive"
+    ),
+    OptionField("during", meaning="such premises, for which the heal waits"),
+    OptionField("wait_s", WAIT_S, meaning="the longest wait for each condition"),
+    OptionField(
+        "optional", False, meaning="leave the step out if it waits in vain, or has nothing to act on"
+    ),
+    OptionField(
+        "quiet", False, meaning="the clients finish their calls, and rest until the fault has struck"
+    ),
+    OptionField("every_s", meaning="repeat the fault with this period"),
+    OptionField("as", meaning="a name by which later steps aim at the same nodes: $name"),
+    OptionField("or", meaning="another fault or `nothing`, for machines that can't do this one"),
+)
+"""The fields of a step of a fault plan, apart from the fault and its target."""
+
+
+class CatalogueEntry(Struct, frozen=True, kw_only=True):
+    """One fault, mode, checker, case or the like. The first sentence of the `description` is its summary."""
+
+    name: str
+    description: Sequence[str]
+    facts: Mapping[str, str] = {}
+    machines: Mapping[str, MachineSupport] = {}
+    fields: Sequence[OptionField] = ()
+
+
+_Draft = tuple[CatalogueEntry, Subject | None]
+"""An entry without its machines, and what it needs of machines, if that matters."""
+
+
+def _complete(drafts: Sequence[_Draft]) -> list[CatalogueEntry]:
+    """Add to each entry where it works, and drop its empty facts."""
+    subjects = {entry.name: subject for entry, subject in drafts if subject is not None}
+    machines = availability.by_machines(subjects) if subjects else {}
+    return [
+        replace(
+            entry,
+            facts={label: text for label, text in entry.facts.items() if text},
+            machines=machines.get(entry.name, {}),
+        )
+        for entry, _ in drafts
+    ]
+
+
+def _choose(what: str, name: str | None, names: Collection[str]) -> Collection[str]:
+    """Return all names, or the one that the user gave. Raises UsageError with the nearest spelling."""
+    if name is None:
+        return names
+    if name not in names:
+        raise UsageError(f"no {what} is called {name!r}{hint(name, names)}")
+    return (name,)
+
+
+def _list_plugins(
+    group: str, describe: Callable[[str, str], _Draft], name: str | None, *, extra: Collection[str] = ()
+) -> list[CatalogueEntry]:
+    """Describe the plug-ins of a group. A broken one is an error only if the user named it."""
+    what, names = plugins.GROUPS[group], sorted((*plugins.installed(group), *extra))
+    drafts = []
+    for each in (name,) if name and ".py" in name else _choose(what, name, names):
+        try:
+            with plugins.blame(f"{what} {each}"):
+                drafts.append(describe(group, each))
+        except AckedError as error:
+            if name:
+                raise
+            drafts.append((CatalogueEntry(name=each, description=[str(error)]), None))
+    return _complete(drafts)
+
+
+def _describe_plugin(group: str, name: str) -> _Draft:
+    """Describe a plug-in by the paragraphs of its docstring."""
+    text = inspect.cleandoc(plugins.lookup(group, name).__doc__ or "Its author gave no description.")
+    paragraphs = [" ".join(paragraph.split()) for paragraph in text.split("\n\n")]
+    return CatalogueEntry(name=name, description=paragraphs), None
+
+
+def _survey(make: Callable[[OptionSurvey], T]) -> tuple[T | None, list[OptionField]]:
+    """Build a plug-in without options. Return it, or None if it requires an option, and its options."""
+    survey, made = OptionSurvey(), None
+    try:
+        made = make(survey)
+    except SettingError as error:
+        survey.field(error.field).required = True
+    return made, list(survey.fields.values())
+
+
+def _describe_fault(group: str, name: str) -> _Draft:
+    """Describe a fault, with the abilities that it needs of machines with its default options."""
+    entry, _ = _describe_plugin(group, name)
+    fault, fields = _survey(lambda survey: plugins.make(Fault, name, survey))
+    source = fault or plugins.load(Fault, name)
+    needs = source.needs
+    of_machines = tuple(ability for ability in needs if isinstance(ability, type))
+    given = ", ".join(f"{field.name}: …" for field in fields if field.required)
+    facts = {
+        "needs": "; ".join(map(capabilities.describe, of_machines)),
+        SYSTEM: "; ".join(capabilities.describe(each) for each in needs if each not in of_machines),
+        "effects": ", ".join(source.effects or ()),
+        "example": f"faults: [{{{name}: {{{given}}}, at_s: 1, for_s: 2}}]",
+    }
+    meaning = f"a node such as n2, $name, or one of {', '.join(ROLES)}; + joins several"
+    target = OptionField("target", fault.target() if fault else "(the fault chooses)", meaning=meaning)
+    own = (replace(field, name=f"{name}.{field.name}") for field in fields)
+    return replace(entry, facts=facts, fields=[*own, target, *OF_EVERY_STEP]), of_machines
+
+
+def _describe_checker(group: str, name: str) -> _Draft:
+    if name in OF_THE_HARNESS:
+        description = f"{OF_THE_HARNESS[name]} Acked adds this check by itself."
+        return CatalogueEntry(name=name, description=[description]), None
+    entry, _ = _describe_plugin(group, name)
+    _, fields = _survey(lambda survey: assembly.checker(Asked(name=name, options=survey)))
+    return replace(entry, fields=fields), None
+
+
+def _describe_workload(group: str, name: str) -> _Draft:
+    entry, _ = _describe_plugin(group, name)
+    _, fields = _survey(lambda survey: plugins.make(Workload, name, survey))
+    return replace(entry, fields=[replace(field, name=f"workload.{field.name}") for field in fields]), None
+
+
+def _list_modes(name: str | None) -> list[CatalogueEntry]:
+    return _complete([_describe_mode(Mode(each)) for each in _choose("mode", name, tuple(Mode))])
+
+
+def _describe_mode(mode: Mode) -> _Draft:
+    """Describe a mode with the numbers of three nodes, and with the settings of the default system."""
+    scenario = Scenario(name=mode, mode=mode)
+    _, fields = _survey(lambda survey: assembly.system(replace(scenario, settings=survey)))
+    contract = assembly.system(scenario).contract()
+    entry = CatalogueEntry(
+        name=mode,
+        description=[f"An acknowledged write is {contract.promise}."],
+        facts={
+            "loss permitted": "; or ".join(TEXTS[permit] for permit in contract.permits),
+            "election needs": contract.election,
+            "reads": f"{contract.primary_reads} on the primary, {contract.replica_reads} on replicas",
+            "example": f"`acked verify --mode {mode}`",
+        },
+        fields=[replace(field, name=f"settings.{field.name}") for field in fields],
+    )
+    return entry, scenario
+
+
+def _list_cases(name: str | None) -> list[CatalogueEntry]:
+    textbook = {file.removesuffix(".yaml"): text for file, text in matrix.textbook_texts()}
+    databases = {path.stem: (path, known) for path, known in known_issues.catalogue()}
+    names = [*textbook, *sorted(databases)]
+    wanted = [name] if name and name in names else [each for each in names if (name or "") in each]
+    if not wanted:
+        guess = suggest(name or "", (*names, *(word for each in names for word in each.split("-")))) or ";"
+        raise UsageError(f"no case is called {name!r}{guess} `acked list cases` lists all")
+    drafts = [
+        _describe_textbook_case(each, textbook[each])
+        if each in textbook
+        else _describe_database_case(*databases[each])
+        for each in wanted
+    ]
+    return _complete(drafts)
+
+
+def _describe_textbook_case(name: str, text: str) -> _Draft:
+    scenario, facts = scenario_file.parse(text, name), {"run it": f"`acked run {name}`"}
+    fields = list(_list_fields(scenario))
+    return CatalogueEntry(name=name, description=[scenario.description], facts=facts, fields=fields), scenario
+
+
+def _describe_database_case(path: Path, known: known_issues.KnownBehaviour) -> _Draft:
+    name = path.stem
+    try:
+        scenario = known_issues.load(path, known)
+    except AckedError as error:  # a driver may be missing
+        return CatalogueEntry(name=name, description=[f"Does not work here: {error}"]), None
+    description = [f"{known.setting}; {known.fault}", scenario.description if scenario else ""]
+    entry = CatalogueEntry(
+        name=name,
+        description=list(filter(None, description)),
+        facts={
+            "documented": known.documented,
+            "source": known.source,
+            "expected": known.verdict or "",
+            "still open": known.open or "",
+            "run it": f"`acked run {name}`" if scenario else "",
+        },
+        fields=list(_list_fields(scenario)) if scenario else (),
+    )
+    return entry, scenario
+
+
+def _list_fields(scenario: Scenario) -> Iterator[OptionField]:
+    """Yield the fields of a scenario, by the names that `--set` takes."""
+    for key, value in scenario_file.plain(scenario).items():
+        if isinstance(value, dict | list):
+            parts = value.items() if isinstance(value, dict) else enumerate(value)
+            yield from (OptionField(f"{key}.{part}", each) for part, each in parts)
+        elif key not in ("name", "description"):
+            yield OptionField(key, value)
+
+
+def _list_bugs(name: str | None) -> list[CatalogueEntry]:
+    bugs = plugins.load(System, scenario.DEFAULT_SYSTEM).planted_bugs
+    return [
+        CatalogueEntry(
+            name=each, description=[bugs[each].summary], facts={"find it": f"`acked fuzz --bug {each}`"}
+        )
+        for each in _choose("planted bug", name, bugs)
+    ]
+
+
+def _list_schemas(name: str | None) -> list[CatalogueEntry]:
+    names = _choose("schema", name, RECORDS)
+    return [CatalogueEntry(name=each, description=[RECORDS[each][0]]) for each in names]
+
+
+KINDS: Mapping[str, Callable[[str | None], list[CatalogueEntry]]] = {
+    "faults": partial(_list_plugins, "acked.faults", _describe_fault),
+    "checkers": partial(_list_plugins, "acked.checkers", _describe_checker, extra=OF_THE_HARNESS),
+    "modes": _list_modes,
+    "cases": _list_cases,
+    "systems": partial(_list_plugins, "acked.systems", _describe_plugin),
+    "machines": partial(_list_plugins, "acked.backends", _describe_plugin),
+    "workloads": partial(_list_plugins, "acked.workloads", _describe_workload),
+    "bugs": _list_bugs,
+    "schemas": _list_schemas,
+}
+"""For each kind, the function that returns all entries, or those that a name selects. It raises UsageError."""
+
+RECORDS: Mapping[str, tuple[str, tuple[type, ...]]] = {
+    "run": ("The output of acked run --json", (RunSummary, BatchResult)),
+    "verify": ("The output of acked verify --json", (VerifyResult,)),
+    "check": ("The output of acked check --json", (RunSummary, BatchResult)),
+    "nightly": ("The output of acked nightly --json", (NightResult, CellList)),
+    "fuzz": ("The output of acked fuzz --json", (FuzzResult,)),
+}
+"""The title of each schema, and the records that its command may print."""
+
+
+def generate(name: str) -> Mapping[str, Any]:
+    """Return the schema that `RECORDS` lists under this name."""
+    title, records = RECORDS[name]
+    choices, definitions = msgspec.json.schema_components((*records, CommandFailure))
+    for definition in definitions.values():
+        if "description" in definition:  # the indentation of docstrings depends on Python's version
+            definition["description"] = " ".join(definition["description"].split())
+        for field in definition.get("properties", {}).values():
+            field.pop("default", None)
+    definitions[CommandFailure.__name__]["additionalProperties"] = False
+    return {
+        "$schema": "https://json-schema.org/draft/2020-12/schema",
+        "title": title,
+        "anyOf": choices,
+        "$defs": dict(sorted(definitions.items())),
+    }

@@ -1,0 +1,213 @@
+"""The suite of `acked fuzz`: the seeds of a search.
+
+Chooses the next run of a search. This is a pure core.
+
+The seeds run in rounds of a fixed size. The scenario of a seed depends only on the seed, the aim, and the results
+of the rounds before the previous one. The number and speed of the workers therefore never change a search. The
+previous round is left out so that workers need not wait for its slowest run.
+"""
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from harness.batch import conclusion
+from harness.batch.records import Batch, JournalEntry, by_cell
+from harness.batch.suite import PlannedRun
+from harness.history.record.batch_result import BatchResult, Section
+from harness.randomness import Draws, derive
+from harness.scenario.generated import scenarios
+from harness.scenario.generated.scenarios import Aim
+from harness.scenario.scenario import Scenario
+from harness.text import brief, plural
+from harness.verdict import Verdict
+
+
+class CoverageGroup(Struct, frozen=True, kw_only=True):
+    """The number of features of one kind, and the newest feature with the seed that first showed it."""
+
+    kind: str
+    features: int
+    newest: str
+    seed: int
+
+
+class FuzzResult(BatchResult, frozen=True, kw_only=True):
+    """The result of a search that began at the seed `first`. `verdicts` counts the seeds."""
+
+    first: int
+    verdicts: Mapping[Verdict, int]
+    acknowledged: int
+    coverage: tuple[CoverageGroup, ...]
+
+
+class Fuzzing:
+    """A search over `limit` seeds from `first` on. None leaves the limit to the budget.
+
+    Each of the `modes` that the user named is a cell, and must be judged. Otherwise all seeds are one cell.
+    """
+
+    def __init__(self, aim: Aim, *, first: int, limit: int | None, modes: Sequence[str] = ()) -> None:
+        self._limit, self._modes = limit, modes
+        self._search = Search(aim, first=first, limit=limit)
+        self.scenarios = [scenarios.scenario(first, aim)]
+
+    def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
+        """Return the next seed."""
+        planned = self._search.next()
+        return replace(planned, cell=planned.scenario.mode.value) if planned and self._modes else planned
+
+    def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
+        """Learn the coverage of a seed."""
+        return self._search.take(planned, entry)
+
+    def conclude(self, batch: Batch) -> FuzzResult:
+        """Return the result. Inconclusive seeds count only if no seed of their cell was judged."""
+        runs = by_cell(batch.runs)
+        cells = [
+            conclusion.conclude_cell(name, runs[name], group="search") for name in self._modes or [ANY_MODE]
+        ]
+        missing = self._limit and len(batch.runs) < self._limit
+        gaps = [f"only {len(batch.runs)} of {self._limit} seeds ran"] if missing else []
+        result = conclusion.conclude_batch(batch, cells, gaps=gaps)
+        verdicts = Counter(run.summary.verdict for run in batch.runs)
+        counts = ", ".join(
+            f"{count} {'held' if verdict is Verdict.HOLDS else verdict}"
+            for verdict, count in sorted(verdicts.items())
+        )
+        findings = f"{plural(len(result.findings), 'finding')} in " if result.findings else ""
+        headline = f"{findings}{plural(len(batch.runs), 'seed')} from {self._search.first} on"
+        coverage = _groups(self._search.coverage)
+        result = replace(
+            result,
+            headline="; ".join((headline + (counts and f": {counts}"), *result.gaps[:1])),
+            certainty={},  # the runs without a folder lack what would weaken it
+            sections=(
+                Section("Seeds with an error", tuple(_reasons(batch.runs, Verdict.ERROR))),
+                Section("Inconclusive seeds", tuple(_reasons(batch.runs, Verdict.INCONCLUSIVE))),
+                Section(
+                    f"Coverage: {plural(len(self._search.coverage), 'feature')}",
+                    columns=("kind", "features", "newest in seed", "newest"),
+                    rows=tuple(
+                        (each.kind, str(each.features), str(each.seed), each.newest) for each in coverage
+                    ),
+                ),
+            ),
+        )
+        return FuzzResult(
+            **asdict(result),
+            first=self._search.first,
+            verdicts=dict(verdicts),
+            acknowledged=sum(run.summary.acknowledged for run in batch.runs),
+            coverage=coverage,
+        )
+
+
+def _reasons(runs: Sequence[JournalEntry], verdict: Verdict) -> Iterator[str]:
+    """Yield why seeds have this verdict, with one example of each cause. Those that lost writes come first."""
+    groups: dict[tuple[bool, str], list[JournalEntry]] = {}
+    for run in (each for each in runs if each.summary.verdict is verdict):
+        summary = run.summary
+        key = next((cause.key for cause in summary.causes if cause.verdict is verdict), "")
+        if "/" not in key:  # without a clause, the key names only the check
+            key = re.sub(r"\d+", "", summary.headline)
+        groups.setdefault(((summary.lost or 0) <= (summary.permitted or 0), key), []).append(run)
+    for (harmless, _), group in sorted(groups.items(), key=lambda each: (each[0][0], -len(each[1]))):
+        first, lost = group[0].summary, "" if harmless else " that lost writes"
+        yield f"{plural(len(group), 'seed')}{lost}, such as {first.name}: {brief(first.headline)}"
+
+
+def _groups(coverage: Mapping[str, int]) -> tuple[CoverageGroup, ...]:
+    """Group features by the first words of their text. `coverage` must be in the order of discovery."""
+    newest: dict[str, tuple[str, int]] = {}
+    counts: Counter[str] = Counter()
+    for feature, seed in coverage.items():
+        kind = feature.partition(";")[0].partition(",")[0]
+        newest[kind] = (feature, seed)
+        counts[kind] += 1
+    return tuple(
+        CoverageGroup(kind=kind, features=count, newest=newest[kind][0], seed=newest[kind][1])
+        for kind, count in counts.most_common()
+    )
+
+
+ANY_MODE: Final = "any-mode"
+"""The cell of a search's runs."""
+
+ROUND: Final = 40
+"""The number of runs in a round."""
+
+MUTATED: Final = 0.4
+"""The share of runs that mutate a scenario which showed a new feature."""
+
+TWICE: Final = 20
+"""One run in this many runs twice, to check that the simulation is deterministic."""
+
+MOST_FAULTS: Final = 8
+"""A scenario with more faults is not mutated, because the result would be hard to understand."""
+
+
+class Search:
+    """A coverage-guided search over `limit` seeds from `first` on. None is no limit."""
+
+    def __init__(self, aim: Aim, *, first: int, limit: int | None = None, size: int = ROUND) -> None:
+        self.first = first
+        self.coverage: dict[str, int] = {}
+        """The features seen, each with the first seed that showed it."""
+        self._aim = aim
+        self._limit = limit
+        self._size = size
+        self._handed = 0
+        self._settled = 0
+        self._early: dict[int, tuple[Scenario, tuple[str, ...]]] = {}
+        self._parents: list[Scenario] = []
+
+    def next(self) -> PlannedRun | None:
+        """Return the next run, or None at the limit and while an earlier round is unfinished."""
+        index = self._handed
+        if self._limit is not None and index >= self._limit:
+            return None
+        needed = max(0, index // self._size - 1) * self._size
+        if self._settled < needed:
+            return None
+        self._handed += 1
+        return self._plan(self.first + index, self.first + needed)
+
+    def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
+        """Return a result without the known features. The others count once all earlier seeds have finished."""
+        features = tuple(feature for feature in entry.features if feature not in self.coverage)
+        self._early[int(planned.name.rpartition("-")[2]) - self.first] = planned.scenario, features
+        while (early := self._early.pop(self._settled, None)) is not None:
+            self._settle(*early)
+        return replace(entry, features=features)
+
+    def _settle(self, scenario: Scenario, features: tuple[str, ...]) -> None:
+        new = [feature for feature in features if feature not in self.coverage]
+        self.coverage.update(dict.fromkeys(new, self.first + self._settled))
+        if new and len(scenario.faults) <= MOST_FAULTS:
+            self._parents.append(scenario)
+        self._settled += 1
+
+    def _plan(self, seed: int, known_below: int) -> PlannedRun:
+        parents = [each for each in self._parents if each.seed < known_below]
+        draws = Draws(derive(seed, "search"))
+        twice = not draws.below(TWICE)
+        if parents and draws.chance(MUTATED):
+            scenario = scenarios.mutated(draws.choice(parents), seed, self._aim)
+        else:
+            scenario = scenarios.scenario(
+                seed, self._aim, lambda feature: self.coverage.get(feature, seed) < known_below
+            )
+        return PlannedRun(
+            name=f"seed-{seed}",
+            cell=ANY_MODE,
+            scenario=scenario,
+            drawn=True,
+            due=False,
+            keep=False,
+            twice=twice,
+        )

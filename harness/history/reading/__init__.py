@@ -1,1 +1,0 @@
-"""Reads the history that a run recorded."""

@@ -1,0 +1,257 @@
+"""Stores the nodes' reports off the machines, so that wiping a disk destroys no evidence.
+
+Each line of standard output goes to `evidence/<node>.jsonl` with its arrival time. After the run, the system
+converts the lines to events. If any file reaches its size limit, the run counts as one without reports, because a
+missing event could change the verdict either way.
+
+Converts a machine's clock readings to the harness's time, with an error bound.
+
+Each `ClockSample` bounds the offset between the two clocks at one moment. Clocks drift, so the bound widens with
+the distance from the sample. The conversion uses the sample that gives the narrowest bound.
+
+A reboot resets the machine's clock, which may then repeat readings. Each boot is therefore aligned separately,
+and a report belongs to the boot during which it arrived.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Sequence
+from itertools import groupby
+from operator import attrgetter
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness import plugins
+from harness.api.events import NodeEvent
+from harness.api.machine import LOG_LIMIT_MB, ClockSample
+from harness.api.system import System
+from harness.errors import DamagedError, FolderError
+from harness.history import json_lines
+from harness.history.history import Origin, Whole
+from harness.history.recorder import LineFile, Spool
+
+FOLDER = "evidence"
+
+_CLOCK = ".clock.jsonl"
+
+NEAR = 0.8
+"""The recorder warns when a file reaches this fraction of its limit."""
+
+
+class ReportLine(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One line of a node, which arrived at `recv` nanoseconds since the origin.
+
+    `exact` means that the line arrived without delay, so `recv` replaces the node's own time. `cut` marks the
+    point at which the file reached its limit.
+    """
+
+    recv: Whole
+    line: str
+    exact: bool = False
+    cut: bool = False
+
+
+class Reported(NamedTuple):
+    """The events sorted by time, and the maximum error between two clocks.
+
+    Unless the reports are `complete`, there are no events: the system does not report, or a file was cut.
+    If the first file was cut at `cut_ns`, the events until then are `before_cut`.
+    """
+
+    events: tuple[NodeEvent, ...] = ()
+    clock_error_ns: int = 0
+    complete: bool = False
+    cut_ns: int | None = None
+    before_cut: tuple[NodeEvent, ...] = ()
+
+
+class EvidenceRecorder:
+    """Records each node's lines and clock samples between `start` and `close`.
+
+    The cluster's callbacks `take` and `take_clock` never raise. `error` holds the first failure to write. `warn`
+    is called when a file is nearly full, and again when it is full. `cut` has the nodes whose files are full.
+    """
+
+    def __init__(self, *, limit_mb: int = LOG_LIMIT_MB, warn: Callable[[str], None] = lambda _: None) -> None:
+        self.error: FolderError | None = None
+        self.cut: set[str] = set()
+        self._files: dict[str, LineFile] = {}
+        self._clocks: dict[str, LineFile] = {}
+        self._sizes: dict[str, int] = {}
+        self._limit_mb = limit_mb
+        self._warn = warn
+        self._spool: Spool | None = None
+        self._folder = Path()
+        self._origin_ns = 0
+        self._exact = self._limited = False
+        self._encode = msgspec.json.Encoder().encode
+
+    def start(
+        self,
+        spool: Spool,
+        folder: Path,
+        nodes: tuple[str, ...],
+        origin: Origin,
+        *,
+        exact: bool = False,
+        limited: bool = True,
+    ) -> None:
+        """Create one file for each node. The size limit applies only if they are `limited`. Raises FolderError."""
+        self._sizes = dict.fromkeys(nodes, 0)
+        self._origin_ns = origin.monotonic_ns
+        self._exact, self._limited = exact, limited
+        self._files = {node: spool.open(folder / FOLDER / f"{node}.jsonl") for node in nodes}
+        self._spool, self._folder = spool, folder / FOLDER
+
+    def close(self) -> None:
+        """Stop recording."""
+        self._files, self._clocks, self._spool = {}, {}, None
+
+    def take(self, node: str, monotonic_ns: int, line: bytes) -> None:
+        """Record a line that arrived at `monotonic_ns`."""
+        file = self._files.get(node)
+        if file is None or node in self.cut:
+            return
+        text = line.decode("utf-8", "backslashreplace")
+        heard = self._encode(ReportLine(recv=monotonic_ns - self._origin_ns, line=text, exact=self._exact))
+        if self._limited and not self._has_room(node, len(heard) + 1):
+            heard = self._encode(ReportLine(recv=monotonic_ns - self._origin_ns, line="", cut=True))
+            self.cut.add(node)
+        try:
+            file.append(heard)
+        except FolderError as error:
+            self.error = self.error or error
+
+    def _has_room(self, node: str, size: int) -> bool:
+        """Count `size` more bytes for a node, warn if necessary, and return whether they fit."""
+        limit, before = self._limit_mb << 20, self._sizes[node]
+        after = self._sizes[node] = before + size
+        if after > limit:
+            self._warn(
+                f"the evidence of {node} ends at its limit of {self._limit_mb} MB (log_limit_mb): "
+                "the whole run is judged as for a system that reports nothing"
+            )
+        elif before < NEAR * limit <= after:
+            self._warn(f"the evidence of {node} has reached {NEAR:.0%} of its limit of {self._limit_mb} MB")
+        return after <= limit
+
+    def take_clock(self, node: str, sample: ClockSample) -> None:
+        """Record a clock sample. The first sample of a node creates the file."""
+        if self._spool is None:
+            return
+        try:
+            if node not in self._clocks:
+                self._clocks[node] = self._spool.open(self._folder / f"{node}{_CLOCK}")
+            aligned = replace(sample, at_ns=sample.at_ns - self._origin_ns)
+            self._clocks[node].append(self._encode(aligned))
+        except FolderError as error:
+            self.error = self.error or error
+
+
+def files(folder: Path) -> Sequence[Path]:
+    """Return the files of reports in a run's folder."""
+    everything = sorted((folder / FOLDER).glob("*.jsonl"))
+    return [path for path in everything if not path.name.endswith(_CLOCK) and not path.is_symlink()]
+
+
+def read(folder: Path, nodes: tuple[str, ...], system: System, origin: Origin) -> Reported:
+    """Return the events of a recorded run, or none if the system does not report or a file was cut.
+
+    Times are converted to the harness's clock, and the events of each node keep their order. A torn last line is
+    ignored, and other damage raises DamagedError.
+    """
+    if not plugins.implements(system, System.report):
+        return Reported()
+    of_nodes = [_of_node(folder, node, system, origin) for node in nodes]
+    events = sorted((event for reported in of_nodes for event in reported.events), key=attrgetter("at_ns"))
+    errors_ns = sorted(reported.clock_error_ns for reported in of_nodes)
+    if (cut_ns := min((each.cut_ns for each in of_nodes if each.cut_ns is not None), default=None)) is None:
+        return Reported(tuple(events), sum(errors_ns[-2:]), complete=True)
+    before_cut = tuple(event for event in events if event.at_ns < cut_ns)
+    return Reported(clock_error_ns=sum(errors_ns[-2:]), cut_ns=cut_ns, before_cut=before_cut)
+
+
+def _of_node(folder: Path, node: str, system: System, origin: Origin) -> Reported:
+    path, clock = folder / FOLDER / f"{node}.jsonl", folder / FOLDER / f"{node}{_CLOCK}"
+    samples = [sample for _, sample in json_lines.read(clock, ClockSample)] if clock.exists() else []
+    alignment = Alignments(samples) if samples else None
+    events: list[NodeEvent] = []
+    last_ns, worst_ns = -1 << 62, 0
+    for number, heard in json_lines.read(path, ReportLine):
+        if heard.cut:
+            return Reported(tuple(events), worst_ns, cut_ns=heard.recv)
+        try:
+            event = system.report(node, heard.line.encode(), origin.monotonic_ns)
+        except Exception as error:
+            raise DamagedError(
+                f"{path}:{number}: the system can't read its own report: {type(error).__name__}: {error}"
+            ) from error
+        if event is None:
+            continue
+        at_ns = heard.recv if heard.exact else event.at_ns
+        if alignment is not None:
+            aligned_ns, error_ns = alignment.of(event.at_ns, heard_ns=heard.recv)
+            at_ns = last_ns = max(last_ns, min(aligned_ns, heard.recv))
+            worst_ns = max(worst_ns, error_ns)
+        events.append(event if at_ns == event.at_ns else replace(event, at_ns=at_ns))
+    return Reported(tuple(events), worst_ns, complete=True)
+
+
+DRIFT_PPM = 600
+"""The maximum difference in speed between two clocks. NTP slews by up to 500 ppm, and a quartz is off by 50."""
+_NEAREST = 8
+"""The number of samples to consider on each side of a reading. Samples come once a second."""
+
+
+class Alignment:
+    """Aligns one boot of a machine. It needs at least one sample."""
+
+    def __init__(self, samples: Sequence[ClockSample]) -> None:
+        assert samples, "a clock that was never compared can't be aligned"
+        self._samples = sorted(samples, key=lambda sample: sample.at_ns + sample.ahead_ns)
+        self._shown_ns = [sample.at_ns + sample.ahead_ns for sample in self._samples]
+
+    def of(self, shown_ns: int) -> tuple[int, int]:
+        """Return the harness's time at which the machine's clock showed `shown_ns`, and its error. O(log n).
+
+        Adjacent samples contradict each other if the machine was suspended or its clock was changed. The error
+        between them is then their whole difference.
+        """
+        index = bisect_left(self._shown_ns, shown_ns)
+        near = range(max(0, index - _NEAREST), min(len(self._samples), index + _NEAREST))
+        error_ns, best = min((self._bound(at, shown_ns), at) for at in near)
+        if 0 < index < len(self._samples):
+            error_ns = max(error_ns, self._contradiction(index))
+        return shown_ns - self._samples[best].ahead_ns, error_ns
+
+    def _bound(self, at: int, shown_ns: int) -> int:
+        return self._samples[at].error_ns + _drift_ns(abs(shown_ns - self._shown_ns[at]))
+
+    def _contradiction(self, index: int) -> int:
+        """Return the difference between two adjacent samples if drift can't explain it, and otherwise 0."""
+        before, after = self._samples[index - 1], self._samples[index]
+        differ_ns = abs(after.ahead_ns - before.ahead_ns)
+        allowed_ns = before.error_ns + after.error_ns + _drift_ns(after.at_ns - before.at_ns)
+        return differ_ns if differ_ns > allowed_ns else 0
+
+
+class Alignments:
+    """Aligns all boots of a machine. It needs at least one sample."""
+
+    def __init__(self, samples: Sequence[ClockSample]) -> None:
+        by_time = sorted(samples, key=lambda sample: sample.at_ns)
+        of_starts = [list(of_one) for _, of_one in groupby(by_time, key=lambda sample: sample.start)]
+        self._begun_ns = [of_one[0].at_ns for of_one in of_starts]
+        self._alignments = [Alignment(of_one) for of_one in of_starts]
+
+    def of(self, shown_ns: int, *, heard_ns: int) -> tuple[int, int]:
+        """Like `Alignment.of`, for a report that arrived at `heard_ns`."""
+        start = max(0, bisect_right(self._begun_ns, heard_ns) - 1)
+        return self._alignments[start].of(shown_ns)
+
+
+def _drift_ns(passed_ns: int) -> int:
+    return abs(passed_ns) * DRIFT_PPM // 1_000_000

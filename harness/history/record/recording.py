@@ -1,0 +1,185 @@
+"""A run's folder as one object, which the run hands to the judge and then to the report.
+
+The episode file of a run. Each change of an episode appends a JSON line, and the last line wins.
+"""
+
+import contextlib
+import shlex
+from collections.abc import Iterator
+from functools import cached_property
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from harness.api.injection import Episode
+from harness.api.observer import Observer, StatusSample
+from harness.api.system import System
+from harness.api.workload import Workload
+from harness.errors import DamagedError, FolderError, SettingError, UsageError
+from harness.history import json_lines
+from harness.history.history import History
+from harness.history.reader import read_recorded
+from harness.history.record import node_events, run_state
+from harness.history.record.run_directory import EPISODES_FILE, HISTORY_FILE, SCENARIO_FILE, STATUS_FILE
+from harness.history.record.run_state import RunState
+from harness.history.recorder import LineFile
+from harness.masking import Mask
+from harness.scenario import assembly
+from harness.scenario.scenario import FaultStep, Scenario, files_named
+
+
+class Recording:
+    """The folder of one run. Each part is loaded or built on first use, and then cached.
+
+    A caller that already has the scenario, the system or the workload passes it in. Reading a part raises
+    DamagedError if its file is damaged. Building a part raises UsageError or PluginError if that fails.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        scenario: Scenario | None = None,
+        system: System | None = None,
+        workload: Workload | None = None,
+    ) -> None:
+        self.folder = folder
+        if scenario is not None:
+            self.scenario = scenario
+        if system is not None:
+            self.system = system
+        if workload is not None:
+            self.workload = workload
+
+    @cached_property
+    def scenario(self) -> Scenario:
+        """The scenario. Raises UsageError if the folder has none."""
+        path = self.folder / SCENARIO_FILE
+        if not path.exists():
+            raise UsageError(f"{self.folder}: not the folder of a run: there is no {SCENARIO_FILE} in it")
+        return json_lines.read_record(path, Scenario)
+
+    @cached_property
+    def mask(self) -> Mask:
+        """Masks secrets, including those of the scenario if the folder has a readable one."""
+        try:
+            return Mask(self.scenario)
+        except (UsageError, DamagedError):
+            return Mask()
+
+    @cached_property
+    def system(self) -> System:
+        """The system under test."""
+        with self.blaming_scenario():
+            return assembly.system(self.scenario)
+
+    @cached_property
+    def workload(self) -> Workload:
+        """The workload of the clients."""
+        with self.blaming_scenario():
+            return assembly.workload(self.scenario)
+
+    @cached_property
+    def state(self) -> RunState | None:
+        """How far the run got. None if the harness was killed before it could save the state."""
+        return run_state.read(self.folder)
+
+    @property
+    def has_history(self) -> bool:
+        """Whether the run began. If it did not, there are no history, episodes or reports."""
+        return (self.folder / HISTORY_FILE).exists()
+
+    @cached_property
+    def history(self) -> History:
+        """The operations of all clients."""
+        return read_recorded(self.folder / HISTORY_FILE)
+
+    @property
+    def steps(self) -> list[FaultStep]:
+        """The steps that the machines did not leave out, by the id of their episodes."""
+        left_out = self.state.left_out if self.state else {}
+        return [step for number, step in enumerate(self.scenario.faults) if number not in left_out]
+
+    @cached_property
+    def episodes(self) -> tuple[Episode, ...]:
+        """The fault episodes, ordered by id."""
+        return read_episodes(self.folder / EPISODES_FILE)
+
+    @cached_property
+    def reports(self) -> node_events.Reported:
+        """The events that the nodes reported. The secrets in their reasons are masked."""
+        origin = self.history.origin
+        assert origin is not None, "a history file has its origin in its header"
+        reported = node_events.read(
+            self.folder, assembly.node_names(self.scenario.nodes), self.system, origin
+        )
+        events = (self.mask.record(each) if hasattr(each, "reason") else each for each in reported.events)
+        return reported._replace(events=tuple(events))
+
+    @cached_property
+    def statuses(self) -> tuple[StatusSample, ...]:
+        """The samples of the nodes' status, in the order of time. Most simulated runs have none."""
+        path = self.folder / STATUS_FILE
+        return tuple(sample for _, sample in json_lines.read(path, StatusSample)) if path.exists() else ()
+
+    def refuse_code(self) -> None:
+        """Raise UsageError if judging the run would execute files that the folder names."""
+        checkers = (name for name in self.state.installed if ".py" in name) if self.state else ()
+        if files := (*files_named(self.scenario), *checkers):
+            raise UsageError(f"{self.folder}: names code that runs only with --trust: {', '.join(files)}")
+
+    @contextlib.contextmanager
+    def blaming_scenario(self) -> Iterator[None]:
+        """Turn a SettingError into a UsageError that names the scenario's file."""
+        try:
+            yield
+        except SettingError as error:
+            raise UsageError(f"{self.folder / SCENARIO_FILE}: {error.field}: {error}") from error
+
+
+def check_command(folder: Path, scenario: Scenario | None) -> str:
+    """Return the command that judges a recorded run again."""
+    trust = " --trust" if scenario and files_named(scenario) else ""
+    return f"acked check {shlex.quote(str(folder))}{trust}"
+
+
+class EpisodeLog:
+    """Stores the latest state of each episode, in memory and on disk.
+
+    `record` never raises, because a full disk must not prevent a heal. `error` holds the first failure.
+    """
+
+    def __init__(self, file: LineFile, observer: Observer, mask: Mask) -> None:
+        self._file = file
+        self._observer = observer
+        self._mask = mask
+        self._newest: dict[int, Episode] = {}
+        self.error: FolderError | None = None
+
+    @property
+    def episodes(self) -> tuple[Episode, ...]:
+        """Return all episodes, in the order of their ids."""
+        return tuple(self._newest[id_] for id_ in sorted(self._newest))
+
+    def record(self, episode: Episode) -> None:
+        """Store the new state of an episode, with its secrets masked."""
+        text = self._mask.text
+        episode = replace(
+            episode,
+            detail=text(episode.detail),
+            error=episode.error and text(episode.error),
+            injected=tuple(replace(proof, what=text(proof.what)) for proof in episode.injected),
+            healed=tuple(replace(proof, what=text(proof.what)) for proof in episode.healed),
+        )
+        self._newest[episode.id] = episode
+        try:
+            self._file.append(msgspec.json.encode(episode))
+        except FolderError as error:
+            self.error = self.error or error
+        self._observer.on_episode(episode)
+
+
+def read_episodes(path: Path) -> tuple[Episode, ...]:
+    """Return the episodes ordered by id. A torn last line is ignored, and other damage raises DamagedError."""
+    newest = {episode.id: episode for _, episode in json_lines.read(path, Episode)}
+    return tuple(newest[id_] for id_ in sorted(newest))

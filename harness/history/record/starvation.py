@@ -1,0 +1,94 @@
+"""Records the periods in which the host was short of CPU time.
+
+A starved harness or node runs into time-outs that say nothing about the system. This record shows whether
+starvation explains an inconclusive run.
+"""
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from harness.errors import FolderError
+from harness.history import json_lines
+from harness.history.history import Clock
+from harness.history.recorder import LineFile
+
+FILE = "starvation.jsonl"
+
+LATE_S = 0.25
+"""An event loop that is this late counts as starved, because the time-outs of nodes are of this order."""
+
+WAITING = 0.9
+"""The host counts as starved if a process waits for a CPU for this fraction of the time."""
+
+EVERY_S = 0.05
+WINDOW_S = 0.5
+
+_PRESSURE = Path("/proc/pressure/cpu")
+_QUEUE = Path("/proc/loadavg")
+
+
+class Starved(Struct, frozen=True, kw_only=True):
+    """A period of starvation, with the worst delay of the event loop and the host's CPU pressure."""
+
+    from_ns: int
+    until_ns: int
+    late_s: float
+    waiting: float
+
+
+class CpuPressure:
+    """Reads the kernel's CPU pressure."""
+
+    def __init__(self) -> None:
+        self._waited_s = 0.0
+        self.share(1.0)
+
+    def share(self, seconds: float) -> float:
+        """Return the fraction of the `seconds` since the last call in which some process waited for a CPU.
+
+        If the kernel has no pressure information, return 1 while more processes are runnable than there are CPUs.
+        """
+        try:
+            waited_s = int(_PRESSURE.read_text().partition("total=")[2].split()[0]) / 1e6
+        except (OSError, ValueError, IndexError):
+            return float(_running() > (os.cpu_count() or 1))
+        share, self._waited_s = (waited_s - self._waited_s) / seconds, waited_s
+        return min(1.0, share)
+
+
+def _running() -> int:
+    try:
+        return int(_QUEUE.read_text().split()[3].partition("/")[0])
+    except (OSError, ValueError, IndexError):
+        return 0
+
+
+async def watch(clock: Clock, file: LineFile) -> None:
+    """Record periods of starvation until cancelled."""
+    waits = CpuPressure()
+    with contextlib.suppress(FolderError):  # the history's recorder reports a full disk
+        while True:
+            from_ns = until_ns = clock.now_ns()
+            late_s = 0.0
+            while until_ns - from_ns < WINDOW_S * 1e9:
+                await asyncio.sleep(EVERY_S)
+                woken_ns = clock.now_ns()
+                late_s, until_ns = max(late_s, (woken_ns - until_ns) / 1e9 - EVERY_S), woken_ns
+            waiting = waits.share((until_ns - from_ns) / 1e9)
+            if late_s >= LATE_S or waiting >= WAITING:
+                starved = Starved(
+                    from_ns=from_ns, until_ns=until_ns, late_s=round(late_s, 3), waiting=round(waiting, 2)
+                )
+                file.append(msgspec.json.encode(starved))
+
+
+def read(folder: Path) -> Iterator[Starved]:
+    """Yield the recorded periods of starvation."""
+    if (folder / FILE).exists():
+        yield from (starved for _, starved in json_lines.read(folder / FILE, Starved))

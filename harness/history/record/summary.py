@@ -1,0 +1,196 @@
+"""The JSON summaries of runs. `acked list schemas` publishes them."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Self
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness.api.checker import CheckResult
+from harness.api.configuration import Measurement, ServerSetting
+from harness.api.injection import Effect, only_planned_work
+from harness.api.machine import Death
+from harness.api.runbook import struck
+from harness.api.system import ServerOrigin
+from harness.history.record.result import (
+    Fact,
+    FaultTally,
+    Latency,
+    Outage,
+    RootCause,
+    Rpo,
+    RunResult,
+    Saturation,
+)
+from harness.verdict import NOT_JUDGED, Verdict
+
+
+class CheckLine(Struct, frozen=True, kw_only=True):
+    """The summary of one check. A check that did not apply has no verdict, and its summary says why."""
+
+    checker: str
+    verdict: Verdict | None
+    applies: bool = True
+    summary: str
+
+    @classmethod
+    def of(cls, check: CheckResult) -> Self:
+        """Summarize a check."""
+        verdict = None if check.outcome == NOT_JUDGED else check.verdict
+        return cls(checker=check.checker, verdict=verdict, applies=check.applies, summary=check.summary)
+
+    @property
+    def outcome(self) -> str:
+        """The word to show."""
+        return self.verdict or NOT_JUDGED
+
+    @property
+    def reason(self) -> str:
+        """The summary, to be shown beside the outcome."""
+        return self.summary.removeprefix(f"{NOT_JUDGED}: ")
+
+
+class FirstTry(Struct, frozen=True, kw_only=True):
+    """The first of two tries of a run. `starved` describes a shortage of CPU time, if there was one."""
+
+    verdict: Verdict
+    why: str
+    lost: int | None = None
+    starved: str | None = None
+    folder: str
+
+
+class Certainty(Struct, frozen=True, kw_only=True):
+    """The strength of the evidence that failovers lose no write.
+
+    `tally` gives the counts in words. `sentence` adds the bound, and is None unless the runs justify one.
+    `weaknesses` are whole sentences.
+    """
+
+    writes: int
+    lost: int
+    failovers: int
+    tally: str
+    sentence: str | None
+    weaknesses: tuple[str, ...]
+
+
+class RunSummary(Struct, frozen=True, kw_only=True):
+    """The output of `acked run --json`, and a run in the result of a batch.
+
+    Most fields come from `RunResult`, and `seconds` is the total duration. Only the runs of a batch have a
+    `title`, which is the same on all kinds of machines. Only those of the matrix have a `fault`, which names
+    their failure or their single fault. A run is `flaky` if it held only after a `first_try` without a verdict.
+    """
+
+    name: str
+    title: str = ""
+    machines: str = ""
+    mode: str
+    system: str = ""
+    version: str = ""
+    server: ServerOrigin | None = None
+    settings: tuple[ServerSetting, ...] = ()
+    fault: str | None = None
+    variant: str = ""
+    verdict: Verdict
+    headline: str = ""
+    causes: tuple[RootCause, ...] = ()
+    """The causes, without their lists of findings and operations."""
+    seed: int
+    clients_s: float = 0.0
+    faults: FaultTally = FaultTally()
+    acknowledged: int
+    failed: int
+    unknown: int
+    looked_for: int
+    lost: int | None
+    permitted: int | None
+    forbidden: int | None
+    only_planned_work: bool = False
+    """No machine failed: the faults were clean shutdowns, switchovers and delays."""
+    rpo: Rpo | None
+    rto: float | None
+    outages: tuple[Outage, ...] = ()
+    failovers: int = 0
+    latency: Latency
+    saturation: Saturation | None = None
+    measurement: Measurement | None = None
+    checks: tuple[CheckLine, ...]
+    premises: tuple[Fact, ...] = ()
+    skipped: str | None
+    applies: bool = True
+    interrupted: bool
+    error: str | None
+    warnings: tuple[str, ...]
+    deaths: tuple[Death, ...] = ()
+    seconds: float
+    folder: str | None
+    first_try: FirstTry | None = None
+    flaky: bool = False
+
+    @property
+    def outcome(self) -> str:
+        """The text for tables."""
+        if self.skipped:
+            return "skipped" if self.applies else "does not apply"
+        return f"{self.verdict}, flaky" if self.flaky else self.verdict
+
+
+def summarise(result: RunResult, *, folder: Path | None) -> RunSummary:
+    """Return the summary of a result."""
+    checks = map(CheckLine.of, result.checks)
+    shared = set(RunResult.__struct_fields__).intersection(RunSummary.__struct_fields__)
+    fields = {name: getattr(result, name) for name in shared}
+    fields.update(checks=tuple(checks), seconds=round(sum(result.seconds.values()), 3))
+    causes = tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes)
+    broken = struck(result.episodes, [Effect.DISK_FAILED])  # a server is right to stop there
+    deaths = tuple(death for death in result.deaths if death.node not in broken or death.status < 0)
+    fields.update(headline=result.headline, causes=causes, deaths=deaths)
+    fields.update(only_planned_work=only_planned_work(result.episodes) and not result.deaths)
+    place = None if folder is None else str(folder)
+    return RunSummary(folder=place, **fields)
+
+
+class CommandFailure(Struct, frozen=True, kw_only=True):
+    """The output of any command with `--json` that ends before it has a result."""
+
+    verdict: Verdict
+    error: str
+    exit_code: int
+
+
+def side_by_side(cells: Sequence[RunSummary]) -> Mapping[str, Mapping[str, RunSummary]]:
+    """Return the cells that ran on several kinds of machines, by their title and by the kind."""
+    found: dict[str, dict[str, RunSummary]] = {}
+    for cell in cells:
+        found.setdefault(cell.title, {})[cell.machines] = cell
+    return {title: by_kind for title, by_kind in found.items() if len(by_kind) > 1}
+
+
+def compared_kinds(cells: Sequence[RunSummary]) -> tuple[str, ...]:
+    """Return the kinds of machines that stand side by side, in order."""
+    return tuple(dict.fromkeys(kind for by_kind in side_by_side(cells).values() for kind in by_kind))
+
+
+class MeasuredValue(Struct, frozen=True):
+    """One value in the comparison of modes. `cell` names the run that shows it."""
+
+    text: str
+    detail: str = ""
+    cell: str | None = None
+
+    def __str__(self) -> str:
+        return f"{self.text} ({self.detail})" if self.detail and self.cell else self.text
+
+
+class Comparison(Struct, frozen=True, kw_only=True):
+    """The textbook comparison of sync modes. Each row has one value for each mode."""
+
+    modes: tuple[str, ...]
+    rows: Mapping[str, tuple[MeasuredValue, ...]]
+
+
+AGAIN = "-again"
+"""The suffix of the folder of a second try."""

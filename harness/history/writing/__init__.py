@@ -1,1 +1,0 @@
-"""Exports a history in Jepsen's formats. Start with `write`."""

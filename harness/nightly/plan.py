@@ -1,0 +1,459 @@
+"""The plan of a night. `plan_file` reads it from YAML, and `docs/how-to/run-every-night.md` explains it.
+
+Reads the plan of a night, and builds the scenario of every cell, so that all mistakes show before it starts.
+"""
+
+import contextlib
+import fnmatch
+import glob
+import itertools
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness import plugins, text
+from harness.api.contract import Mode
+from harness.batch import availability, known_findings
+from harness.batch.known_findings import KnownFinding
+from harness.batch.records import BatchRecord, NightCell
+from harness.batch.retention import KeepPolicy
+from harness.errors import MissingError, UsageError
+from harness.history.record import run_directory
+from harness.scenario import assembly, fields, overrides, scenario, scenario_file, yaml_document
+from harness.scenario.assembly import in_search
+from harness.scenario.builtin import fault_scenarios, known_issues, matrix, timeouts
+from harness.scenario.builtin.matrix import MatrixColumn
+from harness.scenario.fields import Reader, Readers, Validator
+from harness.scenario.generated import scenarios, target
+from harness.scenario.generated.scenarios import Aim
+from harness.scenario.overrides import Override
+from harness.scenario.scenario import Scenario
+from harness.scenario.yaml_document import InvalidValue, Problem, ScenarioError, YamlNode
+
+DAY_S = 86_400
+USUAL_SHRINK = 0.2
+
+
+class CellList(Struct, frozen=True, forbid_unknown_fields=True):
+    """The output of `acked nightly --list --json`."""
+
+    cells: tuple[NightCell, ...]
+
+
+class PlannedCell(Struct, frozen=True, kw_only=True):
+    """A cell with everything that its runs need. `new_seeds` is None if only the budget limits them.
+
+    With an `aim`, each seed draws its own scenario, and `scenario` is only one of them. A `provoked` cell has a
+    planted bug, and passes once a seed is violated.
+    """
+
+    cell: NightCell
+    scenario: Scenario
+    commit: str = ""
+    share: float = 1.0
+    fixed_seeds: tuple[int, ...] = (1,)
+    new_seeds: int | None = None
+    aim: Aim | None = None
+    provoked: bool = False
+    guards: str = ""
+
+    def scenario_of(self, seed: int) -> Scenario:
+        """Return the scenario of a seed."""
+        return scenarios.scenario(seed, self.aim) if self.aim else replace(self.scenario, seed=seed)
+
+    @property
+    def name(self) -> str:
+        """The name of the cell."""
+        return self.cell.name
+
+    @property
+    def least_s(self) -> float:
+        """The real time that a run takes at least."""
+        return 1.0 if assembly.is_simulator(self.scenario.machines) else self.scenario.time_limit_s
+
+
+class NightsPolicy(KeepPolicy, frozen=True, kw_only=True):
+    """How much room the folders of runs may take, and how long runs and whole nights stay."""
+
+    size_bytes: int = 2 * 10**9
+    passed_s: float = 2 * DAY_S
+    failed_s: float = 30 * DAY_S
+    nights_s: int = 180 * DAY_S
+
+
+class NightPlan(Struct, frozen=True, kw_only=True):
+    """What a night runs, and within which limits. `shrink` is the part of the budget that shrinking may take."""
+
+    name: str
+    budget_s: float
+    jobs: int = 1
+    run_limit_s: float | None = None
+    shrink: float = USUAL_SHRINK
+    allow_skipped: bool = False
+    keep: NightsPolicy = NightsPolicy()
+    known: tuple[KnownFinding, ...] = ()
+    cells: tuple[PlannedCell, ...]
+
+    def made(self, record: BatchRecord) -> bool:
+        """Return whether a plan of this name ran the night. Only then may this plan's policy prune it."""
+        return record.plan == self.name
+
+    def fit_to_host(self) -> "NightPlan":
+        """Return the plan that generates only the faults that this host can inject. Raises UsageError."""
+        cells = (
+            replace(each, aim=availability.fit(each.aim, () if each.provoked else each.aim.faults))
+            if each.aim
+            else each
+            for each in self.cells
+        )
+        return replace(self, cells=tuple(cells))
+
+    def limit_s(self, cell: PlannedCell) -> float:
+        """Return the time after which a run counts as hung."""
+        waits_s = sum(step.longest_wait_s for step in cell.scenario.faults)
+        waits_s += cell.scenario.recovery_s if cell.aim or cell.scenario.final_power_cut else 0
+        return self.run_limit_s or cell.least_s + waits_s + max(30.0, self.budget_s / 4)
+
+
+def _with_unit(parse: Callable[[str], int], least: int = 0) -> Reader[int]:
+    def read(node: YamlNode) -> int:
+        try:
+            value = parse(str(node.plain()))
+        except ValueError as error:
+            raise InvalidValue(str(error)) from None
+        if value < least:
+            raise InvalidValue(f"{node} is not allowed; allowed: more than 0")
+        return value
+
+    return read
+
+
+_PLAN: Readers = {
+    "name": fields.name,
+    "budget": _with_unit(text.duration_s, 1),
+    "jobs": fields.integer(1, 1024),
+    "run_limit": _with_unit(text.duration_s, 1),
+    "shrink": fields.number(least=0, most=0.9),
+    "known": fields.text,
+    **dict.fromkeys(("seeds", "keep", "matrix")),
+}
+_KEEP: Readers = {
+    "size": _with_unit(text.size_bytes),
+    **dict.fromkeys(("passed", "failed", "nights"), _with_unit(text.duration_s)),
+}
+_SEEDS: Readers = {
+    "fixed": lambda node: tuple(dict.fromkeys(map(fields.integer(0, 2**63 - 1), node.elements))),
+    "new": fields.integer(0, 10**6),
+}
+_SUITES = ("scenarios", "failures", "faults", "drawn", "bugs")
+"""The keys of an entry that name its suite."""
+
+_ENTRY: Readers = {
+    **dict.fromkeys((*_SUITES, "systems", "modes", "machines", "seeds", "config")),
+    "exclude": lambda node: tuple(map(fields.text, node.elements)),
+    "set": fields.mapping,
+    "share": fields.number(above=0),
+    "rotate": fields.flag,
+}
+_SYSTEM: Readers = {
+    "system": fields.text,
+    "name": fields.name,
+    "settings": fields.mapping,
+    "source": fields.text,
+    "config": None,
+}
+_ATTRIBUTES = {
+    "size": "size_bytes",
+    **{key: f"{key}_s" for key in ("budget", "run_limit", "passed", "failed", "nights")},
+    **{key: f"{key}_seeds" for key in _SEEDS},
+}
+"""The attributes of the records for those keys that have another name there."""
+
+
+class _MatrixCell(NamedTuple):
+    """An element of `failures`, or one variant of an element of `faults`."""
+
+    column: MatrixColumn
+    base: Path
+
+    def __hash__(self) -> int:
+        return hash(self.column.title)
+
+    def load(self, changes: Sequence[Override]) -> Scenario:
+        cluster = self._cluster(matrix.Plan(), changes)
+        if why := matrix.lacks(cluster, self.column):
+            raise UsageError(f"{self.column.title} can't run: {why}")
+        plan = usual = matrix.Plan(system=cluster.system, machines=(cluster.machines,))
+        with contextlib.suppress(MissingError):  # `--list` also works on a host that cannot run the plan
+            plan, _ = matrix.fit_to_machines(usual, configured=False)
+        if plan != usual:
+            cluster = self._cluster(plan, changes)
+        if plan.timer_s and not self.column.variant:
+            cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, plan.timer_s))
+        return matrix.scenario(cluster, self.column, plan.seed)
+
+    def _cluster(self, plan: matrix.Plan, changes: Sequence[Override]) -> Scenario:
+        blank = {
+            "name": self.column.title,
+            "time_limit_s": plan.time_limit_s,
+            "operation_timeout_s": plan.operation_timeout_s,
+            "workload": {"rate": plan.rate},
+        }
+        return scenario_file.parse(blank, self.column.title, changes, base=self.base)
+
+
+class _Search(NamedTuple):
+    """An entry with `drawn`, and the `faults` that it may draw, or an element of `bugs`."""
+
+    base: Path
+    faults: tuple[str, ...] = ()
+    bug: str | None = None
+
+    def aim(self, changes: Sequence[Override]) -> Aim:
+        """Return the aim of the cell. Raises UsageError."""
+        named = {each.path[0] for each in changes}
+        blank = {"name": "drawn"} if "config" in named else {"name": "drawn", "mode": Mode.ASYNC.value}
+        cluster = scenario_file.parse(blank, self.bug or "drawn", changes, base=self.base)
+        own = ("system", "machines", "mode", "nodes", "name")
+        return target.aim(
+            system=cluster.system,
+            machines=cluster.machines,
+            changes=[each for each in changes if each.path[0] not in own],
+            modes=[cluster.mode] if "mode" in named else [],
+            faults=self.faults,
+            nodes=cluster.nodes if "nodes" in named else None,
+            bug=self.bug,
+        )
+
+    def load(self, changes: Sequence[Override]) -> Scenario:
+        return scenarios.scenario(1, self.aim(changes))
+
+
+_Source = Path | _MatrixCell | _Search
+
+
+class _System(NamedTuple):
+    """An element of `systems`. The default leaves each scenario its own system."""
+
+    name: str = ""
+    changes: tuple[Override, ...] = ()
+    commit: str = ""
+
+
+Ask = Callable[[Scenario], Sequence[Override]]
+"""Returns the changes that add a server's answers to a scenario's configuration."""
+
+
+def load_plan(
+    path: Path, changes: Sequence[Override] = (), of_cells: Sequence[Override] = (), ask: Ask = lambda _: ()
+) -> NightPlan:
+    """Read a plan, with `changes` to it and to each of its cells. Raises UsageError.
+
+    Paths in the plan are relative to the file.
+    """
+    root = overrides.applied(yaml_document.read(yaml_document.read_text(path), str(path)), changes)
+    validator = Validator(root, "a plan", path.parent)
+    values: dict[str, Any] = {"name": path.stem} | _table(root, _PLAN, validator)
+    validator.require(root, "budget", "say how long the night may take, such as 30m or 6h")
+    if "known" in values:
+        values["known"] = known_findings.load(path.parent / values["known"])
+    keep = NightsPolicy(**_table(root["keep"], _KEEP, validator))
+    seeds = _table(root["seeds"], _SEEDS, validator)
+    cells: dict[str, PlannedCell] = {}
+    for number, entry in enumerate(root["matrix"].elements, 1):
+        for cell in _cells(entry, number, seeds, of_cells, validator, ask=ask):
+            if cells.setdefault(cell.name, cell) is not cell:
+                validator.reject(entry, f"two cells are called {cell.name}; give one system another `name`")
+    if not cells and not validator.problems:
+        validator.reject(root["matrix"], "has no cell; add an entry such as {scenarios: [failover.yaml]}")
+    validator.finish()
+    return NightPlan(**values, keep=keep, cells=tuple(cells.values()))
+
+
+def _table(node: YamlNode, readers: Readers, validator: Validator) -> dict[str, Any]:
+    return {_ATTRIBUTES.get(key, key): value for key, value in validator.table(node, readers).items()}
+
+
+def _cells(
+    entry: YamlNode,
+    number: int,
+    seeds: Mapping[str, Any],
+    last: Sequence[Override],
+    validator: Validator,
+    *,
+    ask: Ask,
+) -> Iterator[PlannedCell]:
+    """Yield a cell for each combination of the entry's suite, systems, modes and machines."""
+    values = _table(entry, _ENTRY, validator)
+    seeds = {**seeds, **_table(entry["seeds"], _SEEDS, validator)}
+    if seeds == {"fixed_seeds": (), "new_seeds": 0}:
+        validator.reject(entry["seeds"], "leaves no seed to run; give a fixed seed, or allow new seeds")
+    of_matrix = entry["faults"].elements or entry["failures"].elements
+    every_mode = [YamlNode(mode.value, entry.where) for mode in Mode if of_matrix]
+    configured = any("config" in node.keys for node in (entry, entry["set"], *entry["systems"].elements))
+    modes = entry["modes"].elements or ([] if configured or "mode" in entry["set"].keys else every_mode)
+    shared = (*_config(entry, validator), *_changes(entry["set"]))
+    systems = [_system(node, validator) for node in entry["systems"].elements]
+    kinds, replaced = entry["machines"].elements, {each.path for each in last}
+    systems = systems if systems and ("system",) not in replaced else [_System()]
+    offers = [_failures_of((*shared, *system.changes, *last)) for system in systems]
+    offered = dict.fromkeys(name for offer in offers for name in offer)
+    for source, (system, offer), mode, machines in itertools.product(
+        dict.fromkeys(_sources(entry, offered, validator)),
+        zip(systems, offers, strict=True),
+        [[_change("mode", node)] for node in modes] or [[]],
+        [[_change("machines", node)] for node in kinds if ("machines",) not in replaced] or [[]],
+    ):
+        if isinstance(source, _MatrixCell) and not source.column.variant and source.column.name not in offer:
+            continue  # another system of the entry has added this failure
+        changes = (*shared, *system.changes, *mode, *machines, *last)
+        cell = _identity(source, changes, system.name)
+        cell = replace(cell, rotation=number if values.get("rotate") else None)
+        if any(fnmatch.fnmatchcase(cell.name, pattern) for pattern in values.get("exclude", ())):
+            continue
+        build = partial(scenario_file.load, source) if isinstance(source, Path) else source.load
+        try:
+            if (scenario := build(changes)).config:
+                changes = (*changes, *ask(scenario))
+                scenario = build(changes)
+        except ScenarioError as error:
+            _note(error.problems, cell, validator)
+            continue
+        except UsageError as error:
+            if isinstance(source, Path):
+                raise
+            node = next(entry[key] for key in _SUITES if entry[key].elements)
+            _note([Problem(node.where, node.path, str(error).removeprefix("--bug "))], cell, validator)
+            continue
+        planned = PlannedCell(
+            cell=cell, scenario=scenario, commit=system.commit, share=values.get("share", 1.0), **seeds
+        )
+        if isinstance(source, _Search):
+            planned = replace(planned, aim=source.aim(changes), provoked=source.bug is not None)
+        elif isinstance(source, _MatrixCell):
+            planned = replace(planned, guards=matrix.guarded(scenario, source.column))
+        yield planned
+
+
+def _failures_of(changes: Sequence[Override]) -> Collection[str]:
+    named = (str(each.node.plain()) for each in reversed(changes) if each.path == ("system",))
+    try:
+        return fault_scenarios.of_system(next(named, scenario.DEFAULT_SYSTEM))
+    except UsageError:  # each cell reports the unknown system, with its line
+        return fault_scenarios.FAILURES
+
+
+def _note(problems: Iterable[Problem], cell: NightCell, validator: Validator) -> None:
+    """Record the mistakes of a cell, except those that another cell has shown."""
+    seen = {(problem.where, problem.field) for problem in validator.problems}
+    validator.problems += [
+        replace(problem, message=f"{problem.message} (in the cell {cell.name})")
+        for problem in problems
+        if (problem.where, problem.field) not in seen
+    ]
+
+
+def _sources(entry: YamlNode, offered: Collection[str], validator: Validator) -> Iterator[_Source]:
+    scenarios, faults = entry["scenarios"].elements, entry["faults"].elements
+    drawn, named = entry["drawn"], [key for key in _SUITES if entry[key].elements]
+    if named[1:]:
+        validator.reject(entry[named[1]], f"an entry has `{named[0]}` or `{named[1]}`; make two entries")
+        return
+    if not named:
+        validator.reject(
+            entry["scenarios"], "missing; name `scenarios`, `failures`, `faults`, `drawn` or `bugs`"
+        )
+    if drawn.value == "all":
+        yield _Search(validator.base)
+    elif drawn.elements:
+        kinds = (validator.read(each, fields.choice(*in_search())) for each in drawn.elements)
+        yield _Search(validator.base, tuple(filter(None, kinds)))
+    for node in entry["bugs"].elements:
+        if (pattern := validator.read(node, fields.text)) is not None:
+            bugs = fnmatch.filter(target.bugs(), pattern) or [pattern]  # other systems have other bugs
+            yield from (_Search(validator.base, bug=bug) for bug in bugs)
+    for node in scenarios:
+        yield from _files(node, validator)
+    for node in faults:
+        variants = validator.read(node, lambda each: matrix.every_variant(fields.text(each)))
+        yield from (_MatrixCell(column, validator.base) for column in variants or ())
+    for node in entry["failures"].elements:
+        chosen = validator.read(node, fields.choice("all", *offered))
+        yield from (
+            _MatrixCell(MatrixColumn(name), validator.base)
+            for name in (fault_scenarios.usual(offered) if chosen == "all" else filter(None, [chosen]))
+        )
+
+
+def _identity(source: _Source, changes: Sequence[Override], system: str) -> NightCell:
+    """Name a cell before its scenario is validated, so that `exclude` can drop an impossible combination."""
+    if isinstance(source, Path):
+        title, document = source.stem, yaml_document.read(yaml_document.read_text(source), str(source))
+    else:
+        title = source.column.title if isinstance(source, _MatrixCell) else source.bug or "drawn"
+        document = YamlNode({}, title)
+    root = overrides.applied(document, changes)
+
+    def part(key: str, default: str) -> str:
+        name = str(root[key].plain() or default).strip().rpartition(":")[2]  # the class of `file.py:Class`
+        name = Path(name).stem if key == "system" and plugins.is_yaml(name) else name
+        return "".join(each if each.isascii() else "_" for each in name)
+
+    parts = {
+        "scenario": part("name", title),
+        "system": system or part("system", scenario.DEFAULT_SYSTEM),
+        "mode": part("mode", "any"),
+        "machines": part("machines", scenario.DEFAULT_BACKEND),
+    }
+    return NightCell(name=".".join(parts.values()), rotation=None, **parts)
+
+
+def _files(node: YamlNode, validator: Validator) -> list[Path]:
+    """Return the scenario files that a pattern matches. A pattern without a suffix means Acked's own cases."""
+    if (pattern := validator.read(node, fields.text)) is None:
+        return []
+    if "/" in pattern or pattern.endswith((".yaml", ".yml")):
+        names = glob.glob(pattern, root_dir=validator.base, recursive=True)  # noqa: PTH207 - it may be absolute
+        found = [validator.base / name for name in names]
+        advice = f"no file; paths start at {validator.base.resolve()}"
+    else:
+        cases = (*matrix.textbook_files(), *(path for path, _ in known_issues.catalogue() if path.exists()))
+        found = [
+            path for path in cases if pattern == path.parent.name or fnmatch.fnmatchcase(path.stem, pattern)
+        ]
+        advice = "no case that `acked list cases` lists; the name of a file ends in .yaml"
+    if not found:
+        validator.reject(node, f"{node} matches {advice}")
+    return sorted(found)
+
+
+def _system(node: YamlNode, validator: Validator) -> _System:
+    if isinstance(node.value, str):
+        node = YamlNode({"system": node}, node.where, path=node.path)
+    values = _table(node, _SYSTEM, validator)
+    changes, commit = (*_config(node, validator), *_changes(node["settings"], "settings.")), ""
+    if "system" in values:
+        rooted = YamlNode(plugins.resolve_path(values["system"], validator.base), node["system"].where)
+        changes += (_change("system", rooted),)
+    if "source" in values and not (commit := run_directory.of_checkout(validator.base / values["source"])):
+        validator.reject(node["source"], f"`git status` finds no commit in {node['source']}")
+    return _System(values.get("name", ""), changes, commit)
+
+
+def _config(table: YamlNode, validator: Validator) -> tuple[Override, ...]:
+    """Return the key `config` with paths that do not depend on the place of a scenario's file."""
+    names = (validator.read(node, fields.text) for node in table["config"].elements)
+    paths = [str((validator.base / name).absolute()) for name in names if name]
+    return (overrides.of_value(table["config"].where, "config", paths),) if paths else ()
+
+
+def _changes(table: YamlNode, prefix: str = "") -> tuple[Override, ...]:
+    return tuple(_change(prefix + key, table[key]) for key in table.keys)
+
+
+def _change(path: str, node: YamlNode) -> Override:
+    return Override(label=node.where, path=tuple(path.split(".")), node=node)

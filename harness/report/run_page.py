@@ -1,0 +1,178 @@
+"""Writes the reports of a run: a self-contained HTML page, JUnit XML and a Markdown summary.
+
+Where a run's page leads: to the run's files, back to its batch, and to the commands that repeat the run.
+"""
+
+import os
+import shlex
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
+from urllib.parse import quote
+
+from msgspec import Struct
+
+from harness import files, plugins
+from harness.api import MachineKind, runbook
+from harness.api.contract import TEXTS, Contract
+from harness.errors import AckedError, PluginError, UsageError
+from harness.history import json_lines
+from harness.history.record import run_directory, summary
+from harness.history.record.recording import Recording, check_command
+from harness.history.record.result import RunResult
+from harness.history.record.run_directory import PROGRESS_FILE, RESULTS_FILE, RunInfo
+from harness.report import confidence, junit, markdown, pages, sequence
+from harness.report.sequence import Chart
+from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
+
+if TYPE_CHECKING:
+    from harness.report.timeline.build import Timeline
+
+_MAIN_FILES = {
+    "history": run_directory.HISTORY_FILE,
+    "scenario": "scenario.yaml",
+    "results": run_directory.RESULTS_FILE,
+}
+
+
+class PageLink(Struct, frozen=True):
+    """A relative address, and the text that stands for it."""
+
+    href: str
+    text: str
+
+
+class RunFiles(Struct, frozen=True, kw_only=True):
+    """Links to those files of a run that exist."""
+
+    main: tuple[PageLink, ...] = ()
+    logs: tuple[PageLink, ...] = ()
+
+
+def files_of(folder: Path) -> RunFiles:
+    """Return the links to the files in a run's folder."""
+
+    def link(path: Path, text: str) -> PageLink:
+        return PageLink(quote(os.fsencode(path.relative_to(folder))), text)
+
+    logs = [*sorted(folder.glob(f"{run_directory.LOGS}/*/*")), folder / run_directory.ERROR_FILE]
+    return RunFiles(
+        main=tuple(
+            link(folder / name, text) for text, name in _MAIN_FILES.items() if (folder / name).is_file()
+        ),
+        logs=tuple(
+            link(path, "/".join(path.relative_to(folder).parts[-2:])) for path in logs if path.is_file()
+        ),
+    )
+
+
+def to_batch(folder: Path) -> PageLink | None:
+    """Return the link to the page of the batch, if the run is a part of one."""
+    in_batch = (folder.parent.parent / PROGRESS_FILE).exists()
+    return PageLink("../../report.html", "all cells") if in_batch else None
+
+
+def commands(folder: Path, scenario: Scenario | None) -> Iterator[tuple[str, str]]:
+    """Yield the purpose and the text of each command that repeats or checks the run."""
+    again = ["acked", "run", str(file if (file := folder / _MAIN_FILES["scenario"]).is_file() else folder)]
+    yield "Run the scenario again", shlex.join(again)
+    yield "Judge the recording again", check_command(folder, scenario)
+    kind = plugins.load_installed(MachineKind, scenario.machines) if scenario else MachineKind
+    # A simulation repeats itself. Other machines need the user's hosts, virtual machines or database.
+    others = (MachineKind.new_event_loop, MachineKind.on_hosts, MachineKind.provision)
+    if not (kind is MachineKind or kind.no_shell or any(plugins.implements(kind, each) for each in others)):
+        yield "Run it ten times, and count the violations", shlex.join((*again, "--times", "10"))
+
+
+T = TypeVar("T")
+
+REPORT_FILE = "report.html"
+
+
+class RunPage(Struct, frozen=True, kw_only=True):
+    """The contents of a run's page. All times count from the history's origin."""
+
+    result: RunResult
+    scenario: Scenario | None
+    info: RunInfo | None
+    contract: Contract | None
+    timeline: "Timeline | None"
+    started_ns: int | None
+    """When the clients started."""
+    commands: tuple[tuple[str, str], ...]
+    files: RunFiles = RunFiles()
+    back: PageLink | None = None
+    sequence: Chart | None = None
+    """The sequence chart. Only a violated run has one."""
+    sequence_error: str | None = None
+
+    @property
+    def elects(self) -> bool:
+        """Whether Acked sees how a new primary is chosen. Behind an endpoint it does not."""
+        return self.scenario is not None and not assembly.is_endpoints(self.scenario.machines)
+
+
+def write_run(recording: Recording, result: RunResult | None = None) -> Path:
+    """Write the reports of a run, and return the path of the page. By default they show the recorded result."""
+    page, folder = load(recording, result), recording.folder
+    run = summary.summarise(page.result, folder=folder)
+    files.write(folder / junit.FILE, junit.of_run(run))
+    files.write(folder / markdown.FILE, markdown.of_run(run))
+    files.write(folder / REPORT_FILE, render_run(page).encode())
+    return folder / REPORT_FILE
+
+
+def render_run(page: RunPage) -> str:
+    """Return the page of a run."""
+    certain = confidence.of([summary.summarise(page.result, folder=None)])
+    return pages.render(
+        "run.html",
+        page=page,
+        timeline=page.timeline,
+        result=page.result,
+        certainty=certain,
+        texts=TEXTS,
+        runbook=runbook.STEPS,
+    )
+
+
+def load(recording: Recording, result: RunResult | None = None) -> RunPage:
+    """Read the contents of a run's page; raises DamagedError for a damaged file."""
+    folder, info = recording.folder, recording.folder / "run.json"
+    result = result or json_lines.read_record(folder / RESULTS_FILE, RunResult)
+    scenario = _available(lambda: recording.scenario)
+    system = _available(lambda: recording.system)
+    state = recording.state
+    timeline = chart = sequence_error = None
+    if recording.has_history:
+        from harness.report.timeline import build
+
+        timeline = build.of_run(recording, result, system)
+        if system and result.verdict is Verdict.VIOLATED:
+            try:
+                chart = sequence.of(recording, result.causes)
+            except (AckedError, OSError) as error:  # the page is useful without the chart
+                sequence_error = str(error)
+    return RunPage(
+        result=result,
+        scenario=recording.mask.record(scenario),
+        info=json_lines.read_record(info, RunInfo) if info.is_file() else None,
+        contract=system.contract() if system else None,
+        timeline=timeline,
+        started_ns=state.started_ns if state else None,
+        commands=tuple(commands(folder, scenario)),
+        files=files_of(folder),
+        back=to_batch(folder),
+        sequence=chart,
+        sequence_error=sequence_error,
+    )
+
+
+def _available(part: Callable[[], T]) -> T | None:
+    """Return a part of a recording, or None if the part is missing or not installed on this host."""
+    try:
+        return part()
+    except (UsageError, PluginError):
+        return None

@@ -1,0 +1,111 @@
+"""Checks that the machines and the system have the abilities that the faults need."""
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from harness import plugins
+from harness.api import Ability, capabilities
+from harness.api.fault import Fault
+from harness.api.machine import Cluster, Elsewhere
+from harness.api.system import System
+from harness.scenario import assembly
+from harness.scenario.scenario import NOTHING, FaultStep
+
+BUILT_IN: Mapping[Ability, str] = {
+    capabilities.Killable: "machines whose processes can be killed",
+    capabilities.NamedProcesses: "machines on which a single process can be killed",
+    capabilities.Pausable: "machines whose processes can be stopped",
+    capabilities.PowerControl: "machines that can lose their power",
+    capabilities.WipeableDisk: "machines that can lose their disk",
+    capabilities.CrashPoints: "machines whose processes can be crashed at a chosen step",
+    capabilities.FaultyDisk: "machines whose disks can be made to fail",
+    capabilities.HoldsFlushes: "machines whose disks can hold their flushes",
+    capabilities.RottingDisk: "machines on whose disks bits can flip",
+    capabilities.Clocks: "machines with clocks of their own",
+    capabilities.Switch: "a network whose links can be cut",
+    capabilities.TrafficShaper: "a network that can delay and lose packets",
+    capabilities.Cloggable: "a network that can hold back packets",
+    capabilities.ResetsConnections: "a network that can break connections",
+    System.identity: "a system that can identify the server behind an endpoint",
+    System.promote: "a system in which an operator can promote a node",
+    System.switch_over: "a system whose primary can hand over to a replica",
+}
+"""How messages describe each built-in ability. Any other ability is shown by its class name."""
+
+
+def needed(plan: Iterable[tuple[FaultStep, Fault]], system: System) -> frozenset[Ability]:
+    """Return the abilities that the faults of a plan and their fallbacks need."""
+    abilities: set[Ability] = set()
+    for step, fault in plan:
+        abilities.update(fault.needs)
+        if step.otherwise not in (None, NOTHING):
+            abilities.update(_fallback(step, system)[1].needs)
+    return frozenset(abilities)
+
+
+def feasible(
+    plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System
+) -> tuple[tuple[FaultStep, Fault], ...]:
+    """Return the plan with each unsupported fault replaced by the fallback of its step, if there is one."""
+    steps = []
+    for step, fault in plan:
+        if step.otherwise is None or not lacking([(step, fault)], cluster=cluster, system=system):
+            steps.append((step, fault))
+        elif step.otherwise != NOTHING:
+            steps.append(_fallback(step, system))
+    return tuple(steps)
+
+
+def left_out(steps: Iterable[FaultStep], *, cluster: Cluster, system: System) -> dict[int, str]:
+    """Return the numbers of the steps that `feasible` leaves out, each with the reason."""
+    return {
+        number: why
+        for number, step in enumerate(steps)
+        if step.otherwise == NOTHING
+        and (why := lacking([(step, assembly.fault(step, system))], cluster=cluster, system=system))
+    }
+
+
+def lacking(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System) -> str | None:
+    """Return one line that says which faults can't run here and why, or None if all of them can."""
+    reasons: dict[str, None] = {}
+    for step, fault in plan:
+        for ability in fault.needs:
+            if not offered(ability, cluster, system):
+                needed = describe(ability)
+                reasons[f"{step.fault} needs {needed}, but {_why(ability, cluster, system)}"] = None
+    return "; ".join(reasons) or None
+
+
+def describe(ability: Ability) -> str:
+    """Return an ability in words."""
+    return BUILT_IN.get(ability, f"the ability {ability.__name__}")
+
+
+def offered(ability: Ability, cluster: Cluster, system: System | None) -> bool:
+    """Return whether the cluster, the system or every machine has an ability that is not listed as missing."""
+    if not isinstance(ability, type):
+        return plugins.implements(system, ability)
+    machines: Iterable[Any] = cluster.machines.values()
+    return ability.__name__ not in cluster.missing and (
+        isinstance(cluster, ability)
+        or isinstance(system, ability)
+        or all(isinstance(each, ability) for each in machines)
+    )
+
+
+def _fallback(step: FaultStep, system: System) -> tuple[FaultStep, Fault]:
+    assert step.otherwise is not None, "the step has a fallback"
+    fallback = replace(step, fault=step.otherwise, otherwise=None, options={})
+    return fallback, assembly.fault(fallback, system)
+
+
+def _why(ability: Ability, cluster: Cluster, system: System) -> str:
+    """Return why an ability is missing. Advise only kinds of machines on which the system can run."""
+    neither = f"neither the {cluster.kind} machines nor the system {system.name} can do that"
+    why = cluster.missing.get(ability.__name__) or neither
+    if isinstance(why, Elsewhere) and not system.simulated_program:
+        why = replace(why, kinds=[kind for kind in why.kinds if not assembly.is_simulator(kind)])
+    return str(why)

@@ -1,0 +1,86 @@
+"""Coordinates faults that act on the same node.
+
+Several faults may keep a node down or paused at the same time. The system restarts or resumes only when the last
+fault lets go, so that one fault never revives a node while another fault proves that it is stopped. A power cut
+holds its node until the power is back. A machine that is still off after the last release is therefore lost.
+"""
+
+import asyncio
+from collections import Counter, defaultdict
+from contextlib import AbstractAsyncContextManager
+
+from harness.api.capabilities import Pausable, PowerControl
+from harness.api.fault import Pin
+from harness.api.machine import Cluster, Machine
+from harness.api.system import System, database_pids
+from harness.errors import HarnessError, NodeError
+from harness.tasks import together
+
+
+class RunWorld:
+    """Implements `harness.api.World` for one run."""
+
+    def __init__(self, *, cluster: Cluster, system: System) -> None:
+        self.cluster = cluster
+        self.system = system
+        self.pins: list[Pin] = []
+        self._holds: Counter[str] = Counter()
+        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._pausing: defaultdict[str, set[object]] = defaultdict(set)
+        self._pause_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._part_locks: defaultdict[tuple[str, str], asyncio.Lock] = defaultdict(asyncio.Lock)
+
+    def machine(self, name: str) -> Machine:
+        return self.cluster.machines[name]
+
+    async def hold(self, name: str) -> None:
+        async with self._locks[name]:
+            self._holds[name] += 1
+
+    async def release(self, name: str) -> bool:
+        async with self._locks[name]:
+            if self._holds[name] == 0:
+                raise HarnessError(f"{name} was released more often than it was held")
+            self._holds[name] -= 1
+            machine = self.cluster.machines[name]
+            if self._holds[name]:
+                return False
+            if isinstance(machine, PowerControl) and not await machine.powered():
+                raise NodeError(f"{name} is off, though no fault keeps it off: the system can't be started")
+            if not await self.runs(name):
+                await self.system.start(machine)
+            return True
+
+    async def runs(self, name: str) -> bool:
+        """Return whether any process runs on a node. A coordinator does not count."""
+        return bool(await database_pids(self.system, self.cluster.machines[name]))
+
+    async def down(self) -> frozenset[str]:
+        """Return the nodes that a fault holds and on which no process runs."""
+        held = tuple(name for name, faults in self._holds.items() if faults)
+        running = await together(map(self.runs, held))
+        return frozenset(name for name, runs in zip(held, running, strict=True) if not runs)
+
+    async def pause(self, name: str, by: object) -> None:
+        machine = self._pausable(name)
+        async with self._pause_locks[name]:
+            self._pausing[name].add(by)
+            await machine.pause()
+
+    async def resume(self, name: str, by: object) -> bool:
+        machine = self._pausable(name)
+        async with self._pause_locks[name]:
+            self._pausing[name].discard(by)
+            if self._pausing[name]:
+                return False
+            await machine.resume()
+            return True
+
+    def alone(self, name: str, part: str) -> AbstractAsyncContextManager[None]:
+        return self._part_locks[name, part]
+
+    def _pausable(self, name: str) -> Pausable:
+        machine = self.cluster.machines[name]
+        if not isinstance(machine, Pausable):
+            raise HarnessError(f"{name} can't be paused")
+        return machine

@@ -1,0 +1,275 @@
+"""Runs the phases in order: up, start, run, heal, recover, read, logs, judge, down.
+
+A final power cut comes after the reads, if the run holds until then. The recovery and the reads are then repeated.
+
+Whatever fails, the run heals its faults, judges what it recorded, and then tears down the machines. After the
+first interrupt (Ctrl-C, SIGTERM) it stops the clients and goes through the remaining phases quickly. After the
+second interrupt it only heals and tears down. It does the same when a stranger takes a port of the system.
+"""
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import AsyncIterator, Coroutine, Iterator
+from functools import partial
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from harness import files, masking, plugins
+from harness.analysis import checking
+from harness.analysis.run_analysis import analyse, unjudged
+from harness.api import Hosts, MachineKind, SealedDisk, Watched
+from harness.api.observer import Observer
+from harness.errors import AckedError, FolderError, NodeError
+from harness.history.record import run_state, starvation
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.history.record.run_directory import RESULTS_FILE, SCENARIO_FILE, STATUS_FILE
+from harness.history.recorder import Spool
+from harness.run import capabilities, final_reads, phases, progress, recovery
+from harness.run.context import RunContext
+from harness.run.interrupts import Interrupted, Interrupts, unless
+from harness.scenario import assembly
+from harness.tasks import cancel_and_wait, refuse_stray_cancellation, run_and_close, run_to_completion
+from harness.verdict import Verdict, merge
+
+T = TypeVar("T")
+
+
+def perform(
+    recording: Recording,
+    *,
+    hosts: Hosts | None = None,
+    interrupts: Interrupts | None = None,
+    observer: Observer | None = None,
+    steering: socket.socket | None = None,
+) -> RunResult:
+    """Run the scenario of a new recording, on the event loop that its machines need.
+
+    The recording's folder must exist, and the caller must have called `enter` on the kind of machines.
+    """
+    scenario = recording.scenario
+    kind = assembly.machine_kind(scenario, hosts)
+    patience_s = assembly.patience_s(scenario)
+    recording.scenario = replace(
+        scenario, ready_s=scenario.ready_s + patience_s, recovery_s=scenario.recovery_s + patience_s
+    )
+    faults = [assembly.fault(step, recording.system) for step in scenario.faults]
+
+    async def main() -> RunResult:
+        run = RunContext(
+            recording,
+            kind.cluster,
+            faults,
+            interrupts or Interrupts(),
+            observer or Observer(),
+            steering=steering,
+        )
+        return await execute(run)
+
+    return on_loop_of(kind, main())
+
+
+def on_loop_of(kind: MachineKind, main: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine on a new event loop that suits a kind of machines."""
+    if plugins.implements(kind, MachineKind.new_event_loop):
+        with asyncio.Runner(loop_factory=kind.new_event_loop) as runner:
+            return runner.run(main)
+    try:
+        import uvloop
+    except ImportError:
+        return run_and_close(main)
+    return run_and_close(main, uvloop.new_event_loop)
+
+
+async def execute(run: RunContext) -> RunResult:
+    """Go through all phases and return the result.
+
+    An error during the run is part of the result, and only a violation outranks it. Raises UsageError or
+    FolderError if the folder is not writable at the start. A cancelled run still heals and tears down.
+    """
+    files.write_json(run.folder / SCENARIO_FILE, run.scenario)
+    if not phases.check_abilities(run):
+        files.write_json(run.folder / run_state.STATE_FILE, run.state)
+        return _save(run, unjudged(run.scenario, run.state, Verdict.INCONCLUSIVE))
+    if not run.simulated:  # the simulator's loop handles stray exceptions itself
+        asyncio.get_running_loop().set_exception_handler(
+            lambda _, context: run.warn(context["message"], context.get("exception"))
+        )
+    try:
+        await _record(run)
+        result = _save(run, _judge(run))
+    except asyncio.CancelledError:
+        run.state.interrupted = True
+        _save_state(run)
+        raise
+    finally:
+        warnings = await run_to_completion(_tear_down(run))
+    return _save(run, replace(result, warnings=(*result.warnings, *warnings), seconds=run.state.seconds))
+
+
+async def _record(run: RunContext) -> None:
+    """Run the phases that write to the recording, and close its files."""
+    try:
+        with Spool(threaded=not run.simulated) as spool, contextlib.closing(run.evidence):
+            run.open_files(spool)
+            async with _watching(run, spool):
+                with contextlib.ExitStack() as stack, contextlib.suppress(Interrupted):
+                    work = _recorded_phases(run, stack)
+                    await (work if run.simulated else unless(run.stranger.wait(), work))
+            for failure in filter(None, (run.evidence.error, run.episodes.error)):
+                run.fail(failure)
+    except FolderError as error:
+        run.fail(error)
+
+
+async def _recorded_phases(run: RunContext, stack: contextlib.ExitStack) -> None:
+    try:
+        with _recording_errors(run):
+            work = _until_clients_stop(run, stack)
+            await (unless(_machine_lost(run.cluster), work) if isinstance(run.cluster, Watched) else work)
+    finally:
+        with _recording_errors(run):
+            await phases.heal(run)
+    if run.state.started_ns is not None and not run.state.stranger:
+        await _recover_and_read(run)
+        with _recording_errors(run):
+            if run.final_plan and await _holds_so_far(run):
+                await recovery.cut_power(run)
+                await _recover_and_read(run)
+            elif run.final_plan and run.interrupts.stop.is_set():
+                run.state.interrupted = True
+    if "start" in run.state.seconds:
+        with _recording_errors(run):
+            await phases.fetch_logs(run)
+        if not run.simulated and not run.interrupts.abort.is_set():
+            with _recording_errors(run):
+                await recovery.rule_out_adapter(run)
+
+
+async def _recover_and_read(run: RunContext) -> None:
+    with _recording_errors(run):
+        await recovery.recover(run)
+    with _recording_errors(run):
+        await final_reads.read(run)
+
+
+async def _holds_so_far(run: RunContext) -> bool:
+    """Judge the run as if it ended now. A power cut could excuse a loss, or mend a node that is stuck or wrong."""
+    if run.interrupts.stop.is_set() or run.state.error:
+        return False
+    run.spool.drain()
+    so_far = Recording(run.folder, replace(run.scenario, final_power_cut=False), run.system, run.workload)
+    so_far.state = _completed_state(run)
+    judge = partial(analyse, so_far, live=True)
+    with run.phase("judge"):  # in a thread, because an adapter takes a blocked loop for silent nodes
+        result = judge() if run.simulated else await run.with_grace(asyncio.to_thread(judge))
+    return result.verdict is Verdict.HOLDS and not run.interrupts.stop.is_set()
+
+
+async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> None:
+    """Withhold the caller's variables until `stack` closes, but not yet from `up`: a login may need them."""
+    generator = phases.reserve_writes(run)
+    await phases.up(run)
+    if not run.simulated and not assembly.is_endpoints(run.scenario.machines):
+        stack.enter_context(masking.withhold())
+    if phases.check_abilities(run):  # some machines learn only now what they lack
+        await phases.start(run)
+        await phases.run_clients(run, generator)
+
+
+async def _machine_lost(cluster: Watched) -> None:
+    raise NodeError(await cluster.lost())
+
+
+@contextlib.contextmanager
+def _recording_errors(run: RunContext) -> Iterator[None]:
+    """Record an error or an interrupt instead of raising it, so that the next phase still runs."""
+    try:
+        with refuse_stray_cancellation("a part of the run"):
+            yield
+    except Interrupted as interrupted:
+        run.state.interrupted = True
+        if isinstance(interrupted.__cause__, Exception):
+            run.fail(interrupted.__cause__)
+    except Exception as error:
+        run.fail(error)
+
+
+@contextlib.asynccontextmanager
+async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
+    """Record starvation and the nodes' status. A simulation takes samples only for a premise."""
+    premises = (each for step in run.scenario.faults for each in (*step.before, *step.during))
+    if not (run.observed or any(each.sampled for each in premises)):
+        yield
+        return
+    samples = progress.sample(run, spool.open(run.folder / STATUS_FILE))
+    tasks = {"the samples of the nodes' status": asyncio.create_task(samples)}
+    if not run.simulated:
+        starved = starvation.watch(run.clock, spool.open(run.folder / starvation.FILE))
+        tasks["the watch for starvation"] = asyncio.create_task(starved)
+        tasks["the operator"] = asyncio.create_task(recovery.stand_by(run))
+    try:
+        yield
+    finally:
+        for task in tasks.values():
+            task.cancel()
+        for what, task in tasks.items():
+            if error := await cancel_and_wait(task):
+                run.warn(what, error)
+
+
+def _judge(run: RunContext) -> RunResult:
+    """Judge the recording. After a second interrupt, leave that to a later `acked check`."""
+    _save_state(run)
+    try:
+        if run.interrupts.abort.is_set():
+            raise KeyboardInterrupt
+        with run.interrupts.blocking(), run.phase("judge"):
+            result = analyse(run.recording, live=True)
+    except KeyboardInterrupt:
+        result = replace(unjudged(run.scenario, run.state, Verdict.INCONCLUSIVE), interrupted=True)
+    except Exception as error:
+        run.fail(error)
+        result = unjudged(run.scenario, run.state, Verdict.INCONCLUSIVE)
+    return result if run.state.error is None else _with_error(result, run.state.error)
+
+
+async def _tear_down(run: RunContext) -> tuple[str, ...]:
+    """Heal, disconnect and stop the machines. A failure is returned as a warning: the verdict stands."""
+    try:
+        with refuse_stray_cancellation("the end of the machines"):
+            async with contextlib.AsyncExitStack() as afterwards:
+                afterwards.push_async_callback(phases.down, run)
+                afterwards.push_async_callback(phases.disconnect, run.system)
+                await phases.heal(run)
+    except Exception as error:
+        return (run.mask.text(f"the teardown failed: {type(error).__name__}: {error}"),)
+    return ()
+
+
+def _completed_state(run: RunContext) -> run_state.RunState:
+    run.state.installed = checking.third_party()
+    run.state.sealed = capabilities.offered(SealedDisk, run.cluster, run.system)
+    return run.state
+
+
+def _save_state(run: RunContext) -> None:
+    run.recording.state = _completed_state(run)
+    try:
+        files.write_json(run.folder / run_state.STATE_FILE, run.state)
+    except AckedError as error:
+        run.fail(error)
+
+
+def _save(run: RunContext, result: RunResult) -> RunResult:
+    try:
+        files.write_json(run.folder / RESULTS_FILE, result)
+    except AckedError as error:
+        return _with_error(result, str(error))
+    return result
+
+
+def _with_error(result: RunResult, error: str) -> RunResult:
+    return replace(result, error=result.error or error, verdict=merge((result.verdict, Verdict.ERROR)))

@@ -1,0 +1,381 @@
+"""Executes the fault plan. Each step becomes one episode, which runs in its own task.
+
+Faults can therefore overlap. A slow injection delays no other fault, except on slow machines and in plans that
+wait for conditions (`order`). Once an injection has begun, the schedule always heals the fault, even after an
+error or an interrupt. A failing fault never stops the run. The error is recorded in the episode, which then proves
+nothing.
+
+Keeps the steps of a scenario in their order on slow machines, and in plans that wait for conditions.
+
+There an injection may take seconds, and a heal a minute. By the clock, later steps would overtake it, and the run
+would test another scenario. So the scenario's time stands still during each injection and each heal, and while
+they wait for their conditions.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from harness import plugins
+from harness.api.fault import Fault, World, effects_of
+from harness.api.injection import Effect, Episode, Proof, idle
+from harness.errors import AckedError, NodeError
+from harness.history.history import Clock
+from harness.history.record.recording import EpisodeLog
+from harness.masking import Mask
+from harness.randomness import Draws, derive
+from harness.run.interrupts import Interrupted, unless
+from harness.run.targets import ResolvedTargets, Targets
+from harness.scenario.scenario import WAIT_S, Condition, FaultStep, Premise
+from harness.tasks import cancel_and_wait, refuse_stray_cancellation
+
+INJECT_S = 30.0
+"""The time-out of an injection."""
+
+HEAL_S = 30.0
+"""The time-out of one attempt to heal."""
+
+HEAL_ATTEMPTS = 3
+HEAL_PAUSE_S = 0.5
+LOOK_EVERY_S = 0.05
+
+_MISSED = {
+    Condition.ACKNOWLEDGED: "no write was acknowledged",
+    Condition.NEW_PRIMARY: "no new primary took over",
+    Condition.CATCHING_UP: "the slowest replica did not start to catch up",
+    Condition.OVERDUE: "no write became overdue",
+    Condition.CAUGHT_UP: "not all replicas caught up",
+    Condition.REPLICAS_RECOVERED: "not all replicas came back",
+}
+
+_UNITS = {"s": "s", "ms": "ms", "kb": "KiB", "kbps": "kbit/s"}
+
+T = TypeVar("T")
+
+
+@dataclass
+class FaultSchedule:
+    """Runs step i of the plan as episode `first_id` + i. `patience_s` extends time-outs for slow machines.
+
+    `wait_for` returns once a condition holds. `on_promoted` is awaited for each node that a step has promoted.
+    `meets` says whether an episode need not wait any longer for a premise.
+    """
+
+    plan: Sequence[tuple[FaultStep, Fault]]
+    world: World
+    targets: Targets
+    clock: Clock
+    log: EpisodeLog
+    seed: int
+    wait_for: Callable[[Condition], Coroutine[Any, Any, None]]
+    patience_s: float = 0.0
+    first_id: int = 0
+    on_promoted: Callable[[str], Coroutine[Any, Any, None]] | None = None
+    meets: Callable[[Premise, Episode], bool] | None = None
+    rest: Callable[[], contextlib.AbstractAsyncContextManager[None]] = contextlib.nullcontext
+    """Keeps the clients from calling, while a quiet step strikes."""
+
+    def __post_init__(self) -> None:
+        self._inject_s = INJECT_S + self.patience_s
+        self._heal_s = HEAL_S + self.patience_s
+        self._in_order = bool(self.patience_s) or any(step.longest_wait_s for step, _ in self.plan)
+        self._steps = dict(enumerate(self.plan, self.first_id))
+        self._struck = {id_: asyncio.Event() for id_ in self._steps}
+        self._ending = asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
+        self._injections: set[asyncio.Task[tuple[Proof, ...]]] = set()
+
+    def start(self, start_ns: int) -> None:
+        """Start all episodes. The `at_s` of each step counts from `start_ns`."""
+        now_s, moments = (self.clock.now_ns() - start_ns) / 1e9, dict[Hashable, float]()
+        for id_, (step, _) in self._steps.items():
+            moments[id_, "inject"] = step.at_s
+            if step.for_s is not None:
+                moments[id_, "heal"] = _heal_at_s(step)
+        self._order = StepOrder(moments, now_s=now_s)
+        self._tasks = [asyncio.create_task(self._whole_episode(id_, start_ns)) for id_ in self._steps]
+
+    async def wait_for_faults(self, *, due_by_s: float) -> None:
+        """Wait until each fault that is due has struck or failed."""
+        for id_, (step, _) in self._steps.items():
+            if step.at_s < due_by_s:
+                await self._struck[id_].wait()
+
+    async def reach(self, at_s: float) -> None:
+        """Wait until the scenario's time is `at_s`. If steps keep their order, that includes earlier heals."""
+        await (self._order.reach(at_s) if self._in_order else self.wait_for_faults(due_by_s=at_s))
+
+    async def heal_all(self) -> None:
+        """Start no more faults, and heal all active faults concurrently.
+
+        An injection in progress finishes first, unless `interrupt` cancels it. If the caller is cancelled, the
+        healing continues, and a second call waits for it.
+        """
+        self._ending.set()
+        if self._tasks:
+            await asyncio.wait(self._tasks)
+        for task in self._tasks:
+            task.result()
+
+    def interrupt(self) -> None:
+        """Cancel the injections in progress, so that healing starts immediately."""
+        self._ending.set()
+        for injection in self._injections:
+            injection.cancel()
+
+    async def _whole_episode(self, id_: int, start_ns: int) -> None:
+        try:
+            await self._episode(id_, *self._steps[id_], start_ns)
+        finally:
+            self._struck[id_].set()
+            self._order.end((id_, "inject"))
+            self._order.end((id_, "heal"))
+
+    async def _episode(self, id_: int, step: FaultStep, fault: Fault, start_ns: int) -> None:
+        due_s = step.at_s - (self.clock.now_ns() - start_ns) / 1e9
+        ended = await self._ends_before(step.at_s, due_s)
+        blank = Episode(
+            id=id_,
+            name=step.bind,
+            fault=step.fault,
+            targets=(),
+            detail=", ".join(_describe_options(step, fault)),
+            effects=effects_of(fault),
+            from_ns=self.clock.now_ns(),
+        )
+        if ended:
+            self.log.record(_never_struck(blank, "the run ended before it was due"))
+            return
+        try:
+            await self._await_premises(step.before, step, blank)
+            if not await self._comes_true(step.when, step):
+                if step.optional:
+                    raise NodeError(_describe_miss(step, step.when))
+                blank = _note_miss(blank, step, step.when)
+            aim = fault.target() if step.target is None else step.target
+            draws = Draws(derive(self.seed, "targets", id_))
+            with refuse_stray_cancellation("the search for targets"):
+                found = await unless(self._ending.wait(), self._find(aim, fault, draws))
+        except Interrupted:
+            self.log.record(_never_struck(blank, "the run ended before its targets were found"))
+            return
+        except NodeError as error:
+            self.log.record(_never_struck(blank, f"no target: {error}"))
+            return
+        except Exception as error:
+            self.log.record(replace(blank, error=f"no target: {_text(error)}"))
+            return
+        if step.bind is not None:
+            self.targets.bind(step.bind, found.nodes)
+        episode = replace(
+            blank,
+            targets=found.nodes,
+            aim=aim,
+            primary=found.primary,
+            candidates=found.candidates,
+            still_primary=found.still_primary,
+            from_ns=self.clock.now_ns(),
+        )
+        self.log.record(episode)
+        try:
+            async with self.rest() if step.quiet else contextlib.nullcontext():
+                episode = replace(episode, from_ns=self.clock.now_ns()) if step.quiet else episode
+                episode = await self._inject(episode, fault)
+            if episode.injected_ns is not None:
+                self._struck[id_].set()
+                self._order.end((id_, "inject"))
+                if episode.has_effect(Effect.PROMOTED) and episode.injection_proven:
+                    await self._after_promotion(episode)  # an act, which does not last
+                elif Effect.SWITCHED_OVER not in (blank.effects or ()):
+                    await self._ends_before(_heal_at_s(step), step.for_s)
+                episode = await self._prove(await self._hold(episode, step), fault)
+        finally:
+            await self._heal(episode, fault)
+
+    async def _comes_true(self, condition: Condition | None, step: FaultStep) -> bool:
+        """Wait for a condition, and return whether it holds in time. Raises Interrupted at the run's end."""
+        with contextlib.suppress(TimeoutError):
+            if condition is not None:
+                async with asyncio.timeout(step.wait_s or WAIT_S):
+                    await unless(self._ending.wait(), self.wait_for(condition))
+            return True
+        return False
+
+    async def _await_premises(self, premises: tuple[Premise, ...], step: FaultStep, episode: Episode) -> None:
+        """Wait a bounded time. The step goes ahead in any case, because it may still show a violation."""
+        end_ns = self.clock.now_ns() + step.bound_s(premises) * 1e9
+        while self.meets and self.clock.now_ns() < end_ns:
+            if all(self.meets(each, episode) for each in premises if each.awaited):
+                return
+            await unless(self._ending.wait(), asyncio.sleep(LOOK_EVERY_S))
+
+    async def _hold(self, episode: Episode, step: FaultStep) -> Episode:
+        """Let a fault last until the step's condition holds."""
+        try:
+            await self._await_premises(step.during, step, episode)
+            met = await self._comes_true(step.until, step)
+            return episode if met else _note_miss(episode, step, step.until)
+        except Interrupted:
+            return episode
+        except Exception as error:
+            return replace(episode, error=f"until: {_text(error)}")
+
+    async def _find(self, aim: str | None, fault: Fault, draws: Draws) -> ResolvedTargets:
+        async def is_alive(name: str) -> bool:
+            return bool(await self.world.machine(name).alive())
+
+        if not plugins.implements(fault, Fault.suits):
+            return await self.targets.resolve(aim, draws, is_alive)
+        found = await self.targets.resolve(aim, draws, suits := partial(fault.suits, self.world))
+        await self.targets.until_able(found.nodes, suits)
+        return found
+
+    async def _prove(self, episode: Episode, fault: Fault) -> Episode:
+        search = partial(fault.evidence, self.world, episode.targets)
+        try:
+            proofs = await _within(self._inject_s, search, "the search for evidence")
+        except Exception as error:
+            return replace(episode, error=f"evidence: {_text(error)}")
+        return _without_spared(replace(episode, injected=(*episode.injected, *proofs)))
+
+    async def _after_promotion(self, episode: Episode) -> None:
+        with contextlib.suppress(Interrupted):
+            for node in episode.targets:
+                if self.on_promoted:
+                    await unless(self._ending.wait(), self.on_promoted(node))
+
+    async def _inject(self, episode: Episode, fault: Fault) -> Episode:
+        injection = asyncio.create_task(
+            _within(self._inject_s, lambda: fault.inject(self.world, episode.targets), "the injection")
+        )
+        self._injections.add(injection)
+        try:
+            await asyncio.wait({injection})
+        finally:
+            self._injections.discard(injection)
+            await cancel_and_wait(injection)
+        try:
+            proofs = injection.result()
+        except asyncio.CancelledError:
+            episode = replace(episode, error="the injection was interrupted")
+        except Exception as error:
+            episode = replace(episode, error=f"inject: {_text(error)}")
+        else:
+            episode = replace(
+                episode, effects=effects_of(fault), injected=proofs, injected_ns=self.clock.now_ns()
+            )
+        self.log.record(episode)
+        return episode
+
+    async def _heal(self, episode: Episode, fault: Fault) -> None:
+        episode = replace(episode, healing_ns=self.clock.now_ns())
+        self.log.record(episode)
+        targets, failure = episode.aimed_at, ""
+        for attempt in range(HEAL_ATTEMPTS):
+            if attempt:
+                await asyncio.sleep(HEAL_PAUSE_S)
+            try:
+                proofs = await _within(self._heal_s, lambda: fault.heal(self.world, targets), "the heal")
+            except Exception as error:
+                failure = f"heal: {_text(error)}"
+            else:
+                self.log.record(replace(episode, healed=proofs, until_ns=self.clock.now_ns()))
+                return
+        self.log.record(replace(episode, error="; ".join(filter(None, (episode.error, failure)))))
+
+    async def _ends_before(self, at_s: float, seconds: float | None) -> bool:
+        """Wait for the scenario's time `at_s`, `seconds` from now (None: never). Return whether the run ended."""
+        if self._in_order and seconds is not None:
+            with contextlib.suppress(Interrupted):
+                await unless(self._ending.wait(), self._order.reach(at_s))
+            return self._ending.is_set()
+        try:
+            async with asyncio.timeout(seconds):  # `wait_for` rounds virtual time differently in Python 3.11
+                await self._ending.wait()
+        except TimeoutError:
+            return False
+        return True
+
+
+def _describe_options(step: FaultStep, fault: Fault) -> Iterator[str]:
+    for option, value in Mask().record(step.options).items():
+        if option in fault.untold:
+            continue
+        name = str(option).replace("_", " ")
+        what, _, unit = name.rpartition(" ")
+        if isinstance(value, bool):
+            yield f"{'with' if value else 'without'} {name}"
+        else:
+            yield f"{what}: {value} {_UNITS[unit]}" if what and unit in _UNITS else f"{name}: {value}"
+
+
+def _note_miss(episode: Episode, step: FaultStep, condition: Condition | None) -> Episode:
+    return replace(episode, detail=", ".join(filter(None, (episode.detail, _describe_miss(step, condition)))))
+
+
+def _describe_miss(step: FaultStep, condition: Condition | None) -> str:
+    assert condition is not None, "only a wait for a condition can run out"
+    return f"{_MISSED[condition]} within {step.wait_s or WAIT_S:g} s"
+
+
+def _never_struck(episode: Episode, why: str) -> Episode:
+    return replace(episode, error=why, injected=(idle(why),))
+
+
+def _heal_at_s(step: FaultStep) -> float:
+    """Return the planned time of a heal. It is a little early, so that it precedes a step of the same moment."""
+    return max(step.at_s, round(step.at_s + (step.for_s or 0), 6) - 1e-7)
+
+
+def _without_spared(episode: Episode) -> Episode:
+    """Move the nodes on which the fault was idle from `targets` to `spared`, and add those it also struck."""
+    nodes = {proof.node for proof in episode.injected if proof.idle}
+    spared = tuple(node for node in episode.targets if node in nodes or None in nodes)
+    struck = dict.fromkeys(
+        (*episode.targets, *(each.node for each in episode.injected if each.shown and each.node))
+    )
+    return replace(episode, targets=tuple(node for node in struck if node not in spared), spared=spared)
+
+
+async def _within(seconds: float, action: Callable[[], Awaitable[T]], what: str) -> T:
+    limit = asyncio.timeout(seconds)
+    try:
+        with refuse_stray_cancellation(what):
+            async with limit:
+                return await action()
+    except TimeoutError as error:
+        if limit.expired():
+            raise TimeoutError(f"{what} took more than {seconds:g} s") from error
+        raise
+
+
+def _text(error: Exception) -> str:
+    return str(error) if isinstance(error, AckedError | TimeoutError) else f"{type(error).__name__}: {error}"
+
+
+class StepOrder:
+    """The scenario's time. `moments` gives the planned time of each action, in seconds."""
+
+    def __init__(self, moments: Mapping[Hashable, float], *, now_s: float) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._moments = moments
+        self._ended = {action: asyncio.Event() for action in moments}
+        self._origin_s = self._loop.time() - now_s
+
+    async def reach(self, at_s: float) -> None:
+        """Wait until all earlier actions have ended, and the planned time since the last of them has passed."""
+        for action, planned_s in self._moments.items():
+            if planned_s < at_s:
+                await self._ended[action].wait()
+        await asyncio.sleep(self._origin_s + at_s - self._loop.time())
+
+    def end(self, action: Hashable) -> None:
+        """Note that an action has ended, or that it will not take place. Idempotent."""
+        if action in self._ended and not self._ended[action].is_set():
+            self._origin_s = max(self._origin_s, self._loop.time() - self._moments[action])
+            self._ended[action].set()

@@ -1,0 +1,271 @@
+"""Measures the progress of a run, and writes it into the run's folder for the live view.
+
+Samples the role and the lag of each node, for the live view and the timeline.
+"""
+
+import asyncio
+import bisect
+import contextlib
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+
+import msgspec
+from msgspec.structs import replace
+from typing_extensions import override
+
+from harness import plugins
+from harness.api.events import Applied, Elected, Started, SteppedDown, Stored, Truncated
+from harness.api.injection import Effect, Episode
+from harness.api.observer import Observer, StatusSample
+from harness.api.system import NodeStatus, Role, System, primary_of
+from harness.errors import FolderError
+from harness.history.history import Clock, Operation, Outcome
+from harness.history.record import run_state
+from harness.history.record.recording import Recording
+from harness.history.record.result import P99_WRITES, Latency
+from harness.history.record.run_state import RunProgress
+from harness.history.recorder import LineFile, Spool
+from harness.run.context import RunContext
+from harness.run.status import applied_offset, ask_when_free
+from harness.tasks import cancel_and_wait, together
+
+_WINDOW_NS = 10**9
+_MOST_LATENCIES = 2000
+
+
+@contextlib.contextmanager
+def record_progress(run: Recording, warn: Callable[[str], None]) -> Iterator[Observer]:
+    """Yield an observer that records the run's progress and passes on warnings. May raise FolderError."""
+    spool = Spool()
+    log = ProgressLog(run, spool.open(run.folder / run_state.PROGRESS_FILE), warn)
+    try:
+        spool.start()
+        yield log
+    finally:
+        with contextlib.suppress(FolderError):  # the run itself reports a full disk
+            spool.close()
+
+
+class ProgressLog(Observer):
+    """Appends a `RunProgress` to a file four times a second, and whenever a phase or a fault begins or ends."""
+
+    def __init__(self, run: Recording, file: LineFile, warn: Callable[[str], None]) -> None:
+        self._run, self._file, self._warn = run, file, warn
+        self._phase, self._phase_ns, self._written_s = "", 0, 0.0
+        self._writes: Counter[Outcome] = Counter()
+        self._done = 0
+        self._done_at = deque([(0, 0)])
+        self._latencies: deque[tuple[int, int]] = deque(maxlen=_MOST_LATENCIES)
+        self._faults: dict[int, Episode] = {}
+        self._nodes: dict[str, StatusSample] = {}
+        self._reported: ReportedStatus | None = None
+
+    @override
+    def on_start(self, clock: Clock, *, simulated: bool) -> None:
+        self._clock = clock
+        if simulated and plugins.implements(system := self._run.system, System.report):
+            self._reported = ReportedStatus(system, system.contract().nodes)
+
+    @override
+    def on_phase(self, name: str) -> None:
+        self._phase, self._phase_ns = name, self._clock.now_ns()
+        if name == "judge":  # nobody asks the nodes any more
+            self._nodes.clear()
+        self._write()
+
+    @override
+    def on_return(self, operation: Operation) -> None:
+        elements = self._run.workload.writes(operation)
+        self._writes[operation.outcome] += bool(elements)
+        if operation.outcome is Outcome.OK and operation.return_ns is not None:
+            self._done += 1
+            if elements:
+                self._latencies.append((operation.return_ns, operation.return_ns - operation.call_ns))
+        self._write_if_due()
+
+    @override
+    def on_episode(self, episode: Episode) -> None:
+        if episode.until_ns is None and episode.error is None and not episode.idle:
+            self._faults[episode.id] = episode
+        else:
+            self._faults.pop(episode.id, None)
+        self._write()
+
+    @override
+    def on_status(self, samples: tuple[StatusSample, ...]) -> None:
+        self._nodes.update((sample.node, sample) for sample in samples)
+        self._write_if_due()
+
+    @override
+    def on_report(self, node: str, line: bytes) -> None:
+        if self._reported is not None:
+            self._reported.take(node, line)
+            if samples := self._reported.due(self._clock.now_ns(), self._faults.values()):
+                self.on_status(samples)
+
+    @override
+    def on_warning(self, text: str) -> None:
+        self._warn(text)
+
+    def _write_if_due(self) -> None:
+        if time.monotonic() - self._written_s >= EVERY_S:
+            self._write()
+
+    def _write(self) -> None:
+        self._written_s, now_ns, scenario = time.monotonic(), self._clock.now_ns(), self._run.scenario
+        left_s = max(0.0, scenario.time_limit_s - (now_ns - self._phase_ns) / 1e9)
+        recent = sorted(took_ns / 1e9 for at_ns, took_ns in self._latencies if at_ns >= now_ns - _WINDOW_NS)
+        p50, p99 = (recent[int(share * len(recent))] if recent else None for share in (0.5, 0.99))
+        faults = (f"{each.fault} of {'+'.join(each.targets)}" for each in self._faults.values())
+        line = RunProgress(
+            name=scenario.name,
+            phase=self._phase,
+            left_s=round(left_s, 1) if self._phase == "run" else None,
+            rate=self._rate(now_ns),
+            acknowledged=self._writes[Outcome.OK],
+            failed=self._writes[Outcome.FAIL],
+            unknown=self._writes[Outcome.INFO],
+            latency=Latency(p50=p50, p99=p99 if len(recent) >= P99_WRITES else None),
+            faults=tuple(each.removesuffix(" of ") for each in faults),
+            nodes=tuple(sorted(self._nodes.values(), key=lambda each: (len(each.node), each.node))),
+        )
+        with contextlib.suppress(FolderError):
+            self._file.append(msgspec.json.encode(line))
+
+    def _rate(self, now_ns: int) -> float:
+        self._done_at.append((now_ns, self._done))
+        while self._done_at[1][0] <= max(now_ns - _WINDOW_NS, min(self._phase_ns, now_ns - 1)):
+            self._done_at.popleft()
+        since_ns, before = self._done_at[0]
+        return round((self._done - before) / max(EVERY_S, (now_ns - since_ns) / 1e9), 1)
+
+
+EVERY_S = 0.25
+
+
+class LagMeter:
+    """Turns statuses into samples. It gives lag as a time, because each system has its own unit of offsets."""
+
+    def __init__(self) -> None:
+        self._term: tuple[str, int] | None = None
+        self._reached: list[tuple[int, int]] = []
+        """Each offset of the current primary, and the time at which the primary first reported it."""
+
+    def samples(self, at_ns: int, answers: Mapping[str, NodeStatus | None]) -> Iterator[StatusSample]:
+        """Yield a sample for each answer of one round. None stands for a node that gave no answer."""
+        statuses = {node: status for node, status in answers.items() if status is not None}
+        primary = primary_of(statuses)
+        head = None if primary is None else self._note(at_ns, primary, statuses[primary])
+        for node, status in answers.items():
+            if status is None:
+                yield StatusSample(at_ns=at_ns, node=node, role=None)
+                continue
+            applied = applied_offset(status)
+            known = head is not None and status.role in (Role.REPLICA, Role.UNKNOWN)
+            lag_s = self._lag_s(at_ns, applied) if known and applied is not None else None
+            yield StatusSample(
+                at_ns=at_ns,
+                node=node,
+                role=status.role,
+                epoch=status.epoch,
+                offset=_offset(status),
+                lag_s=lag_s,
+                degraded=status.degraded,
+                needs_operator=status.needs_operator,
+            )
+
+    def _note(self, at_ns: int, primary: str, status: NodeStatus) -> int | None:
+        """Remember and return the primary's offset."""
+        head, term = applied_offset(status), (primary, status.epoch)
+        if head is not None:
+            if term != self._term or head < self._reached[-1][0]:
+                self._term, self._reached = term, [(head, at_ns)]
+            elif head > self._reached[-1][0]:
+                self._reached.append((head, at_ns))
+        return head
+
+    def _lag_s(self, at_ns: int, offset: int) -> float:
+        lacking = bisect.bisect_right(self._reached, offset, key=lambda reached: reached[0])
+        return round((at_ns - self._reached[lacking][1]) / 1e9, 3) if lacking < len(self._reached) else 0.0
+
+
+def _offset(status: NodeStatus) -> int | None:
+    return max((offset for offset in (status.flushed, status.applied) if offset is not None), default=None)
+
+
+class ReportedStatus:
+    """Derives samples from the nodes' reports, for a simulation, where a request would change the history."""
+
+    def __init__(self, system: System, data_nodes: Collection[str]) -> None:
+        self._system, self._data_nodes = system, data_nodes
+        self._statuses: dict[str, NodeStatus] = {}
+        self._meter, self._sampled_ns = LagMeter(), 0
+
+    def take(self, node: str, line: bytes) -> None:
+        """Note a line of a node's output. The judge reports a malformed line."""
+        statuses = self._statuses
+        with contextlib.suppress(ValueError, KeyError):
+            match self._system.report(node, line, 0):
+                case Stored(last=last):
+                    statuses[node] = replace(statuses[node], flushed=last)
+                case Applied(offset=offset):
+                    statuses[node] = replace(statuses[node], applied=offset)
+                case Truncated(first=first):
+                    statuses[node] = replace(statuses[node], flushed=first - 1)
+                case Started(log_offset=offset):
+                    role = Role.REPLICA if node in self._data_nodes else Role.WITNESS
+                    statuses[node] = NodeStatus(role=role, flushed=offset)
+                case Elected(epoch=epoch):
+                    statuses[node] = replace(statuses[node], role=Role.PRIMARY, epoch=epoch)
+                case SteppedDown():
+                    statuses[node] = replace(statuses[node], role=Role.REPLICA)
+
+    def due(self, now_ns: int, active: Iterable[Episode]) -> tuple[StatusSample, ...]:
+        """Return new samples if it is time for them. A node that an active fault has stopped gives no answer."""
+        if now_ns - self._sampled_ns < EVERY_S * 1e9:
+            return ()
+        self._sampled_ns = now_ns
+        stopping = (each for each in active if each.has_effect(Effect.KILLED, Effect.PAUSED))
+        stopped = {node: None for each in stopping for node in each.targets}
+        return tuple(self._meter.samples(now_ns, self._statuses | stopped))
+
+
+async def sample(run: RunContext, file: LineFile) -> None:
+    """Record samples from the start of the clients until cancelled.
+
+    A node has at most one open request, and a silent node does not delay the samples of the others.
+    """
+    meter, asked = LagMeter(), dict[str, asyncio.Task[NodeStatus | None]]()
+    reported: set[type] = set()
+    await run.started.wait()
+    try:
+        while True:
+            began_ns = run.clock.now_ns()
+            for node in run.cluster.machines:
+                if node not in asked:
+                    asked[node] = asyncio.create_task(_answer(run, node, reported))
+            await asyncio.wait(asked.values(), timeout=EVERY_S)
+            answers = {node: asked.pop(node).result() for node in run.cluster.machines if asked[node].done()}
+            run.sampled |= answers
+            samples = tuple(meter.samples(began_ns, answers))
+            run.observer.on_status(samples)
+            run.samples += samples if run.has_premises else ()
+            with contextlib.suppress(FolderError):  # the history's recorder reports a full disk
+                for each in samples:
+                    file.append(msgspec.json.encode(each))
+            await asyncio.sleep(max(0.0, EVERY_S - (run.clock.now_ns() - began_ns) / 1e9))
+    finally:
+        await together(cancel_and_wait(task) for task in asked.values())
+
+
+async def _answer(run: RunContext, node: str, reported: set[type]) -> NodeStatus | None:
+    """Return a node's status. A sample must not end a run, so a defect of the adapter gives only a warning."""
+    try:
+        status = await ask_when_free(run.system, node)
+        return None if status is None else msgspec.convert(msgspec.to_builtins(status), NodeStatus)
+    except Exception as error:  # the system's code may raise anything
+        if type(error) not in reported:
+            reported.add(type(error))
+            run.warn(f"the adapter's `status` failed for {node} with {type(error).__name__}", error)
+        return None

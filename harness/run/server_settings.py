@@ -1,0 +1,142 @@
+"""Starts one server with a user's configuration, and asks it for its settings.
+
+Machines need a process of their own, so `ask` runs this module as a child.
+"""
+
+import asyncio
+import contextlib
+import re
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness import interpreter, masking, plugins
+from harness.api import (
+    ClusterConfig,
+    ConfigurableSystem,
+    Configuration,
+    Death,
+    Hosts,
+    MachineKind,
+    ServerSetting,
+)
+from harness.api.system import set_up
+from harness.errors import AckedError, HarnessError, MissingError, NodeError, UsageError
+from harness.history.record.run_directory import LOGS
+from harness.masking import Mask
+from harness.scenario import assembly
+from harness.scenario.scenario import Scenario
+
+_POLL_S = 0.1
+_ERRORS = {each.__name__: each for each in (UsageError, MissingError)}
+
+
+class _Request(Struct):
+    scenario: Scenario
+    hosts: Hosts | None
+    folder: str
+
+
+class _Reply(Struct):
+    answers: tuple[ServerSetting, ...] = ()
+    error: str = ""
+    kind: str = ""
+    notes: tuple[str, ...] = ()
+
+
+def ask(scenario: Scenario, hosts: Hosts | None, folder: Path) -> Configuration:
+    """Return the scenario's configuration with the server's answers. The server runs in the empty `folder`.
+
+    Raises UsageError if the server refuses the configuration, and another AckedError if it can't start.
+    """
+    assert scenario.config is not None, "the question is about a configuration"
+    request = msgspec.json.encode(_Request(scenario, hosts, str(folder)))
+    done = subprocess.run(
+        interpreter.command("-m", __name__), input=request, capture_output=True, check=False
+    )
+    mask = Mask(scenario)
+    if done.returncode != 0:
+        reason = " | ".join(done.stderr.decode(errors="replace").splitlines()[-3:])
+        raise HarnessError(mask.text(f"the trial of the configuration failed: {reason}"))
+    reply = msgspec.json.decode(done.stdout, type=_Reply)
+    if not reply.error:
+        return replace(scenario.config, answers=reply.answers)
+    if reply.kind in _ERRORS:
+        raise _ERRORS[reply.kind](mask.text(". ".join((reply.error, *reply.notes))))
+    logs = (path.read_text(errors="replace") for path in sorted(folder.glob(f"{LOGS}/*/*.log")))
+    pattern = plugins.load(ConfigurableSystem, scenario.system).refusal
+    if refusal := describe_refusal(scenario.config, pattern, "\n".join((*logs, reply.error))):
+        raise UsageError(mask.text(". ".join((refusal.rstrip("."), *reply.notes))))
+    raise NodeError(mask.text(f"{scenario.system} did not come up with this configuration: {reply.error}"))
+
+
+def describe_refusal(config: Configuration, pattern: str, output: str) -> str | None:
+    """Return file, line and reason if a server's output shows that it refuses its settings."""
+    reasons = dict.fromkeys(" ".join(each[1].split()) for each in re.finditer(pattern, output, re.MULTILINE))
+    if not reasons:
+        return None
+    # Acked tries a left-out option without its value. A `Mask` would hide all that follows `password='`.
+    reason = "; ".join(re.sub(r"='\.?$", "'", each) for each in reasons)
+    words = re.findall(r"[a-z]\w*", reason.lower().replace("-", "_"))
+    taken = {each.name.replace("-", "_"): each.origin for each in config.taken}
+    named = (origins[word] for origins in (taken, config.left_out) for word in words if word in origins)
+    where = next(named, ", ".join(config.files))
+    return f"{where}: the server refuses that: {reason}"
+
+
+async def _start_and_ask(scenario: Scenario, kind: MachineKind, folder: Path) -> Sequence[ServerSetting]:
+    system, deaths = assembly.system(scenario), list[Death]()
+    (node,), reason = assembly.node_names(1), "no answer"
+    cluster = kind.cluster(
+        ClusterConfig(
+            names=(node,),
+            folder=folder,
+            ip=scenario.ip,
+            disk_mb=assembly.disk_mb(scenario, system),
+            ports=system.ports,
+            on_death=deaths.append,
+        )
+    )
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(cluster.down)
+        await cluster.up()
+        stack.enter_context(masking.withhold())
+        stack.push_async_callback(system.disconnect)
+        try:
+            await set_up(system, cluster)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(scenario.ready_s + assembly.patience_s(scenario)):
+                    await system.start(cluster.machines[node])
+                    while not deaths:
+                        try:
+                            return await system.settings(node)
+                        except NodeError as error:
+                            reason = str(error)
+                        await asyncio.sleep(_POLL_S)
+            raise NodeError(replace(deaths[0], log="").description if deaths else reason)
+        except (NodeError, UsageError) as error:
+            if isinstance(system, ConfigurableSystem) and (release := await system.which_release(node)):
+                error.add_note(release)
+            raise
+
+
+def _serve() -> None:
+    request = msgspec.json.decode(sys.stdin.buffer.read(), type=_Request)
+    try:
+        kind = assembly.machine_kind(request.scenario, request.hosts)
+        kind.enter()
+        reply = _Reply(tuple(asyncio.run(_start_and_ask(request.scenario, kind, Path(request.folder)))))
+    except AckedError as error:
+        reply = _Reply(
+            error=str(error), kind=type(error).__name__, notes=tuple(getattr(error, "__notes__", ()))
+        )
+    sys.stdout.buffer.write(msgspec.json.encode(reply))
+
+
+if __name__ == "__main__":
+    _serve()

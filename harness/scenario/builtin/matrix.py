@@ -1,0 +1,328 @@
+"""The cells of the matrix: each mode against each failure, or against single faults.
+
+The same column always gives the same steps. Its seed is the same in every mode, so its cells can be compared.
+"""
+
+import hashlib
+import math
+import random
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness import plugins
+from harness.api.backend import MachineKind
+from harness.api.contract import Failover, Mode
+from harness.api.planning import Control, Variant
+from harness.api.replica_group import ReplicaGroup
+from harness.api.system import System, shortest_timer_s
+from harness.errors import UsageError
+from harness.scenario import assembly
+from harness.scenario.assembly import in_matrix, ours
+from harness.scenario.builtin import fault_scenarios, probe, timeouts
+from harness.scenario.builtin.fault_scenarios import FAILURES
+from harness.scenario.builtin.steps import Failure, Pace
+from harness.scenario.overrides import Override
+from harness.scenario.scenario import (
+    DEFAULT_BACKEND,
+    DEFAULT_SYSTEM,
+    RATE,
+    Claim,
+    Condition,
+    FaultStep,
+    Premise,
+    Scenario,
+)
+from harness.scenario.yaml_document import InvalidValue, hint
+
+ENOUGH_WRITES = 50
+"""So many writes precede a failure, unless the user has asked for a low rate."""
+
+NO_FAILOVER = "the system needs an operator to fail over, but has no `promote` method"
+
+
+class Plan(Struct, frozen=True, kw_only=True):
+    """What to verify. By default, that is each mode that the system has against each failure.
+
+    `faults` are single faults, each `NAME` or `NAME:VARIANT`. `cases` names textbook cases, and `scenarios` are
+    the user's own. Whatever is named replaces the default. `full` adds the usual single faults and the system's
+    cases to the default. Each cell runs with the same seed on each kind of `machines`.
+    """
+
+    modes: tuple[Mode, ...] = ()
+    failures: tuple[str, ...] = ()
+    faults: tuple[str, ...] = ()
+    cases: tuple[str, ...] = ()
+    scenarios: tuple[Scenario, ...] = ()
+    nodes: int = 3
+    machines: tuple[str, ...] = (DEFAULT_BACKEND,)
+    system: str = DEFAULT_SYSTEM
+    time_limit_s: float = 4.0
+    operation_timeout_s: float = 1.0
+    timer_s: float = 0.0
+    rate: float = RATE
+    seed: int = 1
+    full: bool = False
+    expect_no_loss: bool = False
+
+    @property
+    def by_default(self) -> bool:
+        """Whether the plan leaves the columns to Acked. Cases and scenarios have none, unless a mode is named."""
+        return not (self.failures or self.faults) and bool(self.modes or not (self.cases or self.scenarios))
+
+    @property
+    def has_columns(self) -> bool:
+        """Whether the plan has more than cases and scenarios."""
+        return bool(self.by_default or self.failures or self.faults)
+
+
+class MatrixColumn(Struct, frozen=True):
+    """A failure, or a single fault with one of its variants."""
+
+    name: str
+    variant: Variant | None = None
+
+    @property
+    def label(self) -> str:
+        """The label of the variant. A failure has none."""
+        return self.variant.label if self.variant else ""
+
+    @property
+    def title(self) -> str:
+        """The column's part of a cell's name."""
+        return "-".join(filter(None, (self.name, self.label)))
+
+
+def fit_to_machines(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str]]:
+    """Let the kind of machines choose what the user has left open. That leaves out the cells for latency.
+
+    Return the plan, and lines that tell the user what was chosen.
+    """
+    try:
+        kinds = [plugins.make(MachineKind, name) for name in plan.machines]
+        offered = fault_scenarios.usual(fault_scenarios.of_system(plan.system))
+    except UsageError:  # `Verification` reports it, with the option's name
+        return plan, ()
+    choices = list(filter(None, (each.default_matrix() for each in kinds)))
+    if not choices or not plan.has_columns:
+        return plan, ()
+    default = choices[0]
+    if configured and default.saves_time:  # perhaps only one failure shows the configuration's loss
+        default = replace(default, failures=(), modes=())
+    fewer = (default.failures and plan.by_default and not plan.full) or (default.modes and not plan.modes)
+    if plan.by_default and not plan.full:
+        plan = replace(plan, failures=default.failures or offered)
+    plan = replace(
+        plan,
+        modes=plan.modes or default.modes,
+        time_limit_s=default.time_limit_s or plan.time_limit_s,
+        timer_s=default.timer_s,
+        rate=default.rate or plan.rate,
+    )
+    timeout_s = max(each.server_timeout_s for each in choices)
+    if timeout_s > plan.operation_timeout_s and not assembly.can_simulate(plan.system):
+        # The faults last longer, too, or they would end before a stuck client turns to another node.
+        plan = replace(
+            plan, operation_timeout_s=timeout_s, time_limit_s=max(plan.time_limit_s, 4 * timeout_s)
+        )
+    chosen = {"modes": plan.modes, "failures": plan.failures, "faults": plan.faults}
+    outline = [f"  {what}: {', '.join(names)}" for what, names in chosen.items() if names]
+    return plan, [*outline, default.why] if fewer else outline
+
+
+def usual_jobs(plan: Plan, cpus: int) -> int:
+    """Return how many cells run at a time, unless the user chooses."""
+    # A system that is small enough for the simulator waits most of the time on real machines. Others need a core.
+    waits = assembly.can_simulate(plan.system) and not any(map(assembly.is_simulator, plan.machines))
+    return max(2, cpus * 5 // 2 if waits else cpus)
+
+
+def refuse_changes(changes: Sequence[Override]) -> None:
+    """Raise UsageError for a change to a field that makes the cells differ."""
+    for each in changes:
+        if each.path[0] in ("name", "mode", "system", "machines", "seed", "faults"):
+            raise UsageError(f"{each.label}: the matrix chooses that itself, or has an option for it")
+
+
+def columns(plan: Plan) -> list[MatrixColumn]:
+    """Return the columns of a plan; raises UsageError for unknown names."""
+    offered = tuple(fault_scenarios.of_system(plan.system))
+    refuse_unknown("failure", plan.failures, offered)
+    found = [
+        MatrixColumn(name) for name in (fault_scenarios.usual(offered) if plan.by_default else plan.failures)
+    ]
+    usual = (name for name, column in in_matrix().items() if column.usual and ours(name))
+    for fault in usual if plan.by_default and plan.full else plan.faults:
+        try:
+            found += every_variant(fault)
+        except InvalidValue as error:
+            raise UsageError(f"--fault {fault}: {error}") from None
+    return list({column.title: column for column in found}.values())
+
+
+def every_variant(fault: str) -> list[MatrixColumn]:
+    """Return the columns that `NAME` or `NAME:VARIANT` stands for. Raises InvalidValue."""
+    name, colon, label = fault.partition(":")
+    if name in FAILURES:
+        raise InvalidValue("that is a failure, not a single fault")
+    if name not in in_matrix():
+        raise InvalidValue(f"unknown fault{hint(name, in_matrix())}")
+    variants = {each.label: each for each in in_matrix()[name].variants}
+    if colon and label not in variants:
+        raise InvalidValue(f"unknown variant of {name}{hint(label, variants)}")
+    return [MatrixColumn(name, each) for each in variants.values() if not colon or each.label == label]
+
+
+def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
+    """Return why a cluster can't have a column, or None if it can."""
+    if column.variant:
+        return None
+    failure, system = fault_scenarios.of_system(cluster.system)[column.name], assembly.system(cluster)
+    contract = assembly.contract(system)
+    if len(contract.nodes) < failure.nodes:
+        return f"it takes {failure.nodes} nodes with data"
+    if (
+        failure.failover
+        and contract.failover is Failover.MANUAL
+        and not plugins.implements(system, System.promote)
+    ):
+        return NO_FAILOVER
+    if failure.switchover and not plugins.implements(system, System.switch_over):
+        return "the system has no `switch_over` method"
+    return None
+
+
+def guarded(cluster: Scenario, column: MatrixColumn) -> str:
+    """Return the column's name if this cluster must lose writes there for any mode to pass, and otherwise ""."""
+    controls = plugins.load(System, cluster.system).controls
+    return column.name if Control(column.name, cluster.mode) in controls else ""
+
+
+def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
+    """Yield what a reader of a cell must know: which settings Acked has changed, and who replaces the primary."""
+    if column.variant:
+        return
+    if column.name == probe.PROBE:
+        yield from probe.notes(cluster)
+        return
+    yield from timeouts.describe(cluster)
+    failure = fault_scenarios.of_system(cluster.system)[column.name]
+    if failure.switchover:
+        yield f"The switchover was done by {assembly.system(cluster).switchover_by}."
+    if small := {**_small_files(cluster, failure), **_large_writes(cluster, failure)}:
+        named = ", ".join(f"{name} = {value}" for name, value in small.items())
+        yield f"{column.name} ran with {named}, so that the system soon needs more room."
+    if assembly.contract(assembly.system(cluster)).failover is Failover.MANUAL:
+        yield (
+            "This system does not replace its primary. Acked's operator promotes the most advanced replica. "
+            "It stops an old primary that is still alive only after clients have tried it again."
+        )
+
+
+def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: float = 0) -> Scenario:
+    """Return the scenario of a cell. `cluster` gives all but the faults, and its time limit sets their pace.
+
+    A failure outlasts the cluster's timers, and also a timer of `outlast_s`.
+    """
+    seed = seed_of(seed, column.title)
+    if column.variant:
+        steps, what = (_single(column.name, column.variant, cluster.time_limit_s, seed),), column.title
+        return replace(cluster, seed=seed, faults=steps, description=f"Mode {cluster.mode} under {what}.")
+    failure, cluster = fault_scenarios.of_system(cluster.system)[column.name], timeouts.shorten(cluster)
+    if column.name == probe.PROBE:
+        cluster = probe.prepare(cluster)
+    system = assembly.system(cluster)
+    pace = Pace(
+        contract=assembly.contract(system),
+        calm_s=cluster.time_limit_s / 4,
+        timer_s=max(timeouts.longest_s(cluster), outlast_s),
+        shortest_timer_s=shortest_timer_s(system),
+        operated=system.switchover_by == ReplicaGroup.OPERATOR,
+        start_s=cluster.ready_s + assembly.patience_s(cluster),
+        real=not assembly.can_simulate(cluster.system),
+    )
+    placed = tuple(_place(sorted(failure.steps(pace), key=lambda step: step.at_s), pace, cluster))
+    end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=pace.calm_s)
+    return replace(
+        cluster,
+        description=f"Mode {cluster.mode}: {failure.what} ({failure.asks})",
+        seed=seed,
+        faults=placed,
+        does_not_apply=failure.ruled_out(pace.contract),
+        time_limit_s=round(end_s + 1.5 * pace.calm_s, 3),
+        settings={**cluster.settings, **_small_files(cluster, failure)},
+        workload_options={**cluster.workload_options, **_large_writes(cluster, failure)},
+        recovery_s=max(cluster.recovery_s, 1.5 * (pace.contract.reconnect_s or 0)),
+        operation_timeout_s=max(cluster.operation_timeout_s, failure.operation_timeout_s),
+        clients=min(cluster.clients, failure.most_clients or cluster.clients),
+    )
+
+
+def _large_writes(cluster: Scenario, failure: Failure) -> Mapping[str, Any]:
+    """Return the workload's options for long keys, and for short lists, so that many keys are new."""
+    if not failure.small_files or cluster.workload not in ("append", "mixed"):
+        return {}
+    key_bytes = assembly.system(cluster).key_bytes
+    large = {"key_bytes": key_bytes, "length": 5} if key_bytes else {}
+    return {name: value for name, value in large.items() if name not in cluster.workload_options}
+
+
+def _small_files(cluster: Scenario, failure: Failure) -> Mapping[str, Any]:
+    maker = plugins.load(System, cluster.system)
+    small = maker.crash_settings if failure.small_files else {}
+    return {name: value for name, value in small.items() if name not in cluster.settings}
+
+
+def _place(steps: Sequence[FaultStep], pace: Pace, cluster: Scenario) -> Iterator[FaultStep]:
+    """Move the steps behind the calm start, bound their waits, and add the premises that all failures share."""
+    enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * pace.calm_s / 4) or ENOUGH_WRITES)
+    first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
+    for step in steps:
+        before, when, more_s = step.before, step.when, pace.start_s / 4
+        if step.at_s == first_fault_s:
+            writing = Premise(Claim.WRITING, seconds=max(pace.calm_s, cluster.operation_timeout_s))
+            before, when = (writing, *before), when or Condition.ACKNOWLEDGED
+        if step.at_s == steps[0].at_s:
+            before, more_s = (Premise(Claim.ACKNOWLEDGED, count=enough), *before), pace.start_s
+        # A condition may never come true. A premise should, so it gets the time that a busy host needs.
+        wait_s = pace.bound_s + (more_s if before or step.during else 0)
+        waiting = replace(step, before=before, when=when)
+        yield replace(
+            waiting,
+            at_s=round(pace.calm_s + step.at_s - min(0, steps[0].at_s), 3),
+            for_s=step.for_s and round(step.for_s, 3),
+            wait_s=step.wait_s or (round(wait_s, 3) if waiting.longest_wait_s else None),
+        )
+
+
+def _single(fault: str, variant: Variant, time_limit_s: float, seed: int) -> FaultStep:
+    at_s = round((0.25 + random.Random(seed ^ 1).uniform(0.0, 0.1)) * time_limit_s, 3)
+    options = {**variant.options, "seed": seed % 2**31} if in_matrix()[fault].seeded else variant.options
+    for_s = round(0.4 * time_limit_s, 3)
+    return FaultStep(fault=fault, target=variant.target, at_s=at_s, for_s=for_s, options=options)
+
+
+def seed_of(seed: int, name: str) -> int:
+    """Return the seed of the cell `name` in a verification with `seed`: stable, and below 2**48."""
+    return int.from_bytes(hashlib.sha256(f"{seed}/{name}".encode()).digest()[:6])
+
+
+def textbook_files(system: str = DEFAULT_SYSTEM) -> list[Path]:
+    """Return the files of a system's cases, sorted by name. A system without cases gets the default system's."""
+    maker = plugins.load(System, system)
+    return sorted(maker.cases.glob("*.yaml")) if maker.cases else textbook_files()
+
+
+def textbook_texts(system: str = DEFAULT_SYSTEM) -> Iterator[tuple[str, str]]:
+    """Yield file name and text of every textbook case, sorted by name."""
+    return ((file.name, file.read_text(encoding="utf-8")) for file in textbook_files(system))
+
+
+def refuse_unknown(what: str, names: Sequence[str], allowed: tuple[str, ...]) -> None:
+    """Raise UsageError if the option `--what` has a value that is not allowed."""
+    for name in names:
+        if name not in allowed:
+            raise UsageError(f"--{what} {name}: unknown {what}{hint(name, allowed)}")

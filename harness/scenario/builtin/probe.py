@@ -1,0 +1,77 @@
+"""The steps of the *probe*, which measures what an acknowledgement waits for. No node crashes.
+
+It holds the flushes, and then cuts the links, of one set of nodes at a time: of each replica, and of growing sets.
+That tells "any k" from certain replicas, at a cost that is linear in the nodes. Each hold is short, so that no
+timer fires. It begins on idle disks, because a replica that is stuck in one flush may confirm nothing more.
+`checkers.durability.waits` reads the result.
+"""
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from harness.api.contract import Contract, Mode
+from harness.scenario import assembly
+from harness.scenario.builtin import timeouts
+from harness.scenario.scenario import NOTHING, Asked, Condition, FaultStep, Scenario, numbered_replicas
+
+PROBE = "probe"
+
+TIMEOUT_S = 10.0
+"""Clients wait this long, so that a write outlasts its hold even where the heal takes seconds."""
+
+TIMER_S = 2.0
+"""If all timers are shorter than this, they are lengthened. TCP can take 0.6 s to get over even a short cut."""
+
+_RATE = 60.0
+_ROUNDS = 3
+_SHORTEST_S, _LONGEST_S = 0.05, 0.3
+_FLOW_S = 0.15
+_RESEND_S = 0.2
+
+
+def prepare(cluster: Scenario) -> Scenario:
+    """Return the cluster with the checker that measures, a light load, and time-outs that outlast a hold."""
+    cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, TIMER_S))
+    settings = {**assembly.system(cluster).probe_settings, **cluster.settings}
+    return replace(
+        cluster,
+        rate=min(cluster.rate or _RATE, _RATE),
+        settings=settings,
+        checkers=(*cluster.checkers, Asked(name="waits")),
+    )
+
+
+def notes(cluster: Scenario) -> Iterator[str]:
+    """Say which settings `prepare` changes."""
+    settings = prepare(cluster).settings.items()
+    if changed := [f"{name} = {value}" for name, value in settings if cluster.settings.get(name) != value]:
+        yield f"The probe ran with {', '.join(changed)}, so that these time-outs outlast a hold."
+
+
+def steps(contract: Contract, shortest_timer_s: float) -> Iterator[FaultStep]:
+    """Yield the holds, and then the cuts. Their times count from the first."""
+    for_s = min(max(shortest_timer_s / 8, _SHORTEST_S), _LONGEST_S)
+    hold = FaultStep(
+        fault="flush-hold",
+        otherwise=NOTHING,
+        at_s=0,
+        for_s=for_s,
+        when=Condition.ACKNOWLEDGED,
+        until=Condition.OVERDUE,
+        wait_s=TIMEOUT_S,
+        quiet=True,
+    )
+    cut = replace(hold, fault="partition", options={"shape": "isolated", "brief": True})
+    replicas = numbered_replicas(len(contract.nodes))
+    # The sets grow from the end, because a system that prefers some replicas usually takes the first.
+    sets = [*replicas, *("+".join(replicas[-size:]) for size in range(2, len(replicas) + 1))]
+    own = ["primary"]
+    if contract.mode is Mode.QUORUM and len(replicas) > 1:  # another replica may stand in for the leader
+        own.append("+".join(("primary", *replicas[contract.copies - 1 :])))
+    at_s = 0.0
+    for step, targets, pause_s in ((hold, own + sets, _FLOW_S), (cut, sets, for_s + _RESEND_S)):
+        for target in targets:
+            for _ in range(_ROUNDS):
+                yield replace(step, target=target, at_s=at_s)
+                at_s += for_s + pause_s

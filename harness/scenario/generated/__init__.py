@@ -1,0 +1,1 @@
+"""Generates scenarios from seeds, for `acked fuzz` and `acked nightly`."""

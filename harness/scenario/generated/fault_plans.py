@@ -1,0 +1,259 @@
+"""Draws the faults of one scenario: their kinds, times, durations and targets.
+
+Each plan uses only a few kinds of fault, because one kind can hide the bugs that another kind exposes (swarm
+testing: Groce and others, 2012). The plan makes faults collide with each other and with the system's timers:
+
+- Half of the crashes hit a step on the way to an acknowledgement.
+- A fault may begin or end within tens of milliseconds of the expiry of a lease, election or degrade time-out that
+  this fault or the previous one started.
+- A fault may closely follow another fault, overlap it, end with it, or hit the same nodes.
+- If the clients pause, the plan may begin with a *lease race*. One replica loses contact with the primary only.
+  Its log is complete, so it keeps starting elections. It wins during the primary's lease if a restart makes a
+  voter forget that lease.
+- A real server gets few runs. So its plan may begin with the likeliest loss: an isolated primary, then a failover.
+- A plan may instead consist of `chains`, whose steps wait for events.
+- One more fault may overlap a fault of another kind. Pairs that the search has not yet seen come first.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import product
+
+from msgspec.structs import replace
+
+from harness.api.planning import ONE, SOON_S
+from harness.api.runbook import PROMOTE
+from harness.scenario import assembly
+from harness.scenario.assembly import in_search
+from harness.scenario.generated.fault_steps import FAILOVER_S, NEAR_S, Chains, StepDraws, ends_at_s
+from harness.scenario.scenario import FaultStep
+
+LEASE_RACE = 0.5
+"""The share of plans that begin with a lease race, if the clients pause for long enough."""
+
+TOGETHER = 0.3
+"""The share of overlapping faults that end together with the earlier fault."""
+
+OVERLAPPED = 0.7
+"""The share of plans that get an overlap, if they may use several kinds of fault."""
+
+GAP_S = 2.5
+"""A fault that does not aim at the previous one follows it within about this time."""
+
+ISOLATION = 0.4
+"""The share of careful plans that begin with an isolated primary, if their kinds of fault can isolate it."""
+
+CHAINED = 0.4
+"""The share of the other plans that consist of chains, if their kinds of fault can take a node away."""
+
+
+def overlap(kind: str, other: str, same_node: bool) -> str:
+    """Return the feature of two kinds of fault that were active at the same time."""
+    return f"overlap on {'one node' if same_node else 'two nodes'}, {'+'.join(sorted((kind, other)))}"
+
+
+class Planner:
+    """Draws and mutates whole plans."""
+
+    def __init__(self, steps: StepDraws) -> None:
+        self._steps, self._draws, kinds = steps, steps.draws, steps.kinds
+        self._chains = Chains(steps)
+        self._between = {kind: options for kind in kinds if (options := in_search()[kind].between)}
+
+    def plan(self, seen: Callable[[str], bool], *, long: bool) -> tuple[FaultStep, ...]:
+        """Draw a plan. A `long` one goes on until it fills the run. `seen` says whether a feature is known."""
+        draws, end_s = self._draws, self._steps.end_s
+        at_s = 0.2 + draws.unit() * min(GAP_S, end_s / 2)
+        if self._allows_lease_race() and draws.chance(LEASE_RACE):
+            steps = list(self._lease_race())
+            steps = self._timed(steps[-1].at_s + self._gap_s(steps[-1]), steps)
+        elif self._steps.careful and self._steps.isolating and draws.chance(ISOLATION):
+            steps = list(self._isolation(at_s))
+            steps = self._timed(steps[-1].at_s + FAILOVER_S, steps)
+        else:
+            steps = self._extended(at_s, [])
+        while long and (at_s := max(map(ends_at_s, steps))) + sum(each.wait_s or 0 for each in steps) < end_s:
+            steps = self._extended(at_s, steps)
+        if draws.chance(OVERLAPPED):
+            self._add_overlap(steps, seen)
+        return ordered(_stretched(steps, self._steps.scale))
+
+    def mutate(self, plan: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
+        """Return a plan with one step removed, moved or added."""
+        draws, steps = self._draws, _stretched(plan, 1 / self._steps.scale, digits=9)
+        match draws.below(4):
+            case 0 if len(steps) > 1:
+                steps.pop(draws.below(len(steps)))
+            case 1 if steps:
+                index = draws.below(len(steps))
+                shifted = min(self._steps.end_s, max(0.05, steps[index].at_s + draws.unit() - 0.5))
+                steps[index] = replace(steps[index], at_s=shifted)
+            case _:
+                steps.append(self._another(steps))
+        return ordered(_stretched(steps, self._steps.scale))
+
+    def step(self, at_s: float) -> FaultStep:
+        """Draw one step that begins at `at_s`."""
+        step = self._steps.step_of(
+            self._draws.choice(self._steps.kinds), round(at_s, 3), self._steps.duration_s()
+        )
+        if step.target in ONE and self._draws.chance(0.2):
+            # A name works even while the cluster has no primary; a role does not.
+            return replace(step, target=self._draws.choice(assembly.node_names(self._steps.nodes)))
+        return step
+
+    def _another(self, steps: Sequence[FaultStep]) -> FaultStep:
+        """Draw one more step for a plan, either at a random time or soon after an existing step."""
+        draws = self._draws
+        if not steps or draws.chance(0.4):
+            return self._aimed_again(self.step(0.2 + draws.unit() * (self._steps.end_s - 0.2)), steps)
+        near = draws.choice(steps)
+        return self._aimed_again(self.step(min(self._steps.end_s, near.at_s + self._gap_s(near))), steps)
+
+    def _extended(self, at_s: float, earlier: Sequence[FaultStep]) -> list[FaultStep]:
+        """Add chains or timed steps from `at_s` on."""
+        if self._steps.removing and self._draws.chance(CHAINED):
+            return [*earlier, *self._chains.draw(at_s)]
+        return self._timed(at_s, earlier)
+
+    def _timed(self, at_s: float, earlier: Sequence[FaultStep]) -> list[FaultStep]:
+        """Add up to six random steps from `at_s` on, plus the operator's promotions if failover is manual."""
+        draws, steps = self._draws, list(earlier)
+        for _ in range(1 + draws.below(6)):
+            if at_s >= self._steps.end_s:
+                break
+            steps.append(self._ended_with(self._aimed_again(self.step(at_s), steps), steps))
+            if self._steps.manual and draws.chance(0.5):
+                if self._steps.careful:
+                    steps += self._steps.failover(steps[-1])
+                    at_s = steps[-1].at_s + FAILOVER_S
+                else:
+                    steps.append(
+                        self._steps.step_of(PROMOTE, round(min(self._steps.end_s, at_s + 0.3), 3), 0.5)
+                    )
+            at_s += self._gap_s(steps[-1])
+        return steps
+
+    def _isolation(self, at_s: float) -> Iterator[FaultStep]:
+        """Yield a fault that keeps the primary from its replicas for longer than a time-out, and a failover."""
+        fault, options = next(iter(self._steps.isolating.items()))
+        for_s = self._draws.choice(self._steps.timers_s) * (1.5 + self._draws.unit())
+        yield (cut := FaultStep(fault=fault, target="primary", at_s=at_s, for_s=for_s, options=options))
+        if self._steps.manual:
+            yield from self._steps.failover(cut)
+
+    def _add_overlap(self, steps: list[FaultStep], seen: Callable[[str], bool]) -> None:
+        """Add a step that begins during one of another kind, on the same node or on another."""
+        choices = [
+            (during, kind, same)
+            for during, kind, same in product(filter(_has_targets, steps), self._steps.kinds, (True, False))
+            if kind != during.fault and during.at_s < self._steps.end_s
+        ]
+        missing = [
+            (during, kind, same)
+            for during, kind, same in choices
+            if not seen(overlap(during.fault, kind, same))
+        ]
+        if not choices:
+            return
+        during, kind, same = self._draws.choice(missing or choices)
+        steps[steps.index(during)] = during = replace(during, bind=during.bind or "overlapped")
+        at_s = min(self._steps.end_s, during.at_s + (0.2 + 0.6 * self._draws.unit()) * (during.for_s or 0))
+        step = self._steps.step_of(kind, at_s, self._steps.duration_s())
+        target = f"${during.bind}" if same else "replica" if during.target == "primary" else step.target
+        steps.append(step if in_search()[kind].own_target else replace(step, target=target))
+
+    def _allows_lease_race(self) -> bool:
+        """Return whether the clients pause for long enough that a replica starts an election."""
+        long = (
+            len(self._steps.timers_s) > 1
+            and self._steps.timers_s[1] < self._steps.quiet_s <= self._steps.end_s / 2
+        )
+        return long and self._steps.nodes > 2 and bool(self._between)
+
+    def _lease_race(self) -> Iterator[FaultStep]:
+        """Yield a fault that leaves one node as the only bridge to the primary, and a short crash of that node.
+
+        The fault begins when the clients pause. The crash falls within the last lease before the clients resume.
+        """
+        draws, quiet_s = self._draws, self._steps.quiet_s
+        fault, options = next(iter(self._between.items()))
+        yield FaultStep(
+            fault=fault,
+            target="replica",
+            at_s=round(quiet_s + NEAR_S, 3),
+            for_s=round(quiet_s + self._steps.duration_s(), 3),
+            bind="f0",
+            options=options(draws),
+        )
+        if crashes := [kind for kind in self._steps.kinds if in_search()[kind].crash]:
+            at_s = round(2 * quiet_s - draws.unit() * self._steps.timers_s[0], 3)
+            yield FaultStep(fault=draws.choice(crashes), target="$f0", at_s=at_s, for_s=draws.choice(SOON_S))
+
+    def _gap_s(self, before: FaultStep) -> float:
+        """Draw the time from the start of one fault to the start of the next."""
+        draws = self._draws
+        lasted_s = before.for_s or 0.5
+        match draws.below(6):
+            case 0:
+                return self._steps.near_timer_s()
+            case 1:
+                return 0.02 + draws.unit() * 0.5
+            case 2:
+                return 0.02 + draws.unit() * lasted_s
+            case 3:
+                return lasted_s + draws.unit() * 0.3
+            case _:
+                return 0.2 + draws.unit() * GAP_S
+
+    def _ended_with(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
+        """Sometimes end a step together with an overlapping one, so that all nodes return at once."""
+        ends_s = [one.at_s + one.for_s for one in steps if one.for_s]
+        ends_s = [end_s for end_s in ends_s if end_s > step.at_s + 2 * NEAR_S]
+        if not ends_s or not self._draws.chance(TOGETHER):
+            return step
+        near_s = (2 * self._draws.unit() - 1) * NEAR_S
+        return replace(step, for_s=round(self._draws.choice(ends_s) - step.at_s + near_s, 3))
+
+    def _aimed_again(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
+        """Sometimes aim a step at the targets of an earlier step. Otherwise bind a name to its targets."""
+        named = [one.bind for one in steps if one.bind is not None and one.at_s <= step.at_s]
+        draws = self._draws
+        if named and not in_search()[step.fault].own_target and draws.chance(0.3):
+            return replace(step, target=f"${draws.choice(named)}")
+        taken = {one.bind for one in steps}
+        name = next(name for number in range(len(steps) + 1) if (name := f"f{number}") not in taken)
+        return replace(step, bind=name) if _has_targets(step) else step
+
+
+def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
+    """Sort steps by time and drop unused bindings. A step whose binding is missing aims at the primary."""
+    known: set[str | None] = set()
+    plan: list[FaultStep] = []
+    for step in sorted(steps, key=lambda step: step.at_s):
+        aim = _aims_at(step)
+        plan.append(replace(step, target="primary") if aim is not None and aim not in known else step)
+        known.add(step.bind)
+    used = {_aims_at(step) for step in plan}
+    return tuple(step if step.bind in used else replace(step, bind=None) for step in plan)
+
+
+def _stretched(steps: Sequence[FaultStep], scale: float, *, digits: int = 3) -> list[FaultStep]:
+    return [
+        replace(
+            step,
+            at_s=round(step.at_s * scale, digits),
+            for_s=step.for_s and round(step.for_s * scale, digits),
+            wait_s=step.wait_s and round(step.wait_s * scale, digits),
+        )
+        for step in steps
+    ]
+
+
+def _aims_at(step: FaultStep) -> str | None:
+    """Return the binding that the step's target refers to, if any."""
+    return step.target[1:] if step.target is not None and step.target.startswith("$") else None
+
+
+def _has_targets(step: FaultStep) -> bool:
+    """Return whether the step has target nodes that a binding can name."""
+    return step.target is not None or assembly.fault(step).target() is not None

@@ -1,0 +1,147 @@
+"""Turns the system, modes, faults, settings and planted bug that a user names into the aim of a search."""
+
+import difflib
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from harness import plugins
+from harness.api.contract import Mode
+from harness.api.planning import BUG, Bug
+from harness.api.system import System
+from harness.errors import UsageError
+from harness.scenario import assembly, overrides, scenario, scenario_file
+from harness.scenario.assembly import in_search
+from harness.scenario.generated.scenarios import NODES, Aim
+from harness.scenario.overrides import Override
+from harness.scenario.scenario import Scenario
+from harness.scenario.scenario_file import LEAST_NODES
+from harness.scenario.yaml_document import ScenarioError
+from harness.text import suggest
+
+MOST_NAMES = 20
+"""An error message lists up to this many valid names. Of a longer list it shows the `NEAREST`."""
+NEAREST = 6
+
+REAL_PATIENCE = {"ready_s": 180.0, "recovery_s": 60.0}
+"""Real servers get this time to start and to recover, because several runs share the host."""
+
+_DRAWN = ("name", "system", "mode", "nodes", "machines", "seed", "faults", "drawn")
+
+
+def aim(
+    *,
+    system: str = scenario.DEFAULT_SYSTEM,
+    machines: str | None = None,
+    changes: Sequence[Override] = (),
+    modes: Sequence[str] = (),
+    faults: Sequence[str] = (),
+    nodes: int | None = None,
+    bug: str | None = None,
+    no_hints: bool = False,
+) -> Aim:
+    """Return the aim for the user's options; raises UsageError for an unknown name.
+
+    The hints of a planted bug supply the defaults, unless `no_hints` is set. The `changes` are those of `--set`.
+    Unless the user names modes, the aim has those that the system accepts.
+    """
+    if no_hints and bug is None:
+        raise UsageError("--no-hints needs --bug. Run `acked list bugs` to see all planted bugs.")
+    named = tuple(one_of(name, in_search(), "--fault") for name in faults)
+    base = Aim() if bug is None else planted(of(bug, system))
+    if no_hints:
+        base = Aim(settings={BUG: bug})
+    wanted = tuple(Mode(one_of(name, tuple(Mode), "--mode")) for name in modes) or base.modes
+    for mode in wanted or tuple(Mode):
+        least, why = LEAST_NODES.get(mode, (1, ""))
+        if nodes is not None and nodes < least:
+            raise UsageError(f"--nodes {nodes}: too few for {mode}, which needs at least {least}, {why}")
+    machines = _machines(system, machines)
+    given: dict[str, str | int] = {"system": system, "machines": machines, "nodes": nodes or NODES}
+    options = [overrides.of_option(f"--{key}", key, value) for key, value in given.items()]
+    accepted = _accepted(wanted, [*options, *changes])
+    kept = _assigned(changes, accepted[0])
+    return replace(
+        base,
+        system=system,
+        machines=machines,
+        modes=wanted if len(accepted) == len(Mode) else tuple(each.mode for each in accepted),
+        settings={**base.settings, **kept.get("settings", {})},
+        kept=kept if assembly.is_simulator(machines) else {**REAL_PATIENCE, **kept},
+        faults=named or base.faults,
+        nodes=base.nodes if nodes is None else nodes,
+    )
+
+
+def _machines(system: str, named: str | None) -> str:
+    """Return the kind of machines: by default the simulator, if the system runs there."""
+    simulated = assembly.can_simulate(system)
+    if named and assembly.is_simulator(named) and not simulated:
+        raise UsageError(f"--machines {named}: {system} needs machines that run real programs")
+    return named or (scenario.SIMULATOR if simulated else scenario.DEFAULT_BACKEND)
+
+
+def _accepted(wanted: Sequence[Mode], changes: Sequence[Override]) -> list[Scenario]:
+    """Return a valid scenario of each `wanted` mode, or else of each mode that has one. Raises ScenarioError."""
+    accepted, refusals = [], []
+    for mode in wanted or Mode:
+        try:
+            chosen = overrides.of_option("--mode", "mode", mode.value)
+            accepted.append(scenario_file.parse({"name": "fuzz"}, "fuzz", [chosen, *changes]))
+        except ScenarioError as error:
+            refusals.append(error)
+    if refusals and (wanted or not accepted):
+        raise refusals[0]
+    return accepted
+
+
+def _assigned(changes: Sequence[Override], scenario: Scenario) -> dict[str, Any]:
+    """Return the fields of the scenario that the changes have set."""
+    names = set()
+    for change in changes:
+        first, *rest = change.path
+        if first in _DRAWN:
+            raise UsageError(f"{change.label}: a search chooses that itself, or has an option for it")
+        if first != "workload":
+            names.add(first)
+            continue
+        for key in rest[:1] or change.node.keys or ["name"]:
+            names |= {key} if key in ("clients", "rate", "quiet_s") else {"workload", "workload_options"}
+    return {name: value for name, value in msgspec.to_builtins(scenario).items() if name in names}
+
+
+def planted(bug: Bug) -> Aim:
+    """Return the aim with the modes, settings and faults that expose a planted bug."""
+    return Aim(
+        modes=bug.where.modes,
+        faults=tuple(name for name in bug.needs if name in in_search()),
+        nodes=bug.where.nodes,
+        settings={**bug.where.settings, BUG: bug.name},
+        workload=bug.where.workload,
+    )
+
+
+def of(name: str, system: str = scenario.DEFAULT_SYSTEM) -> Bug:
+    """Return the planted bug with this name; raises UsageError for an unknown name."""
+    known = bugs(system)
+    if not known:
+        raise UsageError(f"--bug {name}: {system} has no planted bugs")
+    return known[one_of(name, known, "--bug")]
+
+
+def bugs(system: str = scenario.DEFAULT_SYSTEM) -> Mapping[str, Bug]:
+    """Return the planted bugs of a system, by name."""
+    return plugins.load(System, system).planted_bugs
+
+
+def one_of(name: str, names: Iterable[str], option: str) -> str:
+    """Return the name if it is among `names`. Otherwise raise a UsageError that suggests the nearest."""
+    if name in (names := tuple(names)):
+        return name
+    known = f"known: {', '.join(names)}"
+    if len(names) > MOST_NAMES:
+        some = difflib.get_close_matches(name, names, n=NEAREST, cutoff=0.0)
+        known = f"the nearest of {len(names)} are: {', '.join(some)}"
+    raise UsageError(f"{option} {name}: unknown name ({known}){suggest(name, names)}")

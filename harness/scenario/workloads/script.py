@@ -1,0 +1,182 @@
+"""A workload that lists each operation with its client and its time. Shrunk scenarios use it."""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Annotated, Any, Literal
+
+import msgspec
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from harness.api.generator import BLOCKED, Context, Generator, Step, Wait, in_order
+from harness.api.options import Options
+from harness.api.workload import ARGUMENTS, RESERVED, Element, Workload, reserve, takes
+from harness.errors import SettingError, UsageError
+from harness.history.history import Invocation
+from harness.scenario.workloads.standard import StandardWorkload, append, bank, list_append, mixed
+
+BASES: Mapping[str, Callable[[Mapping[str, Any]], Workload]] = {
+    "append": append,
+    "mixed": mixed,
+    "list-append": list_append,
+    "bank": bank,
+}
+
+LONGEST_S = 86_400
+
+
+_OPERATIONS: Mapping[str, tuple[str, ...]] = {
+    "append": ("append", "get", "get_within", "peek"),
+    "mixed": tuple(ARGUMENTS),
+    **dict.fromkeys(("list-append", "bank"), ("txn", "get", "get_within", "peek")),
+}
+"""The operations of each base workload."""
+
+
+class _Call(Struct, frozen=True, kw_only=True):
+    """Worker `by` performs `invocation` at `at_ns` after the clients start."""
+
+    at_ns: int
+    by: int
+    invocation: Invocation
+
+
+class _Entry(Options, frozen=True):
+    at: Annotated[float, Meta(ge=0, lt=LONGEST_S)]
+    f: str
+    by: Annotated[int, Meta(ge=0)] = 0
+    args: tuple[Any, ...] = ()
+    node: str | None = None
+
+
+class _Options(Options, frozen=True):
+    of: Literal["append", "mixed", "list-append", "bank"] = "append"
+    base_options: dict[str, Any] = msgspec.field(name="with", default={})
+    until: Annotated[float, Meta(gt=0, lt=LONGEST_S)] = 1.0
+    calls: Sequence[Any] = ()
+
+
+class script(StandardWorkload):  # noqa: N801 - named as in scenarios
+    """Performs the listed operations.
+
+    `calls` is a list of `{at: seconds, by: client, f: …, args: […], node: n1}`, where `node` is optional. The run
+    lasts at least `until` seconds. `of` names the base workload, and `with` gives its options. The base workload
+    interprets the operations and supplies the harness's own writes.
+    """
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        read = _Options.read(options)
+        self._base: Workload = BASES[read.of](read.base_options)
+        self._until_ns = round(read.until * 1e9)
+        self._calls = tuple(
+            _call(place, entry, _OPERATIONS[read.of]) for place, entry in enumerate(read.calls)
+        )
+        self._refuse_ambiguous()
+        for place, call in enumerate(self._calls):
+            if call.invocation.f != "txn":
+                continue
+            if isinstance(self._base, bank):
+                if not self._base.knows(call.invocation.args[0]):
+                    raise SettingError("calls", f"calls.{place} is neither a transfer nor an audit of bank")
+            elif any(f == "increment" for f, _ in _written(call.invocation)):
+                raise SettingError("calls", "a transaction can increment a counter only in a script of bank")
+        self.operations = tuple(dict.fromkeys(call.invocation.f for call in self._calls))
+        self.least_clients = 1 + max((call.by for call in self._calls), default=0)
+
+    def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
+        """Return the writes that the harness reserves, followed by the listed operations."""
+        base = self._base.generator(nodes, seed=seed)
+        own, _ = reserve(self._base, base, RESERVED)
+        taken = {element for write in own for element in self._base.writes(write)}
+        for place, call in enumerate(self._calls):
+            for key, value in taken.intersection(self._base.writes(call.invocation)):
+                raise UsageError(f"calls.{place}: {key}={value} collides with a write of the harness")
+        lines: dict[int, list[_Call]] = {}
+        for call in sorted(self._calls, key=lambda call: call.at_ns):
+            lines.setdefault(call.by, []).append(call)
+        listed = _Listed(
+            lines={by: tuple(calls) for by, calls in lines.items()},
+            places={},
+            left=len(self._calls),
+            span_ns=self._until_ns,
+            start_ns=None,
+        )
+        return in_order([*own, listed])
+
+    def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
+        """Yield the final reads of the base workload."""
+        yield from self._base.final_reads(keys, node)
+
+    def _refuse_ambiguous(self) -> None:
+        """Refuse writes whose survival the final reads could not prove."""
+        seen: dict[Element, int] = {}
+        kinds: dict[str, tuple[str, int]] = {}
+        for place, call in enumerate(self._calls):
+            for element in self._base.writes(call.invocation):
+                if element in seen:
+                    clash = f"calls.{place} writes {element[0]}={element[1]}, as calls.{seen[element]} does"
+                    raise SettingError("calls", f"{clash}: each write needs a value of its own")
+                seen[element] = place
+            for f, key in _written(call.invocation):
+                kind, before = kinds.setdefault(key, (_KINDS[f], place))
+                if kind != _KINDS[f] or (kind == "register" and before != place):
+                    clash = f"calls.{place} writes {key}, as calls.{before} does"
+                    raise SettingError("calls", f"{clash}: a key is one list, one set, or written once")
+
+
+_KINDS = {"append": "list", "add": "set", "put": "register", "cas": "register", "increment": "counter"}
+
+
+def _written(invocation: Invocation) -> Iterator[tuple[str, str]]:
+    """Yield the operation name and the key of each write in an invocation."""
+    if invocation.f == "txn":
+        yield from ((f, key) for f, key, _ in invocation.args[0] if f in _KINDS)
+    elif invocation.f in _KINDS:
+        yield invocation.f, invocation.args[0]
+
+
+class _Listed(Struct, frozen=True, kw_only=True):
+    """The calls of each worker, and the index of each worker's next call."""
+
+    lines: Mapping[int, tuple[_Call, ...]]
+    places: Mapping[int, int]
+    left: int
+    span_ns: int
+    start_ns: int | None
+
+    def next(self, context: Context) -> tuple[Step, Generator]:
+        start_ns = context.now_ns if self.start_ns is None else self.start_ns
+        begun = self if self.start_ns is not None else replace(self, start_ns=start_ns)
+        line, place = self.lines.get(context.worker, ()), self.places.get(context.worker, 0)
+        if place < len(line):
+            call = line[place]
+            if context.now_ns < start_ns + call.at_ns:
+                return Wait(start_ns + call.at_ns), begun
+            places = {**self.places, context.worker: place + 1}
+            return call.invocation, replace(begun, places=places, left=self.left - 1)
+        if context.now_ns < start_ns + self.span_ns:
+            return Wait(start_ns + self.span_ns), begun
+        return (BLOCKED if self.left else None), begun
+
+
+def _call(place: int, entry: Any, known: tuple[str, ...]) -> _Call:
+    where = f"calls.{place}"
+    if not isinstance(entry, Mapping):
+        raise SettingError(
+            "calls", f"{where} is not a mapping such as {{at: 1.5, by: 0, f: put, args: [k, 1]}}"
+        )
+    try:
+        read = _Entry.read(entry)
+    except SettingError as error:
+        raise SettingError("calls", f"{where}: {error}", error.allowed) from error
+    if read.f not in known:
+        raise SettingError("calls", f"{where}.f cannot be {read.f!r}; allowed: {', '.join(known)}")
+    if not takes(read.f, read.args):
+        raise SettingError(
+            "calls", f"{where}.args: {read.f} takes {ARGUMENTS[read.f][0]}, not {list(read.args)!r}"
+        )
+    invocation = Invocation(f=read.f, args=_tuples(read.args), node=read.node)
+    return _Call(at_ns=round(read.at * 1e9), by=read.by, invocation=invocation)
+
+
+def _tuples(value: Any) -> Any:
+    return tuple(_tuples(part) for part in value) if isinstance(value, list | tuple) else value

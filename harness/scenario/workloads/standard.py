@@ -1,0 +1,357 @@
+"""The standard workloads. The survival of each write can be decided without a model or a search.
+
+Every write stores a value that is unique within the run, so the final reads show whether the write survived.
+`append` is the simplest workload and the easiest to read in a report. `mixed` uses every kind of write. Its
+increments are the exception: they go to separate counters, for which a checker computes bounds.
+
+The workloads of transactions. Every transaction that writes appends a unique value, so its loss shows.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import Meta, Struct
+
+from harness.api.generator import Context, Generator, Step, stateful
+from harness.api.options import Options
+from harness.api.workload import ARGUMENTS, COUNTER, Element, Workload, takes
+from harness.history.history import Invocation, Operation, Outcome, Whole
+from harness.randomness import Draws
+
+BATCH = 200
+"""How many keys one final read asks for."""
+
+_REMEMBERED = 8
+
+_Values = Whole | list[Whole] | None
+
+_ANSWERED: Mapping[str, Any] = {
+    "cas": bool,
+    "txn": list[tuple[str, str, _Values]],
+    "get": _Values,
+    "get_within": _Values,
+    "peek": list[_Values],
+}
+"""The type of each reply that checkers inspect."""
+
+
+class WriteState(Struct, frozen=True, kw_only=True):
+    """The next unused value, and the most recently written keys, newest first."""
+
+    value: int = 0
+    recent: tuple[str, ...] = ()
+
+    def after(self, *keys: str) -> "WriteState":
+        """Return the state after a write to `keys`, one value each."""
+        fresh = dict.fromkeys((*keys, *self.recent))
+        return WriteState(value=self.value + len(keys), recent=tuple(fresh)[:_REMEMBERED])
+
+
+class StandardWorkload(Workload):
+    """Interprets the standard operations for all workloads here and in `transactions`."""
+
+    def writes(self, operation: Operation | Invocation) -> tuple[Element, ...]:
+        """Return the elements that the operation writes if it happens; a refused `cas` writes nothing."""
+        args = operation.args
+        match operation.f:
+            case "append" | "add" | "put":
+                return ((args[0], args[1]),)
+            case "cas":
+                return () if _refused(operation) else ((args[0], args[2]),)
+            case "txn":
+                return tuple((key, value) for f, key, value in args[0] if f in ("append", "add", "put"))
+        return ()
+
+    def sees(self, operation: Operation) -> Sequence[Element]:
+        """Return the elements that an `ok` read showed; lists and sets element by element, in their order.
+
+        If a transaction reads a key several times, the last read counts.
+        """
+        shown: Iterable[tuple[str, Any]]
+        match operation.f:
+            case "get" | "get_within":
+                return _elements(operation.args[0], operation.value)
+            case "peek":
+                shown = zip(operation.args[0], operation.value or (), strict=False)
+            case "txn":
+                shown = {key: value for f, key, value in operation.value or () if f == "get"}.items()
+            case _:
+                return ()
+        return [element for key, value in shown for element in _elements(key, value)]
+
+    def malformed(self, operation: Operation) -> str | None:
+        """Return what is wrong with the form of an operation, if anything is."""
+        f, args = operation.f, operation.args
+        if f in ARGUMENTS and not takes(f, args):
+            return f"{f} takes {ARGUMENTS[f][0]}, not {args!r:.100}"
+        answered = _ANSWERED.get(f) if operation.outcome is Outcome.OK else None
+        try:
+            msgspec.convert(operation.value, answered or Any)
+        except msgspec.ValidationError as error:
+            return f"{f}: {error}"
+        return None
+
+    def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
+        """Yield reads of all `keys` on `node`, up to 200 keys each."""
+        ordered = tuple(dict.fromkeys(keys))
+        for first in range(0, len(ordered), BATCH):
+            yield Invocation(f="peek", args=(ordered[first : first + BATCH],), node=node)
+
+
+class StandardOptions(Options, frozen=True):
+    """The options of every standard workload.
+
+    `reads` is the fraction of operations that read. `replica_reads` is the fraction of reads that go to a
+    particular node. `bounded` is the fraction of those reads that the node must refuse if it lags more than
+    `max_lag_ms`.
+    """
+
+    reads: Annotated[float, Meta(ge=0, lt=1)] = 0.2
+    replica_reads: Annotated[float, Meta(ge=0, lt=1)] = 0.25
+    bounded: Annotated[float, Meta(ge=0, lt=1)] = 0.0
+    max_lag_ms: Annotated[int, Meta(ge=0)] = 200
+    length: Annotated[int, Meta(ge=1)] = 100
+    key_bytes: Annotated[int, Meta(ge=0)] = 0
+
+    @property
+    def read_operations(self) -> tuple[str, ...]:
+        """The operations that `draw_read` and the final reads use."""
+        return ("get", "peek", *(("get_within",) if self.bounded else ()))
+
+    def draw_read(self, key: str, draws: Draws, nodes: tuple[str, ...]) -> Invocation:
+        """Return a read of a key."""
+        if not draws.chance(self.replica_reads):
+            return Invocation(f="get", args=(key,))
+        node = draws.choice(nodes)
+        if self.bounded and draws.chance(self.bounded):
+            return Invocation(f="get_within", args=(key, self.max_lag_ms), node=node)
+        return Invocation(f="peek", args=((key,),), node=node)
+
+
+class _AppendOptions(StandardOptions, frozen=True):
+    lists: Annotated[int, Meta(ge=1)] = 4
+
+
+class append(StandardWorkload):  # noqa: N801 - named as in scenarios
+    """Appends unique integers to lists, and reads the most recent lists.
+
+    It writes to `lists` lists at a time, and replaces each after `length` elements. Keys are padded to
+    `key_bytes`.
+    """
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        self._options = _AppendOptions.read(options)
+        self.operations = ("append", *self._options.read_operations)
+
+    def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
+        """Return appends in the order of their values, mixed with reads."""
+
+        def step(_: Context, state: WriteState, draws: Draws) -> tuple[Step, WriteState]:
+            if state.recent and draws.chance(self._options.reads):
+                return self._options.draw_read(draws.choice(state.recent), draws, nodes), state
+            key = self._list(state.value)
+            return Invocation(f="append", args=(key, state.value)), state.after(key)
+
+        return stateful(step, WriteState(), seed=seed)
+
+    def _list(self, value: int) -> str:
+        lists = self._options.lists
+        generation = value // (self._options.length * lists)
+        return padded(f"list-{generation * lists + value % lists}", self._options.key_bytes)
+
+
+class _MixedOptions(StandardOptions, frozen=True):
+    counters: Annotated[int, Meta(ge=0)] = 4
+
+
+class mixed(StandardWorkload):  # noqa: N801 - named as in scenarios
+    """Performs puts, compare-and-sets, adds, appends, transactions, increments and reads.
+
+    Puts and compare-and-sets use new keys, so nothing is overwritten. Sets and lists are replaced after `length`
+    writes. A transaction writes two or three keys, and may read one. `counters: 0` disables increments.
+    """
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        self._options = _MixedOptions.read(options)
+        self._kinds = ("put", "cas", "add", "append", "txn") + (
+            ("increment",) if self._options.counters else ()
+        )
+        self.operations = (*self._kinds, *self._options.read_operations)
+
+    def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
+        """Return writes of all kinds in equal shares, mixed with reads."""
+
+        def step(_: Context, state: WriteState, draws: Draws) -> tuple[Step, WriteState]:
+            if state.recent and draws.chance(self._options.reads):
+                return self._options.draw_read(draws.choice(state.recent), draws, nodes), state
+            return self._write(draws.choice(self._kinds), state, draws)
+
+        return stateful(step, WriteState(), seed=seed)
+
+    def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
+        """Yield reads of all `keys` and of the counters."""
+        return super().final_reads((*keys, *(f"{COUNTER}{i}" for i in range(self._options.counters))), node)
+
+    def _write(self, kind: str, state: WriteState, draws: Draws) -> tuple[Invocation, WriteState]:
+        value, generation, long = state.value, state.value // self._options.length, self._options.key_bytes
+        match kind:
+            case "put":
+                key = padded(f"put-{value}", long)
+                return Invocation(f="put", args=(key, value)), state.after(key)
+            case "cas":
+                key = padded(f"cas-{value}", long)
+                return Invocation(f="cas", args=(key, None, value)), state.after(key)
+            case "add":
+                key = padded(f"set-{generation}", long)
+                return Invocation(f="add", args=(key, value)), state.after(key)
+            case "append":
+                key = padded(f"list-{generation}-{draws.below(3)}", long)
+                return Invocation(f="append", args=(key, value)), state.after(key)
+            case "increment":
+                key = f"{COUNTER}{draws.below(self._options.counters)}"
+                return Invocation(f="increment", args=(key, 1 + draws.below(3))), state
+            case _:
+                return _transaction(state, generation, draws, long)
+
+
+def padded(key: str, key_bytes: int) -> str:
+    """Pad a key to `key_bytes`. Long log entries tear in a power cut, and fill log files quickly."""
+    return key.ljust(key_bytes, ".")
+
+
+def _transaction(
+    state: WriteState, generation: int, draws: Draws, key_bytes: int
+) -> tuple[Invocation, WriteState]:
+    first = draws.below(3)
+    lists = [padded(f"list-{generation}-{(first + place) % 3}", key_bytes) for place in range(3)]
+    micro: list[tuple[str, str, int | None]] = [
+        ("append", lists[0], state.value),
+        ("append", lists[1], state.value + 1),
+    ]
+    if draws.chance(0.5):
+        third = (("append", lists[2]), ("add", padded(f"set-{generation}", key_bytes)))
+        f, key = draws.choice((*third, ("put", padded(f"put-{state.value + 2}", key_bytes))))
+        micro.append((f, key, state.value + 2))
+    written = tuple(key for _, key, _ in micro)
+    if state.recent and draws.chance(0.3):
+        micro.append(("get", draws.choice(state.recent), None))
+    return Invocation(f="txn", args=(tuple(micro),)), state.after(*written)
+
+
+def _refused(operation: Operation | Invocation) -> bool:
+    return (
+        isinstance(operation, Operation) and operation.outcome is Outcome.OK and operation.value is not True
+    )
+
+
+def _elements(key: str, value: Any) -> Sequence[Element]:
+    if value is None or key.startswith(COUNTER):
+        return ()
+    if isinstance(value, int):
+        return ((key, value),)
+    return [(key, element) for element in value]
+
+
+MOST_AMOUNT = 9
+
+
+class _ListAppendOptions(StandardOptions, frozen=True):
+    length: Annotated[int, Meta(ge=1)] = 32
+    lists: Annotated[int, Meta(ge=1)] = 10
+    steps: Annotated[int, Meta(ge=1, le=100)] = 4
+
+
+class list_append(StandardWorkload):  # noqa: N801 - named as in scenarios
+    """Performs transactions that append to lists and read them, as Jepsen's workload of this name does.
+
+    A transaction has up to `steps` steps on `lists` lists. A list is replaced after about `length` appends.
+    """
+
+    needed_checker = "transactions"
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        self._options = _ListAppendOptions.read(options)
+        self.operations = ("txn", *self._options.read_operations)
+
+    def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
+        """Return transactions, mixed with single reads."""
+        options = self._options
+
+        def step(_: Context, state: WriteState, draws: Draws) -> tuple[Step, WriteState]:
+            if state.recent and draws.chance(options.reads):
+                return options.draw_read(draws.choice(state.recent), draws, nodes), state
+            steps: list[tuple[str, str, int | None]] = []
+            for _step in range(1 + draws.below(options.steps)):
+                number = state.value // options.length + draws.below(options.lists)
+                key = padded(f"list-{number}", options.key_bytes)
+                if draws.chance(0.5):
+                    steps.append(("get", key, None))
+                else:
+                    steps.append(("append", key, state.value))
+                    state = state.after(key)
+            return Invocation(f="txn", args=(tuple(steps),)), state
+
+        return stateful(step, WriteState(), seed=seed)
+
+
+class _BankOptions(StandardOptions, frozen=True):
+    length: Annotated[int, Meta(ge=1)] = 500
+    accounts: Annotated[int, Meta(ge=2, le=BATCH // 2)] = 8
+    audits: Annotated[float, Meta(gt=0, lt=1)] = 0.25
+
+
+class bank(StandardWorkload):  # noqa: N801 - named as in scenarios
+    """Transfers money between accounts, and reads all balances.
+
+    The `accounts` accounts start at 0 and may be overdrawn, so their total is always 0. A transfer also appends
+    its id to a list of the paying account. `audits` is the fraction of transactions that read the balances, one
+    after the other. A new bank replaces the old one after `length` transfers.
+    """
+
+    needed_checker = "transfers"
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        self._options = _BankOptions.read(options)
+        self.operations = ("txn", *self._options.read_operations)
+
+    def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
+        """Return transfers and audits, mixed with single reads of the ids."""
+        options = self._options
+
+        def step(_: Context, state: WriteState, draws: Draws) -> tuple[Step, WriteState]:
+            if state.recent and draws.chance(options.reads):
+                return options.draw_read(draws.choice(state.recent), draws, nodes), state
+            accounts, ids = self._keys(state.value // options.length)
+            if draws.chance(options.audits):
+                return Invocation(f="txn", args=(tuple(("get", key, None) for key in accounts),)), state
+            payer, payee = draws.shuffled(range(options.accounts))[:2]
+            amount = 1 + draws.below(MOST_AMOUNT)
+            # All transactions lock the accounts in the same order, which avoids deadlocks.
+            changes = (
+                ("increment", accounts[at], by) for at, by in sorted(((payer, -amount), (payee, amount)))
+            )
+            steps = (*changes, ("append", ids[payer], state.value))
+            return Invocation(f="txn", args=(steps,)), state.after(ids[payer])
+
+        return stateful(step, WriteState(), seed=seed)
+
+    def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
+        """Yield one read for each bank, which shows its balances and its ids at the same moment."""
+        for number in dict.fromkeys(key.split("-")[1] for key in keys):
+            accounts, ids = self._keys(number)
+            yield Invocation(f="peek", args=((*accounts, *ids),), node=node)
+
+    def knows(self, steps: Sequence[Sequence[Any]]) -> bool:
+        """Return whether a transaction is an audit or a transfer. The checker would misjudge any other."""
+        accounts, ids = self._keys(steps[0][1].removeprefix(COUNTER).partition("-")[0] if steps else 0)
+        match steps:
+            case [["increment", one, paid], ["increment", other, received], ["append", key, _]]:
+                return paid == -received and {one, other} <= set(accounts) and key in ids
+        return [(f, key) for f, key, _ in steps] == [("get", key) for key in accounts]
+
+    def _keys(self, bank: int | str) -> tuple[list[str], list[str]]:
+        """Return the keys of a bank's balances, and those of its lists of ids."""
+        names = [f"{bank}-{account}" for account in range(self._options.accounts)]
+        ids = [padded(f"transfers-{name}", self._options.key_bytes) for name in names]
+        return [f"{COUNTER}{name}" for name in names], ids

@@ -1,0 +1,117 @@
+"""Offers `nodes.agent.injectors` to the harness: faults of a remote host's disk, network and clocks."""
+
+import asyncio
+import os
+import time
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
+from typing import Any, TypeVar, TypeVarTuple
+
+from harness.errors import NodeError
+from nodes.agent.injectors import clock, mapped_disk, mapper, netem
+from nodes.agent.injectors.mapped_disk import MappedDisk
+from nodes.agent.injectors.netem import ShapedLink
+from nodes.agent.service import MachineService
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+
+
+class Injectors:
+    """Runs injectors in a thread, one at a time. Raises NodeError.
+
+    `folder` is the agent's folder. Packet faults never affect the connections in `management`.
+    """
+
+    def __init__(
+        self, machine: MachineService, folder: Path, management: Collection[tuple[str, int]]
+    ) -> None:
+        self._machine = machine
+        self._folder = folder
+        self._management = management
+        self._interfaces: Collection[str] = ()
+
+    async def prepare(self, address: str, everyone: Collection[str]) -> dict[str, str]:
+        """Find the interfaces that lead to the cluster; return the abilities that this host lacks, and why."""
+        if os.geteuid() != 0:
+            return {
+                "TrafficShaper": "an ordinary user can't shape traffic: log in as root, or allow sudo",
+                "Clocks": "an ordinary user can't set the clock: log in as root, or allow sudo",
+            }
+        self._interfaces = await self._run(netem.interfaces_to, everyone, address)
+        logs_writes = await self._run(mapper.has, "log-writes")
+        reasons = {
+            "TrafficShaper": await self._run(netem.why_not, self._interfaces),
+            "Clocks": clock.why_not(),
+            "WriteCache": None if logs_writes else "its kernel has no dm-log-writes",
+        }
+        return {ability: why for ability, why in reasons.items() if why}
+
+    async def shape(self, links: Sequence[ShapedLink]) -> None:
+        """Shape exactly these links from now on."""
+        await self._run(netem.change, self._interfaces, links, list(self._management))
+
+    async def packet_counts(self, links: Sequence[ShapedLink]) -> list[dict[str, int]]:
+        """Return the counters of the links that were last passed to `shape`."""
+        return await self._run(netem.counts, self._interfaces, links)
+
+    async def read_clocks(self) -> dict[str, int]:
+        """Return the fields of a `ClockReading`."""
+        return await self._run(lambda: {"monotonic_ns": time.monotonic_ns(), "wall_ns": time.time_ns()})
+
+    async def jump_clock(self, by_ns: int) -> None:
+        """Move the wall clock."""
+        await self._run(clock.jump, self._folder, by_ns)
+
+    async def drift_clocks(self, ppm: int) -> None:
+        """Set the total drift of the clocks."""
+        await self._run(clock.drift, self._folder, ppm)
+
+    async def break_disk(self, key: str, fault: str, amount: int) -> None:
+        """Start a disk fault."""
+        await self._run(lambda: self._disk.break_disk(self._machine.root(), key, fault, amount))
+
+    async def mend_disk(self, key: str) -> bool:
+        """End a disk fault; return whether no other key keeps it active. A power cut has ended all faults."""
+        machine = self._machine
+        return await self._run(lambda: not machine.hardware.boot or self._disk.mend_disk(machine.root(), key))
+
+    async def disk_bites(self) -> dict[str, int]:
+        """Return how often each disk fault has had an effect."""
+        return await self._run(self._disk.bites)
+
+    async def probe_disk(self) -> dict[str, Any]:
+        """Return the fields of a `DiskProbe`."""
+        return await self._run(lambda: self._disk.probe(self._machine.root()))
+
+    async def repair_disk(self) -> str:
+        """Restart the machine with a check of its file system, and return the outcome of that."""
+        machine = self._machine
+        if machine.hardware.boot:
+            await machine.processes.kill()
+            await self._run(mapped_disk.flush, Path(f"{machine.root()}{self._disk.directory}"))
+        await machine.cut_power()
+        outcome = await self._run(mapped_disk.check)
+        await machine.hardware.switch_on()
+        return outcome
+
+    def close(self) -> None:
+        """Undo all faults. The machine must be off. Blocks."""
+        if os.geteuid() == 0:
+            netem.clear()
+            clock.restore(self._folder)
+        if isinstance(self._machine.disk, MappedDisk):
+            self._machine.disk.remove()
+
+    async def _run(self, work: Callable[[*Ts], T], *arguments: *Ts) -> T:
+        async with self._machine.injecting:
+            try:
+                return await asyncio.to_thread(work, *arguments)
+            except RuntimeError as error:
+                raise NodeError(str(error)) from error
+
+    @property
+    def _disk(self) -> MappedDisk:
+        if not isinstance(self._machine.disk, MappedDisk):
+            raise NodeError("its disk is not a block device, so it can't be made to fail")
+        return self._machine.disk

@@ -1,0 +1,99 @@
+"""Ends the fault `flush error` after one flush has failed.
+
+Counts failed system calls by process, with the kernel's histogram triggers.
+"""
+
+import errno
+import re
+import threading
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from nodes.agent.injectors import mapper
+from nodes.agent.linux import kernel
+from nodes.agent.linux.programs import call
+
+_POLL_S = 0.01
+
+
+class OneShotWatch:
+    """Loads the `healthy` table as soon as a flush has failed. Create it before the fault, and start it after.
+
+    The constructor flushes this one disk, so that the fault hits a new write of the system under test.
+    """
+
+    def __init__(self, healthy: str, folder: str) -> None:
+        self._healthy = healthy
+        self._over = threading.Event()
+        self._thread = threading.Thread(target=self._watch, name="watch for a flush error", daemon=True)
+        self.struck = 0
+        with suppress(OSError), kernel.opened(Path(folder)) as fd:  # it may report an earlier fault's error
+            kernel.flush_file_system(fd)
+        begin(errno.EIO)
+
+    def start(self) -> None:
+        """Start to watch."""
+        self._thread.start()
+
+    def end(self) -> None:
+        """Stop watching."""
+        self._over.set()
+        if self._thread.ident is not None:
+            self._thread.join()
+        end(errno.EIO)
+
+    def _watch(self) -> None:
+        while not count(errno.EIO):
+            if self._over.wait(_POLL_S):
+                return
+        mapper.exchange(self._healthy)
+        self.struck = 1
+
+
+_TRACING = Path("/sys/kernel/tracing/events/syscalls")
+_FLUSHES = ("fsync", "fdatasync", "sync_file_range", "msync", "syncfs")
+_WRITES = ("write", "pwrite64", "writev", "pwritev2", "fallocate", "openat", "rename", "renameat2", "mkdir")
+
+CALLS: Mapping[int, Collection[str]] = {errno.EIO: _FLUSHES, errno.ENOSPC: _WRITES}
+"""The system calls that are watched for each error."""
+
+_COUNT = re.compile(r"common_pid:\s*(\d+).*hitcount:\s*(\d+)")
+
+
+def begin(error: int) -> None:
+    """Start to count an error, from zero."""
+    if not _TRACING.is_dir():
+        call("mount", "-t", "tracefs", "tracefs", "/sys/kernel/tracing")
+    for each in CALLS[error]:
+        _trigger(each).write_text(_histogram(error))
+
+
+def end(error: int) -> None:
+    """Stop counting an error, and drop its counts. Idempotent."""
+    for each in CALLS[error]:
+        if f"ret == -{error} " in _trigger(each).read_text():
+            _trigger(each).write_text(f"!{_histogram(error)}")
+
+
+def count(error: int, *, without: Collection[int] = ()) -> int:
+    """Return the count of an error, except in the processes `without`."""
+    return sum(
+        hits
+        for each in CALLS[error]
+        for pid, hits in read((_TRACING / f"sys_exit_{each}" / "hist").read_text())
+        if pid not in without
+    )
+
+
+def read(histogram: str) -> list[tuple[int, int]]:
+    """Return the process id and the count of each line of a histogram."""
+    return [(int(pid), int(hits)) for pid, hits in _COUNT.findall(histogram)]
+
+
+def _trigger(name: str) -> Path:
+    return _TRACING / f"sys_exit_{name}" / "trigger"
+
+
+def _histogram(error: int) -> str:
+    return f"hist:keys=common_pid if ret == -{error}"

@@ -1,0 +1,302 @@
+"""A disk that can be made to fail: ext4 on a block device, with a device-mapper device in between.
+
+A power cut ends all faults. The disk then holds the flushed data, without the writes that a lying disk withheld.
+"""
+
+import asyncio
+import errno
+import os
+import shlex
+import subprocess
+import threading
+import time
+from collections import Counter
+from contextlib import AbstractContextManager, closing, suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from harness.errors import NodeError
+from nodes.agent.injectors import flush_errors, mapper, own_files, write_cache
+from nodes.agent.injectors.flush_errors import OneShotWatch
+from nodes.agent.injectors.mapper import MemoryDevice
+from nodes.agent.injectors.write_cache import VolatileCache
+from nodes.agent.linux import kernel
+from nodes.agent.linux.disk import LONGEST_HOLD_S, RELEASE_S, make_ext4, mount_ext4
+from nodes.agent.linux.extents import BlockDevice
+from nodes.agent.linux.programs import call, find, last_line
+
+LOOP = "loop"
+"""In place of a device: a loop device on a file of the host."""
+
+_MERGE_S = 60.0
+
+SHARED = frozenset({"slow", "full"})
+"""Several episodes of such a fault may overlap. Different faults never do: the heal of one could end the other."""
+
+
+class ActiveFault(NamedTuple):
+    """An active fault. `before` is the value of its counter at the start."""
+
+    fault: str
+    amount: int
+    before: int = 0
+    watch: OneShotWatch | None = None
+
+
+class MappedDisk:
+    """A `DataDisk` and `HoldingDisk` on `device`, mounted on `folder/disk`. Only `LOOP` heeds `size_mb`."""
+
+    def __init__(self, folder: Path, device: str, size_mb: int) -> None:
+        self.directory = folder / "disk"
+        self._device = device = _loop_device(folder / "disk.img", size_mb) if device == LOOP else device
+        self._memory = MemoryDevice(folder / "memory")
+        self._cache = VolatileCache(folder, device)
+        self._sectors = 0
+        self._journal = mapper.Range(0, 0)
+        self._active: dict[str, ActiveFault] = {}
+        self._bites: Counter[str] = Counter()
+        self._holding = False
+
+    def format(self) -> None:
+        self.directory.mkdir(parents=True, exist_ok=True)
+        self._reset()
+        self._connect()
+        make_ext4(mapper.PATH, zeroed=False)
+
+    def mount_script(self) -> str:
+        self._connect()
+        self._journal = mapper.journal(str(mapper.PATH))
+        return f"mkdir -p {shlex.quote(str(self.directory))}\n{mount_ext4(mapper.PATH, self.directory, 'noatime')}"
+
+    def hold(self) -> str | None:
+        if self._faults() - {"full"}:
+            return None  # the table is theirs
+        writes = not mapper.needs_flushes(str(mapper.PATH))
+        if not self._holding:
+            delay_ms = 2000 * LONGEST_HOLD_S  # twice as long, because this host's clock may run fast
+            mapper.exchange(mapper.holding(self._device, self._sectors, delay_ms, writes=writes))
+            self._holding = True
+        return (
+            "This disk can make a write durable without a flush, so direct writes waited too"
+            if writes
+            else ""
+        )
+
+    def release(self) -> None:
+        if self._holding:
+            mapper.exchange(mapper.linear(self._device, self._sectors))
+            self._holding = False
+
+    def lose_power(self, root: Path) -> None:
+        self.release()
+        with kernel.opened(Path(f"{root}{self.directory}"), os.O_DIRECTORY) as fd:
+            # If the disk is not mounted yet, the shutdown would hit the host's file system.
+            if os.fstat(fd).st_dev != self.directory.stat().st_dev:
+                kernel.stop_ext4(fd)
+
+    async def released(self) -> None:
+        await asyncio.to_thread(self.release)  # a machine whose PID 1 died has not lost power
+        await asyncio.to_thread(_await_release)
+        # Only now, so that no process sees the writes of a lying disk disappear.
+        if self._cache.active:
+            await asyncio.to_thread(self._cache.lose, self._sectors)
+        await asyncio.to_thread(self._reset)
+
+    def identity(self) -> str:
+        return "ext4 " + call("blkid", "--probe", "-o", "value", "-s", "UUID", str(mapper.PATH)).strip()
+
+    def raw(self) -> AbstractContextManager[BlockDevice]:
+        return closing(BlockDevice(mapper.PATH))
+
+    def remove(self) -> None:
+        """Remove the mapped device. Idempotent."""
+        self._reset()
+        mapper.remove()
+
+    def break_disk(self, root: Path, key: str, fault: str, amount: int) -> None:
+        """Start a fault; raises NodeError. `root` is the root folder of the running machine."""
+        if others := self._faults() - ({fault} & SHARED):
+            raise NodeError(f"a disk with the fault {min(others)!r} can't have {fault!r} at the same time")
+        folder = f"{root}{self.directory}"
+        active = ActiveFault(fault, amount)
+        match fault:
+            case "full":
+                if "full" not in self._faults():
+                    flush_errors.begin(errno.ENOSPC)
+            case "slow":
+                active = active._replace(before=mapper.flushes(self._device))
+            case "write cache":
+                self._cache.begin(self._sectors)
+            case "lying flush":
+                mapper.exchange(mapper.lying(self._device, self._sectors, self._memory.make()))
+                active = active._replace(before=_snapshot_sectors())
+            case "flush error":
+                healthy = mapper.linear(self._device, self._sectors)
+                active = active._replace(watch=OneShotWatch(healthy, folder))
+        self._active[key] = active
+        self._apply(folder)
+        if active.watch is not None:
+            active.watch.start()
+
+    def mend_disk(self, root: Path, key: str) -> bool:
+        """End the fault of a key, and return whether no other key keeps it active. Idempotent."""
+        active = self._active.pop(key, None)
+        if active is None:
+            return True
+        self._bites[active.fault] += self._count(active)
+        if active.watch is not None:
+            active.watch.end()
+        alone = active.fault not in self._faults()
+        if alone and active.fault == "lying flush":
+            self._merge_snapshot()
+        if alone and active.fault == "full":
+            flush_errors.end(errno.ENOSPC)
+        self._apply(f"{root}{self.directory}")
+        return alone
+
+    def bites(self) -> dict[str, int]:
+        """Return how often each fault has had an effect. Probes do not count."""
+        counts = Counter(self._bites)
+        for active in self._active.values():
+            counts[active.fault] += self._count(active)
+        return dict(counts)
+
+    def probe(self, root: Path) -> dict[str, Any]:
+        """Return the fields of a `DiskProbe`. Leave the disk alone while a flush error is pending."""
+        faults = self._faults()
+        durable = "lying flush" not in faults
+        if "flush error" in faults:
+            return {"error": "", "full": False, "took_ns": 0, "durable": durable}
+        return {**own_files.probe(Path(f"{root}{self.directory}")), "durable": durable}
+
+    def _faults(self) -> set[str]:
+        return {each.fault for each in self._active.values()}
+
+    def _amounts(self, fault: str) -> list[int]:
+        return [each.amount for each in self._active.values() if each.fault == fault]
+
+    def _connect(self) -> None:
+        self._sectors = mapper.sectors_of(self._device)
+        healthy = mapper.linear(self._device, self._sectors)
+        if mapper.PATH.exists():
+            mapper.exchange(healthy)  # a killed agent may have left a faulty table
+        else:
+            mapper.create(healthy)
+        self._cache.forget(self._sectors)
+
+    def _apply(self, folder: str) -> None:
+        """Load the table and size the filler file for the active faults."""
+        faults = self._faults()
+        slow_ns = sum(self._amounts("slow"))
+        if "flush error" in faults:
+            mapper.exchange(mapper.failing(self._device, self._sectors, self._journal))
+        elif slow_ns:
+            delay_ms = max(1, slow_ns // 1_000_000)
+            mapper.exchange(mapper.slow(self._device, self._sectors, self._journal, delay_ms))
+        elif not faults & {"lying flush", "write cache"}:
+            mapper.exchange(mapper.linear(self._device, self._sectors))
+        own_files.fill(Path(folder), min(self._amounts("full"), default=None))
+
+    def _merge_snapshot(self) -> None:
+        """Write the withheld writes of a lying disk to the device."""
+        mapper.exchange(mapper.merging(self._device, self._sectors, self._memory.device))
+        end = time.monotonic() + _MERGE_S
+        while _snapshot_sectors():
+            if time.monotonic() > end:
+                raise NodeError(f"the withheld writes have not reached the disk after {_MERGE_S:g} s")
+            time.sleep(0.02)
+        mapper.exchange(mapper.linear(self._device, self._sectors))
+        self._memory.forget()
+
+    def _reset(self) -> None:
+        """End all faults. The file system must not be mounted."""
+        for active in self._active.values():
+            self._bites[active.fault] += self._count(active)
+            if active.watch is not None:
+                active.watch.end()
+        if "full" in self._faults():
+            flush_errors.end(errno.ENOSPC)
+        self._active.clear()
+        self._cache.forget(self._sectors)
+        if mapper.PATH.exists() and self._sectors:
+            mapper.exchange(mapper.linear(self._device, self._sectors))
+        self._memory.forget()
+
+    def _count(self, active: ActiveFault) -> int:
+        """Return how often an active fault has had an effect."""
+        match active.fault:
+            case "lying flush":
+                return max(0, _snapshot_sectors() - active.before)
+            case "slow":
+                return mapper.flushes(self._device) - active.before
+            case "full":
+                return flush_errors.count(errno.ENOSPC, without=(os.getpid(), *_threads()))
+        return active.watch.struck if active.watch is not None else 0
+
+
+def flush(folder: Path) -> None:
+    """Write what an unmount would write. A file system that has failed writes nothing."""
+    with suppress(OSError), kernel.opened(folder, os.O_DIRECTORY) as fd:
+        kernel.flush_file_system(fd)
+
+
+def check() -> str:
+    """Check and repair the unmounted file system, and return the outcome; raises NodeError."""
+    argv = [find("e2fsck"), "-f", "-y", str(mapper.PATH)]
+    done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    if done.returncode not in (0, 1):
+        raise NodeError(f"e2fsck can't repair the disk: {last_line(done.stderr or done.stdout)}")
+    return "e2fsck has corrected errors" if done.returncode else "e2fsck found no error"
+
+
+def unblock() -> None:
+    """Take the disk of a killed agent away, because a process can't die while it waits for a held flush.
+
+    A device that delays nothing stays as it is. It may be the host's own, and only have the same name.
+    """
+    if mapper.PATH.exists() and "delay" in mapper.status().split():
+        mapper.exchange(mapper.gone(mapper.sectors_of(str(mapper.PATH))))
+
+
+def clear() -> None:
+    """Remove the devices of a killed agent. They must not be open. Idempotent."""
+    mapper.remove()
+    mapper.remove(write_cache.BASE)
+    for device in mapper.leftovers():
+        call("losetup", "--detach", str(device))
+
+
+def leftovers() -> list[str]:
+    """Return the devices of Acked that still exist."""
+    mapped = [mapper.PATH, mapper.path_of(write_cache.BASE)]
+    return [str(path) for path in (*mapped, *mapper.leftovers()) if path.exists()]
+
+
+def _loop_device(image: Path, size_mb: int) -> str:
+    """Return a loop device on `image`, which a power cut may have left. The device ends with its last user."""
+    image.parent.mkdir(parents=True, exist_ok=True)
+    with image.open("ab") as file:
+        file.truncate(size_mb << 20)
+    device = call("losetup", "--find", "--show", str(image)).strip()
+    os.open(device, os.O_RDONLY | os.O_CLOEXEC)  # this process is a user until it exits
+    call("losetup", "--detach", device)
+    return device
+
+
+def _await_release() -> None:
+    end = time.monotonic() + RELEASE_S
+    while mapper.PATH.exists() and mapper.opened():
+        if time.monotonic() > end:
+            raise NodeError(f"{mapper.PATH} is still in use {RELEASE_S:g} s after the machine went off")
+        time.sleep(0.01)
+
+
+def _snapshot_sectors() -> int:
+    """Return how many sectors of data a lying disk withholds."""
+    kept, metadata = mapper.kept_sectors(mapper.status())
+    return kept - metadata
+
+
+def _threads() -> set[int]:
+    """Return the kernel's ids of the agent's threads."""
+    return {thread.native_id for thread in threading.enumerate() if thread.native_id is not None}

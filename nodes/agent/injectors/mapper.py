@@ -1,0 +1,212 @@
+"""A device-mapper device whose table can be replaced while a file system is mounted on it.
+
+A table has one line for each range: `start length target arguments…`, in sectors of 512 bytes. The targets are
+described in the kernel's Documentation/admin-guide/device-mapper.
+
+A block device in memory, which holds the writes that a faulty disk withholds.
+"""
+
+import os
+from collections.abc import Iterable
+from pathlib import Path
+from typing import NamedTuple
+
+from nodes.agent.linux.disk import loop_devices
+from nodes.agent.linux.programs import call
+
+NAME = "acked"
+"""The device that carries the file system."""
+
+
+def path_of(name: str) -> Path:
+    """Return the path of a mapped device."""
+    return Path("/dev/mapper", name)
+
+
+PATH = path_of(NAME)
+SECTOR = 512
+
+
+class Range(NamedTuple):
+    """Sectors of a device."""
+
+    start: int
+    length: int
+
+
+def linear(device: str, sectors: int) -> str:
+    """Return the table of a healthy disk."""
+    return f"0 {sectors} linear {device} 0\n"
+
+
+def slow(device: str, sectors: int, spared: Range, delay_ms: int) -> str:
+    """Return a table that holds back all writes outside the spared range.
+
+    A flush of a file waits for its writes, and a power cut meanwhile destroys them. The device's own flush is not
+    delayed, because the writes would survive a power cut during that time.
+    """
+    target = f"delay {device} {{start}} 0 {device} {{start}} {delay_ms} {device} {{start}} 0"
+    return _around(device, sectors, spared, target)
+
+
+def holding(device: str, sectors: int, delay_ms: int, *, writes: bool) -> str:
+    """Return a table that holds back all flushes, and perhaps all `writes`. The next table releases them."""
+    return f"0 {sectors} delay {device} 0 0 {device} 0 {delay_ms if writes else 0} {device} 0 {delay_ms}\n"
+
+
+def failing(device: str, sectors: int, spared: Range) -> str:
+    """Return a table that fails all writes outside the spared range.
+
+    The dm-flakey target is up for 0 s and down for 1 s, which means that it is always down.
+    """
+    return _around(device, sectors, spared, f"flakey {device} {{start}} 0 1 1 error_writes")
+
+
+def lying(device: str, sectors: int, memory: str) -> str:
+    """Return a table that diverts all writes to a snapshot on `memory`, where reads find them."""
+    return f"0 {sectors} snapshot {device} {memory} P 8\n"
+
+
+def merging(device: str, sectors: int, memory: str) -> str:
+    """Return a table that writes the snapshot on `memory` back to the device."""
+    return f"0 {sectors} snapshot-merge {device} {memory} P 8\n"
+
+
+def gone(sectors: int) -> str:
+    """Return a table that fails all reads and writes."""
+    return f"0 {sectors} error\n"
+
+
+def logged(device: str, sectors: int, log: str) -> str:
+    """Return a table that also logs all writes and flushes to the device `log`."""
+    return f"0 {sectors} log-writes {device} {log}\n"
+
+
+def kept_sectors(status: str) -> tuple[int, int]:
+    """Return the used and metadata sectors from a snapshot's status: `start length target used/all metadata`."""
+    fields = status.split()
+    if len(fields) < 5 or "/" not in fields[3]:
+        raise RuntimeError(f"the device that keeps writes is broken: {status.strip()}")
+    return int(fields[3].split("/")[0]), int(fields[4])
+
+
+def _around(device: str, sectors: int, spared: Range, target: str) -> str:
+    """Return a table with `target` before and after the spared range. `{start}` stands for the first sector."""
+    end = spared.start + spared.length
+    assert spared.start >= 0 and end <= sectors, "the spared range is on the device"
+    parts = [(0, spared.start, target), (*spared, f"linear {device} {{start}}"), (end, sectors - end, target)]
+    return "".join(
+        f"{start} {length} {text.format(start=start)}\n" for start, length, text in parts if length
+    )
+
+
+def sectors_of(device: str) -> int:
+    """Return the size of a device."""
+    return int(call("blockdev", "--getsz", device))
+
+
+def create(table: str, name: str = NAME) -> None:
+    """Make a device. With `--verifyudev`, dmsetup makes the device's file itself on a host without udev."""
+    call("dmsetup", "create", "--verifyudev", name, text=table)
+
+
+def has(target: str) -> bool:
+    """Return whether the kernel has a target or can load it."""
+    try:
+        call("modprobe", "--dry-run", f"dm-{target}")
+    except (FileNotFoundError, RuntimeError):
+        return False
+    return True
+
+
+def exchange(table: str) -> None:
+    """Replace the table between two writes. Without `--nolockfs`, the file system would flush everything first."""
+    call("dmsetup", "load", NAME, text=table)
+    call("dmsetup", "resume", "--nolockfs", "--noudevsync", NAME)
+
+
+def status() -> str:
+    """Return the output of `dmsetup status`."""
+    return call("dmsetup", "status", NAME)
+
+
+def opened() -> bool:
+    """Return whether the device is open, for example because it is mounted."""
+    return int(call("dmsetup", "info", "--columns", "--noheadings", "-o", "open", NAME)) > 0
+
+
+def remove(name: str = NAME) -> None:
+    """Remove a device, if it exists."""
+    if path_of(name).exists():
+        call("dmsetup", "remove", "--verifyudev", "--retry", name)
+
+
+def flushes(device: str) -> int:
+    """Return the kernel's count of a device's flushes, which is field 16 in Documentation/block/stat.rst."""
+    return int(_attribute(device, "stat").split()[15])
+
+
+def needs_flushes(device: str) -> bool:
+    """Return whether only a flush makes a write durable: the device has a write cache, and no FUA to bypass it."""
+    return (_attribute(device, "queue/write_cache"), _attribute(device, "queue/fua")) == ("write back", "0")
+
+
+def _attribute(device: str, name: str) -> str:
+    number = Path(device).stat().st_rdev
+    return Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}", name).read_text().strip()
+
+
+def journal(device: str) -> Range:
+    """Return the sectors of an ext4 journal, which mkfs allocates in one extent.
+
+    debugfs lists extents as `level entries logical physical length`.
+    """
+    block_sectors = int(_field(call("dumpe2fs", "-h", device).splitlines(), "Block size:")) // SECTOR
+    leaves = [line.split() for line in call("debugfs", "-R", "ex <8>", device).splitlines()]
+    for fields in leaves:
+        numbers = [field for field in fields if field.isdigit()]
+        if len(numbers) >= 5 and fields[-1].isdigit():
+            first, _, length = (int(number) for number in numbers[-3:])
+            return Range(first * block_sectors, length * block_sectors)
+    raise RuntimeError(f"no journal was found on {device}")
+
+
+def _field(lines: Iterable[str], name: str) -> str:
+    return next(line.removeprefix(name).strip() for line in lines if line.startswith(name))
+
+
+_SIZE_MIB = 48
+_NAME = "acked-kept"
+
+
+class MemoryDevice:
+    """A loop device on a tmpfs at `folder`. `device` is its path, or empty while it does not exist."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self.image = folder / _NAME
+        self.device = ""
+
+    def make(self) -> str:
+        """Create a blank device and return its path. Only written blocks take memory."""
+        self._folder.mkdir(parents=True, exist_ok=True)
+        call("mount", "-t", "tmpfs", "-o", f"size={_SIZE_MIB + 1}m", "tmpfs", str(self._folder))
+        with self.image.open("xb") as file:
+            file.truncate(_SIZE_MIB << 20)
+        self.device = call("losetup", "--find", "--show", str(self.image)).strip()
+        return self.device
+
+    def forget(self) -> None:
+        """Remove the device and its contents. Idempotent."""
+        if self.device:
+            call("losetup", "--detach", self.device)
+            self.device = ""
+        if os.path.ismount(self._folder):
+            call("umount", str(self._folder))
+
+
+def leftovers() -> list[Path]:
+    """Return all such devices on the host."""
+    # Matched by file name, because the kernel forgets the folder when the agent's mounts disappear.
+    files = {Path(device): Path(file.removesuffix(" (deleted)")) for device, file in loop_devices().items()}
+    return sorted(device for device, file in files.items() if file.name == _NAME)

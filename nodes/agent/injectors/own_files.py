@@ -1,0 +1,81 @@
+"""The files that Acked itself writes on a machine's disk: one fills the disk, and others probe it."""
+
+import errno
+import os
+import threading
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from harness.errors import HarnessError
+from nodes.agent.linux import kernel
+from nodes.agent.linux.disk import FILLER
+
+_PROBE = ".acked-probe"
+
+
+def fill(folder: Path, free_bytes: int | None) -> None:
+    """Size the filler file so that only `free_bytes` stay free. None removes the file.
+
+    The file's blocks are allocated but never written, so this is quick and takes no room on the host.
+    """
+    filler = folder / FILLER
+    filler.unlink(missing_ok=True)
+    if free_bytes is None:
+        return
+    with filler.open("wb") as file:
+        room = os.fstatvfs(file.fileno())
+        size = room.f_bavail * room.f_frsize - free_bytes
+        # The file needs an unknown amount of metadata, so shrink it until it fits.
+        while size > 0:
+            try:
+                os.posix_fallocate(file.fileno(), 0, size)
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise HarnessError(f"{filler}: {error.strerror}") from error
+                size -= room.f_frsize
+            else:
+                return
+
+
+def probe(folder: Path) -> dict[str, Any]:
+    """Write, flush and remove a block of zeros. Return the fields of a `DiskProbe`, except `durable`.
+
+    On a full disk, the probe overwrites the filler file instead.
+    """
+    error, took_ns = _write(folder / _PROBE, "wb")
+    with suppress(OSError):
+        (folder / _PROBE).unlink()
+    full = error == errno.ENOSPC
+    if full and (folder / FILLER).exists():
+        error, took_ns = _write(folder / FILLER, "r+b")
+    return {"error": os.strerror(error) if error else "", "full": full, "took_ns": took_ns}
+
+
+class TrialFlush(threading.Thread):
+    """Flushes a nameless file in `folder`. It has its own thread, because held flushes could use up a pool."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(name="trial flush", daemon=True)
+        self._folder = folder
+        self.passed = False
+
+    def run(self) -> None:
+        """Flush. An error does not count as passing."""
+        with suppress(OSError), kernel.opened(self._folder, os.O_TMPFILE | os.O_WRONLY) as fd:
+            os.fsync(fd)
+            self.passed = True
+
+
+def _write(path: Path, mode: str) -> tuple[int, int]:
+    """Write and flush the first block of a file. Return the errno or 0, and the duration of the flush in ns."""
+    begun = time.monotonic_ns()
+    try:
+        with path.open(mode, buffering=0) as file:
+            file.write(b"\0" * 4096)
+            begun = time.monotonic_ns()
+            os.fsync(file.fileno())
+    except OSError as error:
+        return error.errno or errno.EIO, time.monotonic_ns() - begun
+    return 0, time.monotonic_ns() - begun

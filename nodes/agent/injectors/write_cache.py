@@ -1,0 +1,111 @@
+"""A volatile write cache in front of a disk: a power cut loses all writes after the last flush.
+
+While the cache is active, dm-snapshot diverts all writes to memory, and dm-log-writes logs them, also in memory.
+After a power cut, the log is replayed on the disk up to its last flush.
+
+Reads and replays a log of the kernel's dm-log-writes.
+
+In the log, each flush follows all writes that had completed when it began. So the log up to its last flush is
+what a disk with a write cache must keep. The format is that of drivers/md/dm-log-writes.c: a superblock, and then
+one sector for each entry, followed by the entry's data.
+"""
+
+import struct
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import NamedTuple
+
+from nodes.agent.injectors import mapper
+from nodes.agent.injectors.mapper import SECTOR, MemoryDevice
+from nodes.agent.linux.extents import BLOCK, BlockDevice
+
+BASE = "acked-base"
+"""The snapshot device below the logging device."""
+
+
+class VolatileCache:
+    """The cache of the disk `device`. Its memory is mounted below `folder`."""
+
+    def __init__(self, folder: Path, device: str) -> None:
+        self._device = device
+        self._writes = MemoryDevice(folder / "cached")
+        self._log = MemoryDevice(folder / "log")
+
+    @property
+    def active(self) -> bool:
+        """Whether the cache is in front of the disk."""
+        return bool(self._log.device)
+
+    def begin(self, sectors: int) -> None:
+        """Put the cache in front of the disk, between two writes."""
+        writes, log = self._writes.make(), self._log.make()
+        mapper.create(mapper.lying(self._device, sectors, writes), BASE)
+        mapper.exchange(mapper.logged(str(mapper.path_of(BASE)), sectors, log))
+
+    def lose(self, sectors: int) -> None:
+        """Remove the cache and keep the flushed writes. The disk must be closed."""
+        try:
+            if mapper.status().split()[-1] == "logging_disabled":
+                raise RuntimeError("the write log ran out of memory: make the fault shorter")
+            mapper.exchange(mapper.linear(self._device, sectors))  # this ends the log
+            mapper.remove(BASE)
+            with closing(BlockDevice(Path(self._device))) as disk:
+                replay(self._log.image, disk)
+        finally:
+            self.forget(sectors)
+
+    def forget(self, sectors: int) -> None:
+        """Remove the cache, if it exists, and drop all its writes."""
+        if self.active:
+            mapper.exchange(mapper.linear(self._device, sectors))
+        mapper.remove(BASE)
+        self._log.forget()
+        self._writes.forget()
+
+
+_SUPER = struct.Struct("<QQQL")
+_ENTRY = struct.Struct("<QQQQ")
+_MAGIC = 0x6A_7366_7773_6872
+_VERSION = 1
+_FLUSH, _FUA, _DISCARD, _MARK = 0x1, 0x2, 0x4, 0x8
+
+
+class LoggedWrite(NamedTuple):
+    """A write of `data` at `physical`, a flush, or both. `durable` means that all entries so far are durable."""
+
+    physical: int
+    data: bytes
+    durable: bool
+
+
+def entries(log: Path) -> Iterator[LoggedWrite]:
+    """Yield the entries of a closed log; raises RuntimeError if the file is not such a log."""
+    with log.open("rb") as file:
+        head = file.read(SECTOR)
+        magic, version, count, sector = _SUPER.unpack_from(head.ljust(_SUPER.size, b"\0"))
+        if (magic, version, sector) != (_MAGIC, _VERSION, SECTOR):
+            raise RuntimeError(f"{log} is not a write log: {head[: _SUPER.size].hex()}")
+        for _ in range(count):
+            start, sectors, flags, _ = _ENTRY.unpack_from(file.read(SECTOR))
+            if flags & _MARK:
+                continue
+            data = b"" if flags & _DISCARD else file.read(sectors * SECTOR)
+            yield LoggedWrite(start * SECTOR, data, bool(flags & (_FLUSH | _FUA)))
+
+
+def replay(log: Path, disk: BlockDevice) -> None:
+    """Replay a log up to its last flush.
+
+    The disk must be in the state that it had when the log began.
+    """
+    done = list(entries(log))
+    last = max((number for number, entry in enumerate(done, start=1) if entry.durable), default=0)
+    for entry in done[:last]:
+        at, data = entry.physical, memoryview(entry.data)
+        while data:  # a direct write may cover only some sectors of a block
+            skip = at % BLOCK
+            part, data = data[: BLOCK - skip], data[BLOCK - skip :]
+            old = disk.read(at - skip) if len(part) < BLOCK else b""
+            disk.write(at - skip, old[:skip] + part + old[skip + len(part) :])
+            at += len(part)

@@ -1,0 +1,325 @@
+"""One boot of a machine, from power-on to power-off: its namespaces, and the control socket to its PID 1.
+
+Starts processes on a machine with pipes for their output, and runs commands to completion.
+"""
+
+import asyncio
+import fcntl
+import itertools
+import json
+import os
+import shlex
+import signal
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from harness import interpreter
+from harness.errors import HarnessError, NodeError
+from harness.interpreter import Imports
+from nodes.agent.linux import init, kernel
+from nodes.agent.linux.programs import find, last_line, search_path
+
+KILLED = -int(signal.SIGKILL)
+"""The exit status of a process that ended together with its machine."""
+
+_READY_S = 20.0
+_ANSWER_S = 20.0
+_END_S = 20.0
+"""How long processes may survive SIGKILL. They may have to finish a flush first."""
+_MESSAGE_BYTES = 1 << 16
+
+
+class Child(NamedTuple):
+    """A child of the machine's PID 1: its id on the machine, and its exit status (negative: the signal)."""
+
+    pid: int
+    status: asyncio.Future[int]
+
+
+class Boot:
+    """A running machine, seen from its host.
+
+    `pid` is the host's id of the machine's PID 1, and `root` is the host's path of the machine's file system.
+    `pid_namespace` is an inode number, and `network` is a descriptor of the network namespace.
+    """
+
+    def __init__(
+        self, name: str, unshare: asyncio.subprocess.Process, control: socket.socket, pid: int, home: Path
+    ) -> None:
+        self.name = name
+        self.pid = pid
+        self.root = Path(f"/proc/{pid}/root")
+        self.ending = False
+        self.pid_namespace = Path(f"/proc/{pid}/ns/pid").stat().st_ino
+        self._environment = {"PATH": search_path(), "HOME": str(home), "LANG": "C.UTF-8"}
+        self._unshare = unshare
+        self._control = control
+        self._ids = itertools.count(1)
+        self._replies: dict[int, asyncio.Future[Mapping[str, Any]]] = {}
+        self._exits: dict[int, asyncio.Future[int]] = {}
+        self._pidfd = kernel.open_process(pid)
+        self.network = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+        asyncio.get_running_loop().add_reader(control.fileno(), self._read)
+
+    @property
+    def running(self) -> bool:
+        """Whether PID 1 is alive."""
+        return self._control.fileno() >= 0
+
+    async def spawn(self, argv: Sequence[str], env: Mapping[str, str], stdio: tuple[int, int, int]) -> Child:
+        """Start a process in a new group; raises NodeError. If the caller is cancelled, the process is killed.
+
+        The process inherits only the descriptors `stdio`. Its environment is PATH, HOME, LANG and `env`.
+        """
+        task = asyncio.create_task(self._spawn(list(argv), {**self._environment, **env}, stdio))
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            with suppress(NodeError):  # the process never started, or the machine is off
+                await self.signal(-(await task).pid, signal.SIGKILL)
+            raise
+
+    async def signal(self, to: int, number: int) -> None:
+        """Call kill(2) on the machine.
+
+        -1 signals every process except PID 1 atomically. The kernel locks its process list meanwhile, so no
+        process can escape by forking.
+        """
+        await self._request(next(self._ids), {"to": to, "signal": int(number)})
+
+    async def end(self) -> None:
+        """Kill PID 1 and wait until every process of the machine is gone. Idempotent; raises NodeError.
+
+        Waiting for the parent of PID 1 is enough: the kernel reaps the PID 1 of a namespace last.
+        """
+        self.ending = True
+        if self._pidfd >= 0:
+            with suppress(ProcessLookupError):
+                kernel.kill_process(self._pidfd)
+            os.close(self._pidfd)
+            self._pidfd = -1
+        try:
+            async with asyncio.timeout(_END_S):
+                await self.wait()
+        except TimeoutError as error:
+            raise NodeError(f"{self.name}: its processes survive SIGKILL for {_END_S:g} s") from error
+
+    async def wait(self) -> None:
+        """Wait until PID 1 has exited."""
+        await self._unshare.wait()
+        self._disconnect()
+
+    def off_error(self) -> NodeError:
+        """Return the error for a request that comes after the end of this boot."""
+        return NodeError(f"{self.name} {'has no power' if self.ending else 'is gone: its PID 1 died'}")
+
+    async def _spawn(self, argv: list[str], env: dict[str, str], fds: Sequence[int]) -> Child:
+        number = next(self._ids)
+        # Registered before the request, because the process may exit before the reply is read.
+        self._exits[number] = status = asyncio.get_running_loop().create_future()
+        try:
+            reply = await self._request(number, {"argv": argv, "env": env}, fds)
+            if "error" in reply:
+                raise NodeError(f"{self.name}: can't start {argv[0]}: {reply['error']}")
+        except BaseException:
+            self._exits.pop(number, None)
+            raise
+        return Child(reply["pid"], status)
+
+    async def _request(self, number: int, request: dict[str, Any], fds: Sequence[int] = ()) -> Any:
+        self._replies[number] = reply = asyncio.get_running_loop().create_future()
+        try:
+            async with asyncio.timeout(_ANSWER_S):
+                await self._send(json.dumps({"id": number, **request}).encode(), fds)
+                return await reply
+        except TimeoutError as error:
+            raise NodeError(f"{self.name}: its PID 1 gives no answer for {_ANSWER_S:g} s") from error
+        finally:
+            del self._replies[number]
+
+    async def _send(self, message: bytes, fds: Sequence[int]) -> None:
+        while self.running:
+            try:
+                socket.send_fds(self._control, [message], fds)
+                return
+            except BlockingIOError:
+                await asyncio.sleep(0.001)  # PID 1 is working through a backlog
+            except (BrokenPipeError, ConnectionResetError):
+                break
+            except OSError as error:
+                raise HarnessError(f"{self.name}: sending {len(message)} bytes failed: {error}") from error
+        raise self.off_error()
+
+    def _read(self) -> None:
+        try:
+            while data := self._control.recv(_MESSAGE_BYTES):
+                message = json.loads(data)
+                if "exit" in message:
+                    if (status := self._exits.pop(message["id"], None)) is not None:
+                        status.set_result(message["exit"])
+                elif (reply := self._replies.get(message["id"])) is not None and not reply.done():
+                    reply.set_result(message)
+        except BlockingIOError:
+            return
+        except ConnectionResetError:
+            pass
+        self._disconnect()
+
+    def _disconnect(self) -> None:
+        if not self.running:
+            return
+        asyncio.get_running_loop().remove_reader(self._control.fileno())
+        self._control.close()
+        for reply in self._replies.values():
+            if not reply.done():
+                reply.set_exception(self.off_error())
+        for status in self._exits.values():
+            status.set_result(KILLED)
+        self._exits.clear()
+
+
+async def start_init(name: str, *, namespaces: Sequence[str], home: Path, log: Path) -> Boot:
+    """Start the PID 1 of a new machine, with its output going to `log`; raises NodeError.
+
+    `namespaces` are options of unshare(1) and must include `--pid`. With `--uts`, `name` becomes the host name.
+    """
+    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    ours.setblocking(False)
+    with ExitStack() as undo:
+        undo.enter_context(ours)
+        with theirs, log.open("ab") as output:
+            unshare = await asyncio.create_subprocess_exec(
+                *(find("unshare"), *namespaces, "--fork", "--kill-child"),
+                *interpreter.command(init.__file__, str(theirs.fileno()), imports=Imports.NOTHING),
+                *([name] if "--uts" in namespaces else []),
+                stdin=asyncio.subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                pass_fds=[theirs.fileno()],
+                env={"PATH": search_path()},
+                start_new_session=True,
+            )
+        undo.callback(_kill, unshare)  # PID 1 dies with its parent (--kill-child)
+        try:
+            async with asyncio.timeout(_READY_S):
+                hello = await asyncio.get_running_loop().sock_recv(ours, _MESSAGE_BYTES)
+        except TimeoutError as error:
+            raise NodeError(f"{name} did not start in {_READY_S:g} s") from error
+        if not hello:
+            raise NodeError(f"{name} did not start: {last_line(await asyncio.to_thread(log.read_bytes))}")
+        boot = Boot(name, unshare, ours, json.loads(hello)["init"], home)
+        undo.pop_all()
+        return boot
+
+
+def _kill(process: asyncio.subprocess.Process) -> None:
+    with suppress(ProcessLookupError):
+        process.kill()
+
+
+_READ_BYTES = 1 << 18
+_PIPE_BYTES = 1 << 20
+_SETUP_S = 20.0
+_SHOWN_CHARACTERS = 200
+
+
+class OutputPipe:
+    """A pipe that the event loop reads. `on_data` receives each chunk, and an empty one when the pipe closes.
+
+    The reader is outside the machine, so output that was written before a power cut still arrives.
+    """
+
+    def __init__(self, on_data: Callable[[bytes], None]) -> None:
+        self.closed = asyncio.Event()
+        self._on_data = on_data
+        self._read_end, self.write_end = os.pipe2(os.O_CLOEXEC)
+        os.set_blocking(self._read_end, False)
+        # A large buffer keeps a busy reader from slowing down the system under test.
+        with suppress(PermissionError):  # the user's limit is reached; a small pipe works too
+            fcntl.fcntl(self.write_end, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
+        self._loop = asyncio.get_running_loop()
+        self._loop.add_reader(self._read_end, self._read)
+
+    def drain(self) -> None:
+        """Read everything that has been written so far."""
+        while not self.closed.is_set() and self._read():
+            pass
+
+    def close(self) -> None:
+        """Stop reading. Idempotent."""
+        if not self.closed.is_set():
+            self.closed.set()
+            self._loop.remove_reader(self._read_end)
+            os.close(self._read_end)
+            self._on_data(b"")
+
+    def _read(self) -> bool:
+        try:
+            chunk = os.read(self._read_end, _READ_BYTES)
+        except BlockingIOError:
+            return False
+        if chunk:
+            self._on_data(chunk)
+        else:
+            self.close()
+        return bool(chunk)
+
+
+async def spawn(
+    boot: Boot, argv: Sequence[str], env: Mapping[str, str], stdin: bytes, pipes: Sequence[OutputPipe]
+) -> Child:
+    """Start a process whose standard output and error go to the two `pipes`; raises NodeError."""
+    try:
+        # Unlike a pipe, a memory file needs no task that feeds it.
+        with open(kernel.memory_file() if stdin else os.devnull, "w+b") as source:  # noqa: ASYNC230, PTH123
+            source.write(stdin)
+            source.flush()
+            os.lseek(source.fileno(), 0, os.SEEK_SET)
+            return await boot.spawn(argv, env, (source.fileno(), pipes[0].write_end, pipes[1].write_end))
+    finally:
+        for pipe in pipes:
+            os.close(pipe.write_end)
+
+
+async def run_command(
+    boot: Boot, argv: Sequence[str], *, stdin: bytes, timeout_s: float, env: Mapping[str, str]
+) -> tuple[int, bytes, bytes]:
+    """Run a command and return its exit status, standard output and standard error.
+
+    A daemon that the command leaves behind is not waited for, and its later output is dropped. Raises NodeError
+    if the command can't start, if the machine loses power, or after `timeout_s`, which kills its process group.
+    """
+    stdout, stderr = bytearray(), bytearray()
+    with closing(OutputPipe(stdout.extend)) as out, closing(OutputPipe(stderr.extend)) as err:
+        child = await spawn(boot, argv, env, stdin, (out, err))
+        try:
+            finished, _ = await asyncio.wait([child.status], timeout=timeout_s)
+        finally:
+            if not child.status.done():
+                with suppress(NodeError):  # the machine is going down, which ends the command too
+                    await boot.signal(-child.pid, signal.SIGKILL)
+        out.drain()
+        err.drain()
+    if not finished:
+        detail = f"; its last output: {line}" if (line := last_line(bytes(stderr))) else ""
+        raise NodeError(f"{boot.name}: {_shorten(argv)} took more than {timeout_s:g} s{detail}")
+    if not boot.running:
+        how = "lost its power" if boot.ending else "is gone: its PID 1 died"
+        raise NodeError(f"{boot.name} {how} during {_shorten(argv)}")
+    return child.status.result(), bytes(stdout), bytes(stderr)
+
+
+async def run_setup(boot: Boot, *argv: str, failure: str, stdin: str = "") -> bytes:
+    """Run a step of a machine's set-up and return its output; raises NodeError with `failure` if it fails."""
+    status, stdout, stderr = await run_command(boot, argv, stdin=stdin.encode(), timeout_s=_SETUP_S, env={})
+    if status != 0:
+        raise NodeError(f"{boot.name} {failure}: {stderr.decode(errors='replace').strip()}")
+    return stdout
+
+
+def _shorten(argv: Sequence[str]) -> str:
+    text = " ".join(shlex.join(argv).split())
+    return text if len(text) <= _SHOWN_CHARACTERS else f"{text[:_SHOWN_CHARACTERS]}…"

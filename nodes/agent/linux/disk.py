@@ -1,0 +1,304 @@
+"""The disks of machines: a real file system that can lose power, or a plain folder.
+
+`Ext4Disk` is an ext4 file system in a sparse image file, mounted only inside its machine. It uses the kernel's own
+page cache and journal, so O_DSYNC, renames and the fsync of folders behave exactly as on hardware. It needs root.
+An ordinary user gets a `DirectoryDisk`, which can be wiped but never loses unflushed data.
+
+Lets some unflushed writes survive a power cut, torn at sector boundaries and in any order.
+
+A kernel writes dirty pages back whenever it likes, and a disk persists them sector by sector. To imitate that,
+`unflushed` finds the sectors that differ between page cache and disk, just before the power cut. After the cut,
+`write` puts some of them on the disk. Data without allocated blocks is always lost, and so are unflushed names.
+"""
+
+import asyncio
+import os
+import shlex
+import shutil
+import time
+import uuid
+from collections.abc import Iterable
+from contextlib import AbstractContextManager, closing, suppress
+from pathlib import Path
+from typing import NamedTuple, Protocol, runtime_checkable
+
+from harness.errors import AckedError, HarnessError, NodeError
+from harness.randomness import Draws
+from nodes.agent.linux import extents, files, kernel
+from nodes.agent.linux.extents import BLOCK, BlockDevice
+from nodes.agent.linux.programs import call, find, search_path
+
+FILLER = ".acked-filler"
+"""The file that makes a disk full."""
+RELEASE_S = 20.0
+_UUID_OFFSET = 1024 + 0x68  # the superblock starts at 1024
+
+
+class DataDisk(Protocol):
+    """The disk on which the system keeps its data. The methods that are not coroutines may block."""
+
+    directory: Path
+    """The mount point on the machine. Outside the machine, this folder may be empty."""
+
+    def format(self) -> None:
+        """Make the disk blank, with a new identity. The machine must be off."""
+
+    def mount_script(self) -> str:
+        """Return the shell commands that mount the disk. Run them only in a private mount namespace."""
+
+    def lose_power(self, root: Path) -> None:
+        """Drop all unflushed data. `root` is the root folder of the running machine."""
+
+    async def released(self) -> None:
+        """Wait until the kernel has released the disk, after the machine went off."""
+
+    def identity(self) -> str:
+        """Read an identifier from the disk that changes with each `format`."""
+
+    def raw(self) -> AbstractContextManager[BlockDevice]:
+        """Open the blocks beneath the file system; raises NodeError if the disk has none."""
+
+
+@runtime_checkable
+class WatchingDisk(Protocol):
+    """A `DataDisk` that observes the processes of its machine."""
+
+    def watch(self, init: int) -> None:
+        """Observe the new PID 1 of the machine, and the processes that it starts from now on. May block."""
+
+
+LONGEST_HOLD_S = 300
+"""A disk may let a flush pass that it has held for longer, so that nothing hangs forever."""
+
+
+@runtime_checkable
+class HoldingDisk(Protocol):
+    """A `DataDisk` that can keep flushes from finishing. A power cut ends the hold. The methods may block."""
+
+    def hold(self) -> str | None:
+        """Hold all flushes. Return a sentence about what else waits, or None if another fault is in the way."""
+
+    def release(self) -> None:
+        """Let the flushes finish. Idempotent."""
+
+
+class Ext4Disk:
+    """A `DataDisk` in an image file in `folder`, mounted on `folder/disk`.
+
+    With `draws`, some unflushed sectors may survive a power cut (`nodes.agent.linux.disk`). Only the used part of
+    `size_mb` takes space on the host.
+    """
+
+    def __init__(self, folder: Path, size_mb: int, draws: Draws | None = None) -> None:
+        self.directory = folder / "disk"
+        # The kernel identifies images by path, and containers that share a kernel may use the same folder name.
+        # So a new image gets a unique name. After a power cut of the host, the next agent finds the old one.
+        self.image = next(folder.glob("disk-*.img"), folder / f"disk-{uuid.uuid4().hex[:8]}.img")
+        self._backing = self.image
+        """The file under the loop device."""
+        self._size_bytes = size_mb << 20
+        self._draws = draws
+        self._survivors: list[Sector] = []
+
+    def format(self) -> None:
+        self.directory.mkdir(parents=True, exist_ok=True)
+        self.image.unlink(missing_ok=True)
+        with self.image.open("xb") as image:
+            image.truncate(self._size_bytes)
+        try:
+            make_ext4(self.image, zeroed=True)
+        except RuntimeError as error:
+            raise HarnessError(str(error)) from error
+
+    def mount_script(self) -> str:
+        # Without noauto_da_alloc, ext4 would flush a file that is renamed over another one.
+        remedy = "each machine needs a loop device: allow more loop devices, or use fewer --jobs"
+        script = mount_ext4(self._backing, self.directory, "loop,noauto_da_alloc", remedy=remedy)
+        if _dev_is_complete():
+            return script
+        # A container's /dev is a copy, which lacks the loop devices that the kernel makes on demand.
+        return f"mount -t devtmpfs devtmpfs /dev\n{script}\numount --lazy /dev"
+
+    def lose_power(self, root: Path) -> None:
+        mounted = Path(f"{root}{self.directory}")
+        with kernel.opened(mounted, os.O_DIRECTORY) as fd:
+            device = os.fstat(fd).st_dev
+            if device == self.directory.stat().st_dev:
+                return  # not mounted yet: the shutdown would hit the host's file system
+            backing = backing_file(Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"))
+            if backing != str(self._backing):
+                raise HarnessError(f"the file system on {self.directory} is not {self._backing}")
+            if self._draws is not None:
+                with self.raw() as blocks:
+                    self._survivors = draw(unflushed(mounted, blocks), self._draws)
+            kernel.stop_ext4(fd)
+
+    async def released(self) -> None:
+        deadline = time.monotonic() + RELEASE_S
+        while str(self._backing) in loop_devices().values():  # an unmount frees the device last
+            if time.monotonic() > deadline:
+                raise NodeError(f"{self.image} is still in use {RELEASE_S:g} s after the machine went off")
+            await asyncio.sleep(0.001)
+        await asyncio.to_thread(self._settle)
+
+    def _settle(self) -> None:
+        """Bring the image into the state in which the power cut leaves it."""
+        if self._survivors:
+            with self.raw() as blocks:
+                write(self._survivors, blocks)
+            self._survivors = []
+
+    def identity(self) -> str:
+        with kernel.opened(self.image) as fd:
+            return f"ext4 {uuid.UUID(bytes=os.pread(fd, 16, _UUID_OFFSET))}"
+
+    def raw(self) -> AbstractContextManager[BlockDevice]:
+        return closing(BlockDevice(self.image, direct=False))
+
+
+class DirectoryDisk:
+    """A `DataDisk` that is the plain folder `folder/disk` of the host."""
+
+    def __init__(self, folder: Path) -> None:
+        self.directory = folder / "disk"
+        self._birth = folder / "disk.birth"
+
+    def format(self) -> None:
+        if self.directory.exists():
+            shutil.rmtree(self.directory)
+        self.directory.mkdir(parents=True)
+        self._birth.write_text(uuid.uuid4().hex)  # the inode number alone may be reused
+
+    def mount_script(self) -> str:
+        return ""
+
+    def lose_power(self, root: Path) -> None:
+        """Keep everything, because the page cache belongs to the host."""
+
+    async def released(self) -> None:
+        """Return at once, because nothing was mounted."""
+
+    def identity(self) -> str:
+        return f"folder {self.directory.stat().st_ino} {self._birth.read_text()}"
+
+    def raw(self) -> AbstractContextManager[BlockDevice]:
+        raise NodeError(f"{self.directory} is a plain folder, so its blocks can't be changed")
+
+
+def make_ext4(device: Path, *, zeroed: bool) -> None:
+    """Create a file system; raises RuntimeError. The journal is cleared, unless the device is `zeroed` already."""
+    options = f"lazy_itable_init=1,lazy_journal_init={int(zeroed)},nodiscard"
+    call(find("mkfs.ext4"), "-q", "-F", "-b", "4096", "-m", "0", "-E", options, str(device))
+
+
+def mount_ext4(device: Path, directory: Path, options: str, *, remedy: str = "") -> str:
+    """Return shell commands that mount a file system and remove lost+found, which some databases refuse.
+
+    They also remove the `FILLER`, because a power cut ends all faults of the disk. If the mount fails, they print
+    one line: mount's words and the `remedy`.
+    """
+    source, target = shlex.quote(str(device)), shlex.quote(str(directory))
+    return (
+        f"why=$(mount -t ext4 -o {options},noinit_itable {source} {target} 2>&1) ||"
+        f' {{ echo "$(echo "$why" | head -n 1)" {shlex.quote(remedy and f"({remedy})")} >&2; exit 1; }}\n'
+        f"rm -f {target}/{FILLER}\n"
+        f"rmdir {target}/lost+found 2>/dev/null || true"
+    )
+
+
+def why_no_ext4(folder: Path) -> str | None:
+    """Try to mount an Ext4Disk below `folder`; return why that fails, or None. Blocks for about 20 ms."""
+    if files.why_not() is not None:
+        return f"a machine without privileges can't mount a file system: {files.way_to_privileges()}"
+    if not Path("/dev/loop-control").exists():
+        return "there is no /dev/loop-control: load the module loop (in a container: --privileged)"
+    disk = Ext4Disk(folder / "trial", size_mb=32)
+    try:
+        disk.format()
+        call("unshare", "--mount", "/bin/sh", "-e", text=disk.mount_script(), path=search_path())
+    except (AckedError, OSError) as error:
+        return str(error)
+    except RuntimeError as error:
+        return f"loop devices don't work here ({error}): allow them, and load the modules loop and ext4"
+    finally:
+        shutil.rmtree(folder / "trial", ignore_errors=True)
+    return None
+
+
+def _dev_is_complete() -> bool:
+    """Return whether /dev is the kernel's own file system of devices."""
+    mounts = [line.split() for line in Path("/proc/self/mounts").read_bytes().splitlines()]
+    return [kind for _, target, kind, *_ in mounts if target == b"/dev"][-1:] == [b"devtmpfs"]
+
+
+def loop_devices() -> dict[str, str]:
+    """Return the backing file of each loop device, by the device's path."""
+    return {f"/dev/{device.name}": backing_file(device) for device in Path("/sys/block").glob("loop*")}
+
+
+def backing_file(device: Path) -> str:
+    """Return the file behind a loop device, given the device's folder in /sys; empty if it has none."""
+    try:
+        return (device / "loop" / "backing_file").read_text().removesuffix("\n")
+    except OSError:
+        return ""  # reading fails in several ways while the device is being freed
+
+
+SECTOR = 512
+"""The unit that a disk writes atomically, in bytes."""
+
+RECENT_S = 120.0
+"""Files that are older have no unflushed data, because the kernel writes pages back after 30 s."""
+
+
+class Sector(NamedTuple):
+    """A sector with its `stale` content on the disk and its `fresh` content in the page cache."""
+
+    physical: int
+    stale: bytes
+    fresh: bytes
+
+
+def unflushed(folder: Path, disk: BlockDevice) -> list[list[Sector]]:
+    """Return the unflushed sectors of each file below a folder, in file order. Blocks."""
+    recent, found = time.time() - RECENT_S, []
+    for path in extents.files(folder):
+        with suppress(FileNotFoundError):  # an unlink was under way
+            if path.stat().st_mtime >= recent and (sectors := _of_file(path, disk)):
+                found.append(sectors)
+    return found
+
+
+def draw(files: Iterable[list[Sector]], draws: Draws) -> list[Sector]:
+    """Draw the surviving sectors: none in a third of the cuts, otherwise a prefix or any subset of each file."""
+    if not draws.below(3):
+        return []
+    kept: list[Sector] = []
+    for sectors in files:
+        if draws.chance(0.5):
+            kept += sectors[: draws.below(len(sectors))]
+        else:
+            kept += [sector for sector in sectors if draws.chance(0.5)]
+    return kept
+
+
+def write(sectors: Iterable[Sector], disk: BlockDevice) -> None:
+    """Write sectors to the disk, except those that changed there since `unflushed` read them. Blocks."""
+    for sector in sectors:
+        place = sector.physical % BLOCK
+        block = disk.read(sector.physical - place)
+        if block[place : place + SECTOR] == sector.stale:
+            disk.write(sector.physical - place, block[:place] + sector.fresh + block[place + SECTOR :])
+
+
+def _of_file(path: Path, disk: BlockDevice) -> list[Sector]:
+    places = extents.blocks(path)
+    with path.open("rb", buffering=0) as file:
+        return [
+            Sector(place.physical + at, stale[at : at + SECTOR], fresh[at : at + SECTOR])
+            for place in places
+            if (fresh := os.pread(file.fileno(), BLOCK, place.logical).ljust(BLOCK, b"\0"))
+            != (stale := disk.read(place.physical))
+            for at in range(0, BLOCK, SECTOR)
+            if fresh[at : at + SECTOR] != stale[at : at + SECTOR]
+        ]

@@ -1,0 +1,193 @@
+"""Locates the blocks of a file on its disk (FIEMAP), and accesses them beneath the file system.
+
+Flips bits of durable data directly on the disk, beneath the file system.
+
+After each flip, the clean pages of the file are dropped from the page cache, so that readers see the damage.
+Dirty pages stay and later overwrite the damage, as on a real disk.
+"""
+
+import errno
+import fcntl
+import mmap
+import os
+import struct
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from io import FileIO
+from pathlib import Path
+from typing import NamedTuple
+
+from nodes.agent.linux import kernel
+
+BLOCK = 4096
+"""The block size of every file system that Acked creates, in bytes."""
+
+_FIEMAP = 0xC020_660B
+_HEAD = struct.Struct("=QQLLLL")
+_EXTENT = struct.Struct("=QQQ16xL12x")
+_MAX_EXTENTS = 256
+_LAST = 0x1
+_NOT_ON_DISK = 0x2 | 0x4 | 0x8 | 0x200 | 0x400
+"""Flags of extents without a place on the disk: unknown, delayed, encoded, inline, tail."""
+_UNWRITTEN = 0x800
+_OWN_PREFIX = ".acked-"
+"""Marks the files that Acked itself puts on a disk."""
+
+
+class FileBlock(NamedTuple):
+    """The byte offsets of a block in its file and on the disk."""
+
+    logical: int
+    physical: int
+
+
+class BlockDevice:
+    """A device or an image file, accessed by block beneath its file system. `direct` bypasses the page cache."""
+
+    def __init__(self, path: Path, *, direct: bool = True) -> None:
+        self._fd = os.open(path, os.O_RDWR | (os.O_DIRECT if direct else 0))
+        self._buffer = mmap.mmap(-1, BLOCK)  # O_DIRECT needs an aligned buffer
+
+    def read(self, physical: int) -> bytes:
+        """Return the block at a byte offset."""
+        try:
+            os.preadv(self._fd, [self._buffer], physical)
+        except OSError:  # the kernel reports an earlier failed write-back once, to the next reader
+            os.preadv(self._fd, [self._buffer], physical)
+        return self._buffer[:]
+
+    def write(self, physical: int, content: bytes) -> None:
+        """Replace the block at a byte offset."""
+        self._buffer[:] = content
+        os.pwritev(self._fd, [self._buffer], physical)
+
+    def close(self) -> None:
+        """Close the device."""
+        os.close(self._fd)
+        self._buffer.close()
+
+
+def files(folder: Path) -> list[Path]:
+    """Return all regular files of the system under test below a folder, on the folder's own file system.
+
+    A stopped FUSE server would never answer, so nothing is asked about a mount point.
+    """
+    found, todo = [], [folder]
+    while todo:
+        with suppress(FileNotFoundError), os.scandir(todo.pop()) as entries:
+            for entry in entries:
+                if entry.is_dir(follow_symlinks=False):
+                    todo += [] if kernel.is_mount_point(Path(entry.path)) else [Path(entry.path)]
+                elif entry.is_file(follow_symlinks=False) and not entry.name.startswith(_OWN_PREFIX):
+                    found.append(Path(entry.path))
+    return sorted(found)
+
+
+def blocks(path: Path) -> list[FileBlock]:
+    """Return the blocks of a file that are on the disk now."""
+    with path.open("rb", buffering=0) as file:
+        size = os.fstat(file.fileno()).st_size
+        return [
+            FileBlock(logical + offset, physical + offset)
+            for logical, physical, length in _extents(file.fileno(), _NOT_ON_DISK | _UNWRITTEN)
+            for offset in range(0, length, BLOCK)
+            if logical + offset < size
+        ]
+
+
+def allocated(folder: Path) -> list[tuple[int, int, int]]:
+    """Return the inode, the offset on the disk and the length of each extent of `files`, written or not."""
+    found = []
+    with suppress(OSError):  # the machine has lost power
+        for path in files(folder):
+            with suppress(FileNotFoundError), kernel.opened(path) as fd:
+                found += [(os.fstat(fd).st_ino, at, length) for _, at, length in _extents(fd, _NOT_ON_DISK)]
+    return found
+
+
+def _extents(file: int, without: int) -> Iterator[tuple[int, int, int]]:
+    """Yield the offset in the file, the offset on the disk and the length of each extent `without` these flags."""
+    begin, over = 0, False
+    while not over:
+        request = bytearray(_HEAD.pack(begin, (1 << 64) - 1 - begin, 0, 0, _MAX_EXTENTS, 0))
+        request += bytes(_EXTENT.size * _MAX_EXTENTS)
+        fcntl.ioctl(file, _FIEMAP, request)
+        found = _HEAD.unpack_from(request)[3]
+        over = not found
+        entries = request[_HEAD.size : _HEAD.size + found * _EXTENT.size]
+        for logical, physical, length, flags in _EXTENT.iter_unpack(entries):
+            if not flags & without:
+                yield logical, physical, length
+            begin, over = logical + length, bool(flags & _LAST)
+
+
+_ATTEMPTS = 50
+
+
+class _Piece(NamedTuple):
+    """A block with durable data. `used` is its length without trailing zeros."""
+
+    path: Path
+    place: FileBlock
+    used: int
+
+
+def rot(folder: Path, disk: BlockDevice, bits: int, below: Callable[[int], int]) -> int:
+    """Flip bits in the files below `folder`, and return how many flips the files show. Blocks.
+
+    `below(n)` draws a number below n. Every durable bit is equally likely. A flip that no file shows, for example
+    because a log was compacted meanwhile, is drawn again. So 0 means that nothing is durable. Raises OSError if
+    the files change too fast.
+    """
+    flipped = 0
+    for _ in range(_ATTEMPTS):
+        pieces = [piece for path in files(folder) for piece in _pieces(path, disk)]
+        if not pieces:
+            return flipped
+        while flipped < bits and _flip(pieces, disk, below):
+            flipped += 1
+        if flipped == bits:
+            return flipped
+    raise OSError(errno.EBUSY, f"the files changed during each of {_ATTEMPTS} attempts", str(folder))
+
+
+def _pieces(path: Path, disk: BlockDevice) -> list[_Piece]:
+    try:
+        size, places = path.stat().st_size, blocks(path)
+    except FileNotFoundError:
+        return []
+    found = [
+        _Piece(path, place, len(disk.read(place.physical)[: min(BLOCK, size - place.logical)].rstrip(b"\0")))
+        for place in places
+        if place.logical < size
+    ]
+    return [piece for piece in found if piece.used]
+
+
+def _flip(pieces: list[_Piece], disk: BlockDevice, below: Callable[[int], int]) -> bool:
+    """Flip a random bit, and return whether a file shows it. If none does, the disk is unchanged."""
+    at, bit = below(sum(piece.used for piece in pieces)), 1 << below(8)
+    for piece in pieces:
+        if at < piece.used:
+            break
+        at -= piece.used
+    try:
+        # While the file is open, no other file can reuse its blocks.
+        with piece.path.open("rb", buffering=0) as file:
+            return piece.place in blocks(piece.path) and _flip_in_file(file, piece, disk, at, bit)
+    except FileNotFoundError:
+        return False
+
+
+def _flip_in_file(file: FileIO, piece: _Piece, disk: BlockDevice, at: int, bit: int) -> bool:
+    original = disk.read(piece.place.physical)
+    rotten = bytearray(original)
+    rotten[at] ^= bit
+    disk.write(piece.place.physical, bytes(rotten))
+    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    found = os.pread(file.fileno(), 1, piece.place.logical + at)
+    if found == rotten[at : at + 1] and os.fstat(file.fileno()).st_nlink:
+        return True
+    if disk.read(piece.place.physical) == rotten:
+        disk.write(piece.place.physical, original)
+    return False

@@ -1,0 +1,198 @@
+"""Reads and writes the files of a machine from outside, through the root folder of its PID 1.
+
+The system under test may change these files at any time, and is not trusted. Symbolic links in a requested path
+resolve as they do on the machine, so they never lead out of it. Links below a requested folder are never followed.
+
+Makes a machine's disk reachable for servers that drop root (`harness.api.machine.UserFolders`).
+
+Such a server can't enter the agent's folder, and often not the run's folder either. So the disk is also mounted on
+MOUNT_POINT, inside the machine only. Every user can pass through that folder, but only root can list it.
+On a remote host, the folder for the system's software is mounted on SOFTWARE_POINT in the same way.
+"""
+
+import asyncio
+import errno
+import os
+import shlex
+import shutil
+import stat
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Any, TypeVar
+
+from harness.errors import NodeError
+from nodes.agent.linux import kernel
+
+CHUNK_BYTES = 1 << 20
+
+T = TypeVar("T")
+
+
+class MachineFiles:
+    """The files of the machine `name`, by absolute path. `root` returns the machine's root. Raises NodeError."""
+
+    def __init__(self, name: str, root: Callable[[], Path]) -> None:
+        self._name = name
+        self._root = root
+
+    async def exists(self, remote: str) -> bool:
+        """Return whether the path exists."""
+        with suppress(OSError), _resolve(self._root(), remote):
+            return True
+        return False
+
+    async def put(self, source: str, remote: str) -> None:
+        """Copy a file of the host to the machine, with its permissions. A failed copy changes nothing.
+
+        The copy and any new folders are flushed, so that a later power cut does not take them.
+        """
+        await self._in_thread(_put, remote, source)
+
+    async def flush(self, remote: str, *, file_system: bool) -> None:
+        """Flush a file or a folder, or the file system that holds it."""
+        how = kernel.flush_file_system if file_system else os.fsync
+        await self._in_thread(_flush, remote, how, doing="flushing")
+
+    async def walk(self, remote: str) -> list[dict[str, Any]]:
+        """List a file, or a folder and all folders and regular files below it, parents first.
+
+        Each entry has `path` (the parts below `remote`), `mode` (as in stat(2)) and `modified_ns`.
+        """
+        return await self._in_thread(_walk, remote)
+
+    async def read(self, remote: str, parts: Sequence[str], offset: int) -> tuple[int, bytes] | None:
+        """Return the inode number and up to CHUNK_BYTES of a file that `walk` listed, or None if it is gone."""
+        return await self._in_thread(_read, remote, parts, offset)
+
+    async def _in_thread(
+        self, work: Callable[..., T], remote: str, *arguments: Any, doing: str = "copying"
+    ) -> T:
+        try:
+            return await asyncio.to_thread(work, self._root(), remote, *arguments)
+        except OSError as error:
+            path = str(error.filename or "")
+            where = f" ({path})" if path and not path.startswith("/proc/self/fd/") else ""
+            reason = f"{error.strerror or error}{where}"
+            raise NodeError(f"{self._name}: {doing} {remote} failed: {reason}") from error
+
+
+def _put(root: Path, remote: str, source: str) -> None:
+    existing, missing = Path(remote).parent, [Path(remote).name]
+    with ExitStack() as stack:
+        while True:
+            try:
+                folder = stack.enter_context(_resolve(root, str(existing)))
+                break
+            except FileNotFoundError:
+                if existing == existing.parent:  # the machine has just gone down
+                    raise
+                existing, missing = existing.parent, [existing.name, *missing]
+        if len(missing) > 1 and os.path.lexists(folder / missing[0]):
+            raise NotADirectoryError(errno.ENOTDIR, f"{existing / missing[0]} is a dangling link")
+        _copy_durably(source, folder.joinpath(*missing))
+
+
+def _copy_durably(source: str, target: Path) -> None:
+    created = [folder for folder in target.parents if not folder.exists()]
+    part = target.with_name(f".{target.name}.part")
+    try:
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(source, part)
+        with kernel.opened(part) as fd:
+            os.fsync(fd)
+        part.replace(target)
+        for path in (target, *created):
+            with kernel.opened(path.parent) as fd:
+                os.fsync(fd)
+    except OSError:
+        with suppress(OSError):
+            part.unlink(missing_ok=True)
+            for folder in created:
+                folder.rmdir()
+        raise
+
+
+def _flush(root: Path, remote: str, how: Callable[[int], None]) -> None:
+    with _resolve(root, remote) as path, kernel.opened(path, os.O_NONBLOCK) as fd:
+        how(fd)
+
+
+def _walk(root: Path, remote: str) -> list[dict[str, Any]]:
+    def entry(path: Path, status: os.stat_result) -> dict[str, Any]:
+        return {"path": path.parts, "mode": status.st_mode, "modified_ns": status.st_mtime_ns}
+
+    def unless_gone(error: OSError) -> None:
+        if not isinstance(error, FileNotFoundError):
+            raise error
+
+    with _resolve(root, remote) as top:
+        if top.is_file():
+            return [entry(Path(), top.stat())]
+        if not top.is_dir():
+            raise OSError("it is neither a file nor a folder")
+        entries = []
+        with kernel.opened(top) as top_fd:
+            for folder, _, names, fd in os.fwalk(dir_fd=top_fd, onerror=unless_gone):
+                entries.append(entry(Path(folder), os.fstat(fd)))
+                for name in sorted(names):
+                    with suppress(FileNotFoundError):  # a running system deletes files
+                        if stat.S_ISREG((status := os.lstat(name, dir_fd=fd)).st_mode):
+                            entries.append(entry(Path(folder, name), status))
+        return entries
+
+
+def _read(root: Path, remote: str, parts: Sequence[str], offset: int) -> tuple[int, bytes] | None:
+    with suppress(FileNotFoundError), _resolve(root, remote) as top, ExitStack() as stack:
+        path = stack.enter_context(_resolve(top, "/".join(parts), links=False)) if parts else top
+        if path.is_file():
+            with path.open("rb") as file:
+                file.seek(offset)
+                return path.stat().st_ino, file.read(CHUNK_BYTES)
+    return None
+
+
+@contextmanager
+def _resolve(root: Path, path: str, *, links: bool = True) -> Iterator[Path]:
+    """Resolve `path` as if `root` were the root folder, and yield a path that stays pinned to the result."""
+    with kernel.opened(root, os.O_PATH) as top:
+        fd = kernel.open_in_root(top, path, links=links)
+    try:
+        yield Path(f"/proc/self/fd/{fd}")
+    finally:
+        os.close(fd)
+
+
+MOUNT_POINT = "/run/acked-disk"
+SOFTWARE_POINT = "/run/acked-software"
+
+CREATE_SCRIPT = f"""
+id -- "$1" > /dev/null
+folder="{MOUNT_POINT}/$1"
+test ! -d "$folder" || exit 0
+install -d -m 700 "$folder.new"
+chown -- "$1:" "$folder.new"
+mv -T "$folder.new" "$folder"
+echo new
+"""
+"""A shell script that creates the folder of the user in its first argument. It prints only if it did so."""
+
+
+def why_not() -> str | None:
+    """Return why the machines of this process can't have other users, or None."""
+    if os.geteuid() != 0 or Path("/proc/self/uid_map").read_text().split()[2] != str(2**32 - 1):
+        return f"a machine without privileges has no other users: {way_to_privileges()}"
+    return None
+
+
+def way_to_privileges() -> str:
+    """Return what the person who started this process can do to get all of root's rights."""
+    inside, outside, *count = Path("/proc/self/uid_map").read_text().split()
+    was_root = os.geteuid() == 0 and (inside == outside or count != ["1"])
+    return "start the container with --privileged" if was_root else "run as root"
+
+
+def mount_script(directory: Path, point: str = MOUNT_POINT) -> str:
+    """Return shell commands that mount `directory` on `point`, if the machine has other users."""
+    source = shlex.quote(str(directory))
+    return "" if why_not() else f"chmod 711 {source}\nmkdir -p {point}\nmount --bind {source} {point}"

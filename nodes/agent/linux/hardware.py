@@ -1,0 +1,177 @@
+"""The power switch of a machine: boots its namespaces with a disk and a network cable, and takes them down."""
+
+import asyncio
+import os
+import signal
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from typing import Protocol
+
+from harness.errors import FolderError, NodeError
+from harness.tasks import run_to_completion
+from nodes.agent.linux import files, procfs
+from nodes.agent.linux.boot import Boot, run_setup, start_init
+from nodes.agent.linux.disk import DataDisk, WatchingDisk
+from nodes.agent.linux.programs import last_line
+
+_NAMESPACES = ("--mount", "--ipc", "--pid")
+_MOUNTS = ("mount -t proc proc /proc", "mount -t tmpfs -o mode=1777 tmpfs /dev/shm")
+
+
+class Cable(Protocol):
+    """Connects a machine to the cluster's network."""
+
+    async def plug(self, boot: Boot) -> None:
+        """Connect a machine that has just started."""
+
+    async def pull(self) -> None:
+        """Drop all traffic from now on. Idempotent, and allowed before `plug`."""
+
+    async def remove(self) -> None:
+        """Silence for good the connections that an ended boot left in the kernel. Idempotent."""
+
+
+class Hardware:
+    """A machine that can be switched on and off. It starts off, with an unformatted disk.
+
+    Every machine has its own mounts, IPC objects, process ids, /proc and /dev/shm. `namespaces` are further
+    options of unshare(1), and `mounts` are further shell commands for each boot. If PID 1 dies unexpectedly, the
+    machine counts as off, and `on_loss` receives the last line that PID 1 printed.
+
+    Changes of state run one at a time, and finish even if the caller is cancelled. Only an error can leave the
+    machine half on. `switch_off` and `switch_on` recover from that state.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        disk: DataDisk,
+        cable: Cable | None,
+        *,
+        namespaces: Sequence[str],
+        mounts: Sequence[str],
+        on_loss: Callable[[str], None],
+    ) -> None:
+        self.name = name
+        self._on_loss = on_loss
+        self._disk = disk
+        self._cable = cable
+        self._namespaces = (*namespaces, *_NAMESPACES)
+        self._mounts = (*_MOUNTS, *mounts)
+        self._log = disk.directory.with_name("init.log")
+        self._boot: Boot | None = None
+        self._on = False
+        self._installing = False
+        self._watch: asyncio.Task[None] | None = None
+        self._switching = asyncio.Lock()
+
+    @property
+    def boot(self) -> Boot | None:
+        """The current boot, or None if the machine is off."""
+        return self._boot if self._on and self._boot is not None and self._boot.running else None
+
+    def powered_boot(self) -> Boot:
+        """Return the current boot; raises NodeError if the machine is off."""
+        if self.boot is None:
+            raise self._boot.off_error() if self._boot else NodeError(f"{self.name} has no power")
+        return self.boot
+
+    def pids(self) -> Collection[int]:
+        """Return the ids of the machine's processes, even while a power cut ends them."""
+        boot = self._boot
+        return () if boot is None else procfs.living(boot.pid_namespace, init=boot.pid).keys()
+
+    async def install(self) -> None:
+        """Switch the machine off, format its disk, and switch it on."""
+        await self._change(self._install)
+
+    async def replace_disk(self) -> None:
+        """Format the disk, and restart the machine if it was on. After an error, a second call finishes that."""
+        await self._change(self._replace_disk)
+
+    async def switch_on(self) -> None:
+        """Boot the machine from its disk, unless it is on; raises NodeError."""
+        await self._change(self._switch_on)
+
+    async def switch_off(self) -> None:
+        """Cut the power, unless the machine is off, and wait until the kernel has released everything.
+
+        First all processes stop. Then the disk drops unflushed data, the network goes silent, and the processes
+        end. If the network went first, the processes would have time to flush everything they had received.
+        """
+        await self._change(self._stay_off)
+
+    async def _change(self, change: Callable[[], Awaitable[None]]) -> None:
+        async def locked() -> None:
+            async with self._switching:
+                await change()
+
+        await run_to_completion(locked())
+
+    async def _stay_off(self) -> None:
+        self._installing = False
+        await self._switch_off()
+
+    async def _install(self) -> None:
+        self._installing = True
+        await self._replace_disk()
+
+    async def _replace_disk(self) -> None:
+        self._installing |= self.boot is not None
+        await self._switch_off()
+        try:
+            await asyncio.to_thread(self._disk.format)
+        except OSError as error:
+            raise FolderError(f"no disk for {self.name}: {error}") from error
+        if self._installing:
+            await self._switch_on()
+            self._installing = False
+
+    async def _switch_on(self) -> None:
+        if self.boot is not None:
+            return
+        await self._switch_off()  # a failed boot may have left something
+        home = self._disk.directory
+        boot = self._boot = await start_init(self.name, namespaces=self._namespaces, home=home, log=self._log)
+        script = "\n".join([*self._mounts, self._disk.mount_script(), files.mount_script(home)])
+        await run_setup(boot, "/bin/sh", "-e", "-c", script, failure="did not boot")
+        if isinstance(self._disk, WatchingDisk):
+            await asyncio.to_thread(self._disk.watch, boot.pid)
+        if self._cable:
+            await self._cable.plug(boot)
+        self._on = True
+        self._watch = asyncio.create_task(self._report_loss(boot))
+
+    async def _report_loss(self, boot: Boot) -> None:
+        await boot.wait()
+        if not boot.ending:
+            line = last_line(self._log.read_bytes())
+            self._on_loss("" if line.startswith("unshare: ") else line)  # unshare does not know the cause
+
+    async def _switch_off(self) -> None:
+        boot, cable, failure = self._boot, self._cable, None
+        if boot is None:
+            return
+        self._on = False
+        try:
+            await boot.signal(-1, signal.SIGSTOP)  # in a real power cut, no process sees its disk fail
+        except NodeError:  # PID 1 is dead or hangs, so at least keep the processes from reporting the failure
+            if cable:
+                await cable.pull()
+        try:
+            if boot.running:
+                await asyncio.to_thread(self._disk.lose_power, boot.root)
+        except OSError as error:
+            failure = error if boot.running else None
+        if cable:
+            await cable.pull()
+        await boot.end()
+        if cable:
+            await cable.remove()
+        await self._disk.released()
+        os.close(boot.network)
+        self._boot = None
+        if self._watch is not None:
+            await self._watch
+            self._watch = None
+        if failure is not None:
+            raise NodeError(f"{self.name} went off, but its disk did not lose power: {failure}") from failure

@@ -1,0 +1,62 @@
+"""Tests a network link with a TCP connect, independently of the code that cuts links."""
+
+import asyncio
+import errno
+import select
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+from nodes.agent.linux import kernel
+
+
+async def connects(address: str, port: int, *, timeout_s: float, netns: int | None = None) -> bool:
+    """Return whether `address` accepts or refuses a connection from the network namespace `netns` (None: ours)."""
+    return await _connect(address, port, timeout_s, netns) in (0, errno.ECONNREFUSED)
+
+
+async def accepts(address: str, port: int, *, timeout_s: float) -> bool:
+    """Return whether `address` accepts a connection. Nothing is sent through it."""
+    return await _connect(address, port, timeout_s, None) == 0
+
+
+async def _connect(address: str, port: int, timeout_s: float, netns: int | None) -> int:
+    """Return the error number of a connect, or 0.
+
+    The final state of the socket decides. The order of events can't, because a late event loop sees the answer and
+    the time-out at the same moment.
+    """
+    with _socket_in(netns, socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
+        probe.setblocking(False)
+        code = probe.connect_ex((address, port))
+        if code == errno.EINPROGRESS and await _becomes_writable(probe, timeout_s):
+            code = probe.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        return code
+
+
+async def _becomes_writable(probe: socket.socket, timeout_s: float) -> bool:
+    loop, writable = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_writer(probe, writable.set)
+    try:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await writable.wait()
+    finally:
+        loop.remove_writer(probe)
+    poll = select.poll()
+    poll.register(probe, select.POLLOUT)
+    return bool(poll.poll(0))
+
+
+def _socket_in(netns: int | None, family: socket.AddressFamily) -> socket.socket:
+    if netns is None:
+        return socket.socket(family)
+    # A socket stays in the namespace where it was created. A thread enters that namespace and ends there, so no
+    # mistake can leave the harness in the wrong one. This blocks the event loop for about 0.1 ms.
+
+    def create() -> socket.socket:
+        kernel.setns(netns, kernel.CLONE_NEWNET)
+        return socket.socket(family)
+
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(create).result()

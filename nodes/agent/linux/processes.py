@@ -1,0 +1,225 @@
+"""The processes of a machine: started, supervised, killed and paused.
+
+Supervised processes are known by a number that the harness chooses. They cause two kinds of events:
+
+    {"event": "output", "process", "stream", "data"}        stream is 0 or 1 (stderr); no data: the stream ended
+    {"event": "exit", "process", "status", "unexpected"}    unexpected: the process died, and nobody had killed it
+"""
+
+import asyncio
+import signal
+import time
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from harness.errors import NodeError
+from nodes.agent.linux import procfs
+from nodes.agent.linux.boot import KILLED, Boot, OutputPipe, run_command, spawn
+from nodes.agent.linux.hardware import Hardware
+
+Emit = Callable[[dict[str, Any]], None]
+"""Sends an event to the harness. Must not block or raise."""
+
+_SETTLE_S = 20.0
+"""How long processes may take to die or to stop. They may have to finish a flush first."""
+_PAUSE_ROUND_S = 0.5
+
+
+@dataclass(slots=True)
+class _Supervised:
+    """A supervised process. The flags say which exits are expected: one by SIGKILL, or any."""
+
+    boot: Boot
+    pid: int
+    pipes: Sequence[OutputPipe]
+    expect_kill: bool = False
+    expect_exit: bool = False
+    exited: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+class Supervisor:
+    """Controls the processes of one machine. Process ids in results are those of the host.
+
+    A machine without power has no processes: `run` and `start` raise NodeError, and other calls do nothing.
+    """
+
+    def __init__(self, hardware: Hardware, emit: Emit) -> None:
+        self._hardware = hardware
+        self._emit = emit
+        self._running: dict[int, _Supervised] = {}
+        self._by_name: dict[str, _Supervised] = {}
+
+    async def run(
+        self, argv: Sequence[str], stdin: bytes, env: Mapping[str, str], *, timeout_s: float
+    ) -> tuple[int, bytes, bytes]:
+        """Run a command (`nodes.agent.linux.boot.run_command`)."""
+        boot = self._hardware.powered_boot()
+        return await run_command(boot, argv, stdin=stdin, timeout_s=timeout_s, env=env)
+
+    async def start(self, number: int, name: str, argv: Sequence[str], env: Mapping[str, str]) -> None:
+        """Start a supervised process; raises NodeError."""
+        boot = self._hardware.powered_boot()
+        pipes = [OutputPipe(partial(self._on_output, number, stream)) for stream in range(2)]
+        try:
+            child = await spawn(boot, argv, env, b"", pipes)
+        except BaseException:
+            for pipe in pipes:
+                pipe.close()
+            self._emit({"event": "exit", "process": number, "status": KILLED, "unexpected": False})
+            raise
+        self._running[number] = self._by_name[name] = _Supervised(boot, child.pid, pipes)
+        child.status.add_done_callback(lambda status: self._on_exit(number, status.result()))
+
+    async def stop(self, number: int, grace_s: float) -> None:
+        """Send SIGTERM to a supervised process, and kill its process group after `grace_s`."""
+        if (process := self._running.get(number)) is None:
+            return
+        process.expect_exit = True
+        await process.boot.signal(process.pid, signal.SIGTERM)
+        try:
+            async with asyncio.timeout(grace_s):
+                await process.exited.wait()
+        except TimeoutError:
+            await process.boot.signal(-process.pid, signal.SIGKILL)
+            await process.exited.wait()
+
+    async def alive(self) -> list[int]:
+        """Return the ids of all processes except PID 1."""
+        pids = sorted(self._states())
+        await self._await_requested_exits()
+        return pids
+
+    async def kill(self) -> list[int]:
+        """Kill all processes at the same instant, and return their ids once their output has been read.
+
+        The kernel keeps its page cache, and closes the connections of the processes.
+        """
+        if (boot := self._hardware.boot) is None:
+            return []
+        victims = set(self._states())
+
+        async def kill_all() -> None:
+            await boot.signal(-1, signal.SIGKILL)
+            victims.update(self._states())  # processes that were forked since the first look
+            await self._wait_until_gone(victims)
+
+        self.expect_kill()
+        await self.end_by(kill_all())
+        return sorted(victims)
+
+    async def find(self, name: str, *, kill: bool) -> list[int]:
+        """Return the process started as `name`, or those with `name` in their command line; `kill` ends them."""
+        if (boot := self._hardware.boot) is None:
+            return []
+        found = self._named(boot, name)
+        if kill:
+            victims = [process for process in self._running.values() if process.pid in found.values()]
+            for process in victims:
+                process.expect_kill = True
+            for pid in found.values():
+                await boot.signal(pid, signal.SIGKILL)
+            await self._wait_until_gone(found)
+            for process in victims:
+                await process.exited.wait()
+        await self._await_requested_exits()
+        return sorted(found)
+
+    async def terminate(self, name: str, number: int) -> None:
+        """Signal the processes that `find` returns, or all without a `name`, and expect them to exit."""
+        if (boot := self._hardware.boot) is None:
+            return
+        pids = list(self._named(boot, name).values()) if name else [-1]
+        for process in self._running.values():
+            process.expect_exit |= not name or process.pid in pids
+        for pid in pids:
+            await boot.signal(pid, number)
+
+    def expect_kill(self) -> None:
+        """Note that the running processes are about to be killed, so that a SIGKILL is no unexpected exit."""
+        for process in self._running.values():
+            process.expect_kill = True
+
+    async def end_by(self, action: Awaitable[None]) -> None:
+        """Await an action that ends all processes, and then wait until all their events have been sent."""
+        running = list(self._running.values())
+        await action
+        for process in running:
+            process.expect_exit = True
+            await process.exited.wait()
+            for pipe in process.pipes:
+                await pipe.closed.wait()
+
+    async def pause(self) -> None:
+        """Stop all processes, and wait until the kernel shows every thread as stopped."""
+        deadline = time.monotonic() + _SETTLE_S
+        while (boot := self._hardware.boot) is not None:
+            await boot.signal(-1, signal.SIGSTOP)
+            round_ends = time.monotonic() + _PAUSE_ROUND_S
+            while time.monotonic() < round_ends:
+                if procfs.all_stopped(self._states()):
+                    return
+                await asyncio.sleep(0.001)
+            await self.resume()  # a parent in vfork can't stop until its child continues
+            if time.monotonic() > deadline:
+                raise NodeError(f"{boot.name}: processes could not be stopped: {self._states()}")
+
+    async def freeze(self) -> None:
+        """Stop all processes without waiting for their system calls, and send what they have printed."""
+        if (boot := self._hardware.boot) is not None:
+            await boot.signal(-1, signal.SIGSTOP)
+        for process in self._running.values():
+            for pipe in process.pipes:
+                pipe.drain()
+
+    async def resume(self) -> None:
+        """Let all processes continue."""
+        if (boot := self._hardware.boot) is not None:
+            await boot.signal(-1, signal.SIGCONT)
+
+    async def stopped(self) -> bool:
+        """Return whether the machine has processes and all their threads are stopped."""
+        states = self._states()
+        return bool(states) and procfs.all_stopped(states)
+
+    async def _await_requested_exits(self) -> None:
+        """A process leaves /proc before its exit is reported. Until then, it could not be started again."""
+        for name, process in list(self._by_name.items()):
+            if process.expect_exit and not process.exited.is_set() and not self._named(process.boot, name):
+                await process.exited.wait()
+
+    def _named(self, boot: Boot, name: str) -> dict[int, int]:
+        """Return the processes that `find` describes: their ids on the machine, by those on the host."""
+        depth = len(procfs.identity(boot.pid)[0]) - 1
+        started, found = self._by_name.get(name), {}
+        for pid in self._states():
+            ids, command = procfs.identity(pid)
+            if ids and (ids[depth] == started.pid and started.boot is boot if started else name in command):
+                found[pid] = ids[depth]
+        return found
+
+    def _states(self) -> dict[int, frozenset[str]]:
+        boot = self._hardware.boot
+        return {} if boot is None else procfs.living(boot.pid_namespace, init=boot.pid)
+
+    async def _wait_until_gone(self, victims: Collection[int]) -> None:
+        deadline = time.monotonic() + _SETTLE_S
+        while not (states := self._states()).keys().isdisjoint(victims):
+            if time.monotonic() > deadline:
+                raise NodeError(f"{self._hardware.name}: {states} survive SIGKILL for {_SETTLE_S:g} s")
+            await asyncio.sleep(0.001)
+
+    def _on_output(self, number: int, stream: int, data: bytes) -> None:
+        self._emit({"event": "output", "process": number, "stream": stream, "data": data})
+
+    def _on_exit(self, number: int, status: int) -> None:
+        process = self._running.pop(number)
+        process.exited.set()
+        killed = (process.expect_kill and status == KILLED) or not process.boot.running
+        # A process that succeeds and leaves others running has started a daemon.
+        unexpected = not (killed or process.expect_exit or (status == 0 and self._states()))
+        if unexpected:
+            for pipe in process.pipes:
+                pipe.drain()
+        self._emit({"event": "exit", "process": number, "status": status, "unexpected": unexpected})

@@ -1,0 +1,104 @@
+"""Reads the state of a machine's processes from /proc. All evidence about processes comes from here."""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from nodes.agent.linux import kernel
+
+_GONE = frozenset("ZXx")
+"""States of threads that will never run again (zombie, dead)."""
+_STOPPED = frozenset("Tt")
+_IN_FUSE = "F"
+"""Our name for the state of a thread that has got a signal, and must still wait for a FUSE server."""
+_FLUSH_CALLS = {"x86_64": ("74", "75"), "aarch64": ("82", "83")}
+"""The numbers of fsync and fdatasync."""
+
+
+def living(pid_namespace: int, *, init: int) -> dict[int, frozenset[str]]:
+    """Return the thread states (see proc(5)) of each live process in a PID namespace or below it.
+
+    The ids are those of the caller's namespace. The process `init` is left out. Processes that start or exit
+    during the scan may be missed.
+    """
+    found = {}
+    for name in (entry.name for entry in os.scandir("/proc")):
+        if name.isdecimal() and int(name) != init and _belongs(name, pid_namespace):
+            states = _thread_states(name) - _GONE
+            if states:
+                found[int(name)] = states
+    return found
+
+
+def all_stopped(states: dict[int, frozenset[str]]) -> bool:
+    """Return whether every thread of these processes is stopped, or held in the kernel by a stopped FUSE server.
+
+    Other threads may wait for the locks of one that FUSE holds. All of them stop as soon as they are released.
+    """
+    held = {_IN_FUSE, "D"} if any(_IN_FUSE in of_one for of_one in states.values()) else set()
+    return all(of_one <= _STOPPED | held for of_one in states.values())
+
+
+def identity(pid: int) -> tuple[tuple[int, ...], str]:
+    """Return a process's ids in its PID namespaces, outermost first, and its command line; empty if it is gone."""
+    try:
+        status = Path(f"/proc/{pid}/status").read_text(errors="replace")
+        command = Path(f"/proc/{pid}/cmdline").read_text(errors="replace")
+    except (FileNotFoundError, ProcessLookupError):
+        return (), ""
+    ids = status.partition("\nNSpid:")[2].partition("\n")[0]
+    return tuple(map(int, ids.split())), command.replace("\0", " ")
+
+
+def direct_flush(init: int) -> int | None:
+    """Return the inode of a file, opened with O_DIRECT, for whose flush a thread waits on the machine of `init`.
+
+    This neither opens the file nor reads from its disk.
+    """
+    with suppress(OSError):  # a process has ended
+        for thread in Path(f"/proc/{init}/root/proc").glob("[0-9]*/task/*"):
+            with suppress(OSError, ValueError):  # the thread runs, or its call takes no descriptor
+                call, first, *_ = (thread / "syscall").read_text().split()
+                fd = int(first, 16)
+                flags = int((thread / f"fdinfo/{fd}").read_text().split()[3], 8)
+                if flags & os.O_DIRECT and (flags & os.O_DSYNC or call in _FLUSH_CALLS[os.uname().machine]):
+                    return (thread / f"fd/{fd}").stat().st_ino
+    return None
+
+
+def _belongs(pid: str, namespace: int) -> bool:
+    """Return whether `namespace` is the PID namespace of a process, or an ancestor of that namespace."""
+    try:
+        fd = os.open(f"/proc/{pid}/ns/pid", os.O_RDONLY)
+    except OSError:
+        return False  # ended meanwhile, or not a process of this run at all
+    while True:
+        try:
+            if os.fstat(fd).st_ino == namespace:
+                return True
+            parent = kernel.parent_namespace(fd)
+        except PermissionError:
+            return False
+        finally:
+            os.close(fd)
+        fd = parent
+
+
+def _thread_states(pid: str) -> frozenset[str]:
+    states = set()
+    try:
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            # The name, in parentheses, may hold anything; the state is the first letter after it.
+            stat = (thread / "stat").read_text(errors="replace")
+            state = stat[stat.rindex(")") + 2]
+            states.add(_IN_FUSE if state == "D" and _waits_for_fuse(thread) else state)
+    except (FileNotFoundError, ProcessLookupError):
+        pass  # a thread or the process ended meanwhile
+    return frozenset(states)
+
+
+def _waits_for_fuse(thread: Path) -> bool:
+    try:
+        return (thread / "wchan").read_text() == "request_wait_answer"
+    except OSError:
+        return False

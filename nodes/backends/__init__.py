@@ -1,0 +1,1 @@
+"""The backends, which provide the machines that a system runs on."""

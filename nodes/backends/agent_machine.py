@@ -1,0 +1,259 @@
+"""The one implementation of `harness.api.machine.Machine` for real processes: a client of the agent's service.
+
+Local machines call the service in-process. SSH and Vagrant machines call it over a channel. Their subclasses add
+only the abilities that the other kinds lack.
+
+Copies files from a machine, which is not trusted.
+
+The copies are plain files of the user who runs the harness: mode 0644 if everybody could read the original, and
+0600 otherwise. Nothing is written outside the target folder. A failed copy leaves no partial file.
+"""
+
+import asyncio
+import os
+import signal
+import stat
+import time
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from contextlib import ExitStack, asynccontextmanager, nullcontext
+from functools import partial
+from pathlib import Path
+from typing import Any, BinaryIO
+
+from harness.api.injection import Hold
+from harness.api.machine import ClusterConfig, Completed, OnLine
+from harness.errors import FolderError, NodeError
+from harness.files import claim
+from harness.randomness import Draws, derive
+from harness.tasks import run_to_completion, together
+from nodes.agent.linux import files
+from nodes.agent.linux.disk import LONGEST_HOLD_S
+from nodes.agent.linux.files import CHUNK_BYTES, MachineFiles
+from nodes.agent.linux.programs import last_line
+from nodes.agent.service import MachineService
+from nodes.backends.flush_stalls import HoldTimes
+from nodes.backends.process_output import ProcessHandle, ProcessTable
+
+
+class AgentMachine:
+    """A `Machine` whose processes can be killed and paused, and that can lose its power and its disk.
+
+    The protocols of `harness.api` document the methods. The cluster's `missing` lists the abilities that the host
+    does not permit. A machine without power has no processes: killing, pausing and resuming do nothing, and calls
+    that need power raise NodeError.
+    """
+
+    address = ""
+    directory = ""
+
+    def __init__(self, config: ClusterConfig, service: MachineService, processes: ProcessTable) -> None:
+        self.name = processes.machine
+        self.service = service
+        self.processes = processes
+        self._limit_mb = config.log_limit_mb
+        self._draws = Draws(derive(config.seed, "disk", self.name))
+        self._holds = HoldTimes(time.monotonic_ns)
+        self._holding = False
+        self._caveat = ""
+        self._changing_holds = asyncio.Lock()
+        self._disk_users = 0
+
+    async def run(
+        self,
+        argv: Sequence[str],
+        *,
+        stdin: bytes = b"",
+        timeout_s: float = 30.0,
+        env: Mapping[str, str] | None = None,
+    ) -> Completed:
+        """Run a command with PATH, HOME, LANG and `env`. A daemon that it leaves behind is not waited for."""
+        status, stdout, stderr = await self.service.processes.run(
+            list(argv), stdin, dict(env or {}), timeout_s=timeout_s
+        )
+        return Completed(returncode=status, stdout=stdout, stderr=stderr)
+
+    async def start(
+        self,
+        name: str,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str] | None = None,
+        on_line: OnLine | None = None,
+    ) -> ProcessHandle:
+        """Start a supervised process; raises NodeError if it can't start, or if one of that name still runs."""
+        process = self.processes.add(name, self.service.processes, on_line)
+        try:
+            async with self._without_holds():
+                await self.service.processes.start(process.number, name, list(argv), dict(env or {}))
+        except Exception:
+            process.abandon()
+            raise
+        return process
+
+    async def put(self, local: Path, remote: str) -> None:
+        async with self._without_holds():
+            await self.service.files.put(str(local), remote)
+
+    async def get(self, remote: str, local: Path) -> None:
+        await download(self.service.files, remote, local, limit_mb=self._limit_mb)
+
+    async def exists(self, remote: str) -> bool:
+        return await self.service.files.exists(remote)
+
+    async def flush(self, remote: str, *, file_system: bool = False) -> None:
+        async with self._without_holds():
+            await self.service.files.flush(remote, file_system=file_system)
+
+    async def folder_of(self, user: str) -> str:
+        done = await self.run(["sh", "-ec", files.CREATE_SCRIPT, "sh", user])
+        if done.returncode != 0:
+            raise NodeError(f"{self.name}: no folder for the user {user}: {last_line(done.stderr)}")
+        if done.stdout:  # a flush at each restart would commit the journal, with the server's changes
+            await self.flush(files.MOUNT_POINT)
+        return f"{files.MOUNT_POINT}/{user}"
+
+    async def alive(self) -> Collection[int]:
+        return frozenset(await self.service.processes.alive())
+
+    async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
+        async with self._without_holds():
+            await self.service.processes.terminate(name, int(by))
+
+    async def find_processes(self, name: str, *, kill: bool = False) -> Collection[int]:
+        async with self._without_holds() if kill else nullcontext():
+            return frozenset(await self.service.processes.find(name, kill=kill))
+
+    async def kill(self) -> Collection[int]:
+        async with self._without_holds():
+            return frozenset(await self.service.processes.kill())
+
+    async def pause(self) -> None:
+        async with self._without_holds():
+            await self.service.processes.pause()
+
+    async def resume(self) -> None:
+        await self.service.processes.resume()
+
+    async def stopped(self) -> bool:
+        return await self.service.processes.stopped()
+
+    async def wipe(self) -> None:
+        async with self._without_holds(outage=True):
+            await self.service.wipe()
+
+    async def disk_identity(self) -> str:
+        return await self.service.disk_identity()
+
+    async def rot(self, bits: int) -> int:
+        async with self._without_holds():
+            return await self.service.rot(bits, self._draws.bits())
+
+    async def cut_power(self) -> None:
+        async with self._without_holds(outage=True):
+            await self.service.cut_power()
+
+    async def restore_power(self) -> None:
+        await self.service.hardware.switch_on()
+
+    async def powered(self) -> bool:
+        return await self.service.powered()
+
+    async def hold_flushes(self, key: str) -> None:
+        async def hold() -> None:
+            async with self._changing_holds:
+                if not self._disk_users and (caveat := await self.service.hold_flushes()) is not None:
+                    self._holding, self._caveat = True, caveat
+                else:
+                    self._holds.end(key)
+
+        self._holds.begin(key)
+        await run_to_completion(hold())
+
+    async def flushes_held(self, key: str) -> Hold:
+        for_ns = min(self._holds.lasted_ns(key), LONGEST_HOLD_S * 10**9)
+        async with self._changing_holds:
+            if key in self._holds.active and await self.service.flush_passes():
+                raise NodeError(f"a flush has passed the hold of {self.name}")
+        return Hold(for_ns=for_ns, caveat=self._caveat)
+
+    async def release_flushes(self, key: str) -> bool:
+        async with self._changing_holds:
+            if (alone := self._holds.end(key)) and self._holding:
+                await self.service.release_flushes()
+                self._holding = False
+        return alone
+
+    @asynccontextmanager
+    async def _without_holds(self, *, outage: bool = False) -> AsyncIterator[None]:
+        """End the holds, and allow none during an action that would wait for them.
+
+        An `outage` ends them by itself, so that the held flushes never succeed.
+        """
+        self._disk_users += 1
+        try:
+            async with self._changing_holds:
+                self._holds.interrupt()
+                if self._holding and not outage:
+                    await self.service.release_flushes()
+                self._holding = False
+            yield
+        finally:
+            self._disk_users -= 1
+
+
+_FILES_AT_ONCE = 8
+"""A node may have thousands of small files, and each one costs a round trip."""
+
+
+async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: int) -> None:
+    """Copy a file or a folder, without links, sockets, pipes and devices.
+
+    Raises FolderError if `local` can't be written, and NodeError if `remote` can't be read or exceeds `limit_mb`.
+    Files that were copied completely stay.
+    """
+    entries = iter(await files.walk(remote))
+    remaining = limit_mb << 20
+
+    async def copy(entry: Mapping[str, Any], target: Path) -> None:
+        nonlocal remaining
+        with ExitStack() as undo:
+            undo.callback(target.unlink, missing_ok=True)
+            with _create(target) as file:
+                previous = None
+                while chunk := await files.read(remote, entry["path"], file.tell()):
+                    inode, data = chunk
+                    if (remaining := remaining - len(data)) < 0:
+                        raise NodeError(f"{remote} holds more than the limit of {limit_mb} MB")
+                    if file.tell() and inode != previous:  # the file was replaced, so start again
+                        file.truncate(file.seek(0))
+                        continue
+                    previous = inode
+                    if file.write(data) < CHUNK_BYTES:
+                        break
+                else:
+                    return  # a running system deletes files
+                file.flush()
+                os.fchmod(file.fileno(), 0o644 if entry["mode"] & stat.S_IROTH else 0o600)
+                os.utime(file.fileno(), ns=(entry["modified_ns"], entry["modified_ns"]))
+            undo.pop_all()
+
+    async def work() -> None:
+        for entry in entries:
+            if any(part in ("", ".", "..") or "/" in part for part in entry["path"]):
+                raise NodeError(f"{remote} has an entry with the unsafe name {entry['path']}")
+            target = local.joinpath(*entry["path"])
+            try:
+                if stat.S_ISDIR(entry["mode"]):
+                    claim(target).mkdir(parents=True, exist_ok=True)
+                elif stat.S_ISREG(entry["mode"]):
+                    await copy(entry, target)
+            except OSError as error:
+                raise FolderError(f"{target}: can't be written: {error.strerror or error}") from error
+
+    await together(work() for _ in range(_FILES_AT_ONCE))
+
+
+def _create(path: Path) -> BinaryIO:
+    claim(path).parent.mkdir(parents=True, exist_ok=True)
+    path.unlink(missing_ok=True)
+    return open(path, "xb", opener=partial(os.open, mode=0o600))

@@ -1,0 +1,214 @@
+"""What links do to packets, in the simulator and in the relay of local machines. A link is one direction.
+
+Every packet has a random latency. Faults are added under keys: a cut drops packets, a clog holds them until it
+ends, and `PacketFaults` delay, lose, duplicate, reorder and throttle them.
+
+The bookkeeping of cuts and packet faults that the kinds of machines share.
+"""
+
+import asyncio
+import math
+import random
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Mapping
+
+from harness.api.capabilities import PacketCounts, PacketFaults
+from harness.api.machine import Link
+from harness.api.machine import Link as Direction
+from harness.errors import HarnessError
+from harness.tasks import run_to_completion
+
+_log = math.log
+
+US = 1_000
+MS = 1_000_000
+
+BASE_NS = 100 * US
+SPREAD_NS = 100 * US
+"""A simulated packet's latency is BASE_NS plus an exponentially distributed time with this mean."""
+
+HELD_BACK_NS = 5 * MS
+"""The largest extra delay of a reordered packet."""
+
+
+class PacketLink:
+    """One direction between two stations. Faults affect probes too, but the counters ignore probes."""
+
+    def __init__(self, draws: random.Random, base_ns: int, spread_ns: int) -> None:
+        self.shapes: dict[str, PacketFaults] = {}
+        self.cuts: set[str] = set()
+        self.clogs: set[str] = set()
+        self.dropped = self.held = 0
+        self.delayed = self.lost = self.duplicated = self.reordered = self.throttled = 0
+        self._faults: PacketFaults | None = None
+        self._base_ns, self._spread_ns = base_ns, spread_ns
+        self.free_ns = 0
+        """When a throttled link will have sent its backlog."""
+        self._random = draws.random
+        self._opening: list[Callable[[], object]] = []
+
+    @property
+    def counts(self) -> PacketCounts:
+        """How many packets the `PacketFaults` have affected so far."""
+        return PacketCounts(
+            delayed=self.delayed,
+            lost=self.lost,
+            duplicated=self.duplicated,
+            reordered=self.reordered,
+            throttled=self.throttled,
+        )
+
+    def set_faults(self, key: str, faults: PacketFaults | None) -> None:
+        """Set or remove the faults of `key`."""
+        self.shapes.pop(key, None)
+        if faults is not None:
+            self.shapes[key] = faults
+        self._faults = combine(self.shapes.values()) if self.shapes else None
+
+    def arrivals(self, now_ns: int, size_bytes: int, *, probe: bool = False) -> tuple[int, ...]:
+        """Return the zero, one or two arrival times of a packet sent now. Cuts and clogs apply on arrival."""
+        flight_ns = self._base_ns - int(_log(1 - self._random()) * self._spread_ns)
+        faults = self._faults
+        if faults is None:
+            return (now_ns + flight_ns,)
+        counted = not probe
+        start_ns = now_ns
+        if faults.bytes_per_s:
+            self.throttled += counted and self.free_ns > now_ns
+            start_ns = max(now_ns, self.free_ns)
+            start_ns += size_bytes * 1_000_000_000 // faults.bytes_per_s
+            self.free_ns = start_ns
+        if faults.loss and self._random() < faults.loss:
+            self.lost += counted
+            return ()
+        first_ns = start_ns + flight_ns + self._late_ns(faults, counted=counted)
+        if faults.duplicate and self._random() < faults.duplicate:
+            self.duplicated += counted
+            flight_ns = self._base_ns - int(_log(1 - self._random()) * self._spread_ns)
+            return (first_ns, start_ns + flight_ns + faults.delay_ns)
+        return (first_ns,)
+
+    def _late_ns(self, faults: PacketFaults, *, counted: bool) -> int:
+        late_ns = faults.delay_ns
+        if faults.jitter_ns:
+            late_ns += int(self._random() * faults.jitter_ns)
+        self.delayed += counted and late_ns > 0
+        if faults.reorder and self._random() < faults.reorder:
+            self.reordered += counted
+            late_ns += int(self._random() * HELD_BACK_NS)
+        return late_ns
+
+    def drop(self, *, probe: bool = False) -> None:
+        """Count a packet that a cut has dropped."""
+        self.dropped += not probe
+
+    def when_open(self, deliver: Callable[[], object], *, probe: bool = False) -> None:
+        """Hold a packet, and call `deliver` when the link is unclogged."""
+        self.held += not probe
+        self._opening.append(deliver)
+
+    def unclog(self, key: str) -> None:
+        """Remove a clog. If it was the last one, deliver all held packets in order."""
+        self.clogs.discard(key)
+        if not self.clogs:
+            waiting, self._opening = self._opening, []
+            for deliver in waiting:
+                deliver()
+
+
+class PacketNetwork:
+    """All links of a network. `harness.api.capabilities` documents the methods for faults.
+
+    `stream` returns the random numbers that belong to a name.
+    """
+
+    def __init__(
+        self, stream: Callable[[str], random.Random], *, base_ns: int = BASE_NS, spread_ns: int = SPREAD_NS
+    ) -> None:
+        self._stream = stream
+        self._latency_ns = base_ns, spread_ns
+        self._links: dict[Direction, PacketLink] = {}
+
+    def between(self, source: str, target: str) -> PacketLink:
+        """Return the link from `source` to `target`, creating it on first use."""
+        link = self._links.get((source, target))
+        if link is None:
+            draws = self._stream(f"network {source} {target}")
+            link = self._links[source, target] = PacketLink(draws, *self._latency_ns)
+        return link
+
+    async def cut(self, key: str, links: Collection[Direction]) -> None:
+        for source, target in links:
+            self.between(source, target).cuts.add(key)
+
+    async def mend(self, key: str) -> None:
+        for link in self._links.values():
+            link.cuts.discard(key)
+
+    async def dropped(self) -> dict[Direction, int]:
+        return {name: link.dropped for name, link in self._links.items() if link.cuts}
+
+    async def shape(self, key: str, links: Collection[Direction], faults: PacketFaults) -> None:
+        for source, target in sorted(links):
+            self.between(source, target).set_faults(key, faults)
+
+    async def unshape(self, key: str) -> None:
+        for link in self._links.values():
+            link.set_faults(key, None)
+
+    async def shaped(self) -> Mapping[Direction, PacketCounts]:
+        return {name: link.counts for name, link in self._links.items() if link.shapes}
+
+    async def clog(self, key: str, links: Collection[Direction]) -> None:
+        for source, target in links:
+            self.between(source, target).clogs.add(key)
+
+    async def unclog(self, key: str) -> None:
+        for _, link in sorted(self._links.items()):
+            link.unclog(key)
+
+    async def held(self) -> dict[Direction, int]:
+        return {name: link.held for name, link in self._links.items() if link.clogs}
+
+
+class KeyedSwitch(ABC):
+    """Implements `cut` and `mend` of `harness.api.capabilities.Switch`. A link is cut while any key cuts it."""
+
+    def __init__(self, places: Collection[str]) -> None:
+        self._names = frozenset(places)
+        self._cuts: dict[str, frozenset[Link]] = {}
+        self._changing = asyncio.Lock()
+
+    async def cut(self, key: str, links: Collection[Link]) -> None:
+        if unknown := sorted({place for link in links for place in link} - self._names):
+            raise HarnessError(f"no such place on the network: {', '.join(unknown)}")
+        self._cuts[key] = self._cuts.get(key, frozenset()) | frozenset(links)
+        await run_to_completion(self._update())
+
+    async def mend(self, key: str) -> None:
+        self._cuts.pop(key, None)
+        await run_to_completion(self._update())
+
+    @property
+    def _links(self) -> frozenset[Link]:
+        return frozenset[Link]().union(*self._cuts.values())
+
+    async def _update(self) -> None:
+        async with self._changing:
+            await self._apply(self._links)
+
+    @abstractmethod
+    async def _apply(self, links: frozenset[Link]) -> None:
+        """Cut exactly these links. A link that stays cut keeps its count."""
+
+
+def combine(faults: Collection[PacketFaults]) -> PacketFaults:
+    """Combine the faults on one link: delays add up, probabilities are independent, and the lowest rate wins."""
+    return PacketFaults(
+        delay_ns=sum(each.delay_ns for each in faults),
+        jitter_ns=sum(each.jitter_ns for each in faults),
+        loss=1.0 - math.prod(1.0 - each.loss for each in faults),
+        duplicate=1.0 - math.prod(1.0 - each.duplicate for each in faults),
+        reorder=1.0 - math.prod(1.0 - each.reorder for each in faults),
+        bytes_per_s=min((each.bytes_per_s for each in faults if each.bytes_per_s), default=0),
+    )

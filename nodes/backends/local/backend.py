@@ -1,0 +1,181 @@
+"""A cluster of local machines, and the bridge that connects them."""
+
+import json
+import resource
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from pathlib import Path
+
+from harness import files, host, interpreter
+from harness.api.backend import MachineKind
+from harness.api.capabilities import Clocks, FaultyDisk, HoldsFlushes, ResetsConnections
+from harness.api.machine import CLIENTS, Check, Cluster, ClusterConfig, Elsewhere, require
+from harness.errors import HarnessError, MissingError, UsageError
+from harness.files import temporary_folder
+from harness.randomness import Draws, derive
+from harness.tasks import together
+from nodes.agent.linux.disk import DirectoryDisk, Ext4Disk, why_no_ext4
+from nodes.agent.linux.probe import connects
+from nodes.agent.linux.programs import feed, find, last_line
+from nodes.agent.service import missing_abilities
+from nodes.backends.local import namespaces, network
+from nodes.backends.local.fuse_disk import FuseDisk, why_no_fuse
+from nodes.backends.local.machine import LocalMachine
+from nodes.backends.local.network import PROBE_PORT
+from nodes.backends.local.shaper import BridgeShaper
+from nodes.source_code import OWN_CODE
+
+ELSEWHERE: Mapping[str, Elsewhere] = {
+    ResetsConnections.__name__: Elsewhere("the network of local machines can't reset connections", ["sim"]),
+    Clocks.__name__: Elsewhere("local machines share the host's clocks", ["sim", "vagrant"]),
+}
+"""The abilities that only other kinds of machines have, and why."""
+
+LEAST_OPEN_FILES = 256
+
+_ON_FUSE = (FaultyDisk, HoldsFlushes)
+_NEEDED = ("ip", "nft", "unshare", "mount")
+_SELF_CHECK_S = 60.0
+
+
+class LocalMachines(MachineKind):
+    """Real processes on this host. Each machine is a set of Linux namespaces."""
+
+    @staticmethod
+    def enter() -> None:
+        """Check what the machines need, and move into new namespaces (`enter.enter`). Raises MissingError."""
+        require(_requirements())
+        namespaces.enter()
+
+    @staticmethod
+    def refuse_folder(folder: Path) -> None:
+        with files.explain_write_errors(folder):  # the working folder may be gone
+            why = _why_unseen(folder)
+        if why:
+            raise UsageError(f"{why}: choose a folder elsewhere")
+
+    @staticmethod
+    def probe_host(folder: Path) -> list[Check]:
+        """Check what the machines need, and then try three in another process. Takes about a second."""
+        checks = list(_requirements())
+        if not all(check.ok for check in checks if check.needed):
+            return [*checks, Check("machines", False, "not tried: mend what is missing first")]
+        return [*checks, *_self_check(folder)]
+
+    def cluster(self, config: ClusterConfig) -> Cluster:
+        return LocalCluster(config)
+
+
+class LocalCluster(BridgeShaper):
+    """Machines in namespaces, on one bridge with the clients (`harness.api.machine.Cluster` and `Switch`).
+
+    Call `LocalMachines.enter()` first. With root, each machine has an ext4 file system and can lose power. Without
+    root, the disks are plain folders, and `missing` says so. A process can have only one cluster up at a time.
+    """
+
+    kind = "local"
+    exposed, patience_s = "", 0.0
+
+    def __init__(self, config: ClusterConfig) -> None:
+        if not namespaces.entered():
+            raise HarnessError("LocalMachines.enter() must be called before a cluster is made")
+        if len(config.names) > network.MAX_MACHINES or CLIENTS in config.names:
+            raise UsageError(f"a cluster has up to {network.MAX_MACHINES} machines, none called {CLIENTS!r}")
+        LocalMachines.refuse_folder(config.folder)
+        super().__init__(network.ports(config.names), config.seed)
+        self._ip = config.ip
+        self._data = config.folder.resolve() / "machines"
+        self._undo = AsyncExitStack()
+        with files.explain_write_errors(self._data):
+            for name in (*config.names, "trial"):
+                files.claim(self._data / name, contents=True)
+        no_ext4 = why_no_ext4(self._data)
+        self.missing: dict[str, str | Elsewhere] = {**ELSEWHERE, **missing_abilities(no_ext4)}
+        if no_fuse := no_ext4 or why_no_fuse():
+            self.missing |= {ability.__name__: no_fuse for ability in _ON_FUSE}
+        faulty = not no_fuse and (config.needs is None or any(each in config.needs for each in _ON_FUSE))
+        ext4 = FuseDisk if faulty else Ext4Disk
+        self.machines: dict[str, LocalMachine] = {}
+        for name in config.names:
+            folder, draws = self._data / name, Draws(derive(config.seed, "power", name))
+            disk = DirectoryDisk(folder) if no_ext4 else ext4(folder, config.disk_mb, draws)
+            self.machines[name] = LocalMachine(name, config, disk, self)
+
+    async def up(self) -> None:
+        """Start all machines in parallel; five take about 0.2 s. Raises MissingError or NodeError."""
+        versions, machines = network.ip_versions(), self.machines.values()
+        if self._ip not in versions:
+            raise MissingError("this kernel has IPv6 switched off (ipv6.disable): use ip: 4, or enable IPv6")
+        self._undo.callback(self._remove_disks)
+        self._undo.push_async_callback(network.delete_interface, network.BRIDGE)
+        await feed(network.bridge_batch(self.ports.values(), versions=versions), "ip", "-batch", "-")
+        self._undo.push_async_callback(self._delete_table)
+        await self._create_table()
+        self._undo.push_async_callback(self._stop_relay)
+        self._undo.push_async_callback(lambda: together(machine.cut_power() for machine in machines))
+        await together(machine.service.hardware.install() for machine in machines)
+
+    async def down(self) -> None:
+        await self._undo.aclose()
+
+    def _remove_disks(self) -> None:
+        for name, machine in self.machines.items():
+            if isinstance(machine.service.disk, FuseDisk):
+                machine.service.disk.close()
+            shutil.rmtree(self._data / name, ignore_errors=True)
+        with suppress(OSError):  # the user may have put a file beside the disks
+            self._data.rmdir()
+
+    async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
+        boot = None
+        if source != CLIENTS and (boot := self.machines[source].service.hardware.boot) is None:
+            return False
+        address = self.ports[target].address(self._ip)
+        return await connects(address, PROBE_PORT, netns=boot.network if boot else None, timeout_s=timeout_s)
+
+
+def _requirements() -> Iterator[Check]:
+    """Check everything that needs no trial."""
+    for program in (*_NEEDED, "mkfs.ext4"):
+        yield _check_place(program, partial(find, program), needed=program in _NEEDED)
+    yield _check_place("TMPDIR", temporary_folder)
+    installed = (sys.prefix, sys.executable, sys.base_prefix, OWN_CODE)
+    why = next(filter(None, map(_why_unseen, installed)), None)
+    yield Check(
+        "installation", not why, f"{why}: install Acked elsewhere" if why else sys.prefix, needed=True
+    )
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    few = f"the limit of open files is {limit}, and machines need {LEAST_OPEN_FILES}: raise it (ulimit -n)"
+    enough = limit >= LEAST_OPEN_FILES
+    yield Check("open files", enough, f"up to {limit}" if enough else few, needed=True)
+
+
+def _check_place(what: str, look: Callable[[], str], *, needed: bool = True) -> Check:
+    try:
+        path = look()
+    except MissingError as error:
+        return Check(what, False, str(error), needed)
+    why = _why_unseen(path)
+    return Check(what, not why, f"{why}: move it elsewhere" if why else path, needed)
+
+
+def _why_unseen(path: Path | str) -> str | None:
+    hiding = host.find_hiding_folder(path)
+    return f"{path} can't be seen on the machines, which have their own {hiding}" if hiding else None
+
+
+def _self_check(folder: Path) -> list[Check]:
+    argv = interpreter.command("-m", "nodes.backends.local.self_check", str(folder))
+    try:
+        done = subprocess.run(argv, capture_output=True, check=False, timeout=_SELF_CHECK_S)
+    except subprocess.TimeoutExpired:
+        why = f"they took more than {_SELF_CHECK_S:g} s"
+    else:
+        if done.returncode == 0:
+            return [Check(*check) for check in json.loads(done.stdout)]
+        why = last_line(done.stderr) or f"exit status {done.returncode}"
+    return [Check("machines", False, f"three machines did not start and stop: {why}", needed=True)]

@@ -1,0 +1,126 @@
+"""The disk of a local machine in a run with disk faults: its loop device lies on a file of FUSE.
+
+`nodes.backends.local.fuse_server` serves that file from the image. The server runs outside the machine and never
+opens a file on it. So nothing keeps the server from dying with the harness. The kernel then fails all requests
+to the file, and the file system on the loop device can be unmounted.
+"""
+
+import asyncio
+import ctypes
+import json
+import os
+import subprocess
+import threading
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from harness import interpreter
+from harness.errors import NodeError
+from harness.randomness import Draws
+from nodes.agent.injectors import mapper
+from nodes.agent.linux import kernel
+from nodes.agent.linux.disk import Ext4Disk
+from nodes.agent.linux.extents import BLOCK
+from nodes.agent.linux.programs import last_line
+from nodes.backends.local import fuse_image
+from nodes.backends.local.fuse_image import HELD
+
+
+class FuseDisk(Ext4Disk):
+    """An `Ext4Disk` that can fail (also `WatchingDisk`, `HoldingDisk`). The first `format` starts its server."""
+
+    def __init__(self, folder: Path, size_mb: int, draws: Draws) -> None:
+        super().__init__(folder, size_mb, draws)
+        self._backing = self.image.with_suffix(".fuse")
+        self._log = folder / "fuse.log"
+        self._server: subprocess.Popen[bytes] | None = None
+        self._asking = threading.Lock()
+
+    def format(self) -> None:
+        """Make a blank image, and let the server open it."""
+        super().format()
+        if self._server is None:
+            self._backing.touch()
+            argv = interpreter.command("-m", "nodes.backends.local.fuse_server", str(self._backing))
+            with self._log.open("wb") as log:
+                self._server = subprocess.Popen(
+                    argv,
+                    bufsize=0,
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    stderr=log,
+                    env={**os.environ, "FUSE_LIBRARY_PATH": _libfuse()},  # or mfusepy prefers libfuse 2
+                    start_new_session=True,
+                )
+        journal = mapper.journal(str(self.image))
+        self._ask("load", str(self.image), journal.start * mapper.SECTOR, journal.length * mapper.SECTOR)
+
+    def watch(self, init: int) -> None:
+        """Let the server count the calls of the machine's processes."""
+        self._ask("watch", init)
+
+    def hold(self) -> str:
+        """Hold all flushes. A loop device passes its requests on one by one, so others wait behind a flush."""
+        self._ask("begin", HELD, HELD, 0)
+        return "Once a flush waits on a local disk, direct writes wait behind it, and buffered writes may"
+
+    def release(self) -> None:
+        """Let the flushes finish."""
+        self._ask("end", HELD)
+
+    def lose_power(self, root: Path) -> None:
+        """End the faults first, because the shutdown of ext4 would wait for a slow flush."""
+        held = self._ask("lose_power")
+        super().lose_power(root)
+        if held:
+            self._survivors = []
+
+    async def ask(self, method: str, *arguments: Any) -> Any:
+        """Call a method of the server's `FaultyImage`; raises NodeError."""
+        return await asyncio.to_thread(self._ask, method, *arguments)
+
+    def close(self) -> None:
+        """End the server. The machine must be off. Idempotent."""
+        if self._server is not None:
+            with self._server as server:
+                server.kill()
+            self._server = None
+            with suppress(OSError):  # the server may have failed before the mount
+                kernel.unmount(str(self._backing))
+
+    def _settle(self) -> None:
+        # The kernel never writes a page again after an error, so no part of such a page can survive.
+        refused = set(self._ask("settle"))
+        self._survivors = [each for each in self._survivors if each.physical // BLOCK * BLOCK not in refused]
+        super()._settle()
+
+    def _ask(self, method: str, *arguments: Any) -> Any:
+        with self._asking, suppress(BrokenPipeError):
+            assert self._server and self._server.stdin and self._server.stdout, "the disk has been formatted"
+            self._server.stdin.write(json.dumps([method, *arguments]).encode() + b"\n")
+            if reply := self._server.stdout.readline():
+                return json.loads(reply)
+        raise NodeError(f"the server of {self._backing} has ended: {last_line(self._log.read_bytes())}")
+
+
+def why_no_fuse() -> str | None:
+    """Return why this host can't have a `FuseDisk`, or None. Call this in a private mount namespace, as root."""
+    if not Path("/dev/fuse").exists():
+        return "there is no /dev/fuse: load the module fuse (in a container: --privileged)"
+    if not _libfuse():
+        return "libfuse 3 is not installed: apt-get install fuse3 (or your system's package)"
+    try:
+        fuse_image.require()
+    except OSError as error:
+        return f"this kernel can't count failed system calls ({error}): use one with CONFIG_FTRACE_SYSCALLS"
+    return None
+
+
+def _libfuse() -> str:
+    """Return the name under which libfuse 3 loads, or an empty string."""
+    for name in ("libfuse3.so.3", "libfuse3.so.4"):
+        with suppress(OSError):
+            ctypes.CDLL(name)
+            return name
+    return ""

@@ -1,0 +1,307 @@
+"""The image of an ext4 file system as a disk that can delay, hold, fail and lie about its flushes.
+
+Every write goes to the image at once, and the disk keeps the blocks that it replaces until the next real flush. If
+the power is cut while the disk is slow, holds, lies or has a volatile cache, it puts those blocks back.
+
+Counts what the processes of a machine do, at the kernel's tracepoints (perf_event_open(2)).
+
+Unlike a tracer, the counters never stop a process. Unlike `nodes.agent.injectors.flush_errors`, they change
+nothing in a kernel that other runs share, and they end with their owner.
+"""
+
+import ctypes
+import errno
+import fcntl
+import os
+import platform
+import struct
+import threading
+import time
+from collections import Counter
+from collections.abc import Iterable
+from pathlib import Path
+from typing import NamedTuple, NoReturn
+
+from nodes.agent.linux import kernel, procfs
+from nodes.agent.linux.extents import BLOCK
+
+_ERROR, _FULL, _LYING, _SLOW, _VOLATILE = "flush error", "full", "lying flush", "slow", "write cache"
+"""The values of `harness.api.capabilities.DiskFault`, which takes long to import."""
+HELD = "held"
+
+_CHOOSY_S = 1.0
+"""For this long, a flush error waits for a write that fills its block. A log writes a partly filled block again
+with its next entry, which would repair the damage."""
+_DIRECT_S = 1.2
+"""After this time without a buffered write to fail, a flush error strikes a flush that follows direct writes."""
+_ANY_DIRECT_S = 1.7
+"""Until then, that flush must fill a block, and must not commit ext4's journal, which would turn read-only."""
+_TAIL_BYTES = 16
+
+
+class FaultyImage:
+    """The disk, its faults by key, and their counts. Hold `lock` during each call. Offsets are in bytes."""
+
+    def __init__(self) -> None:
+        self.lock = threading.Condition()
+        self.size = 0
+        self._image = -1
+        self._journal = range(0)
+        self._active: dict[str, tuple[str, int]] = {}
+        self._replaced: dict[int, bytes] = {}
+        self._off = False
+        self._counter: CallCounter | None = None
+        self._calls = Calls()
+        self._bites = Counter[str]()
+        self._armed_at: float | None = None
+        self._striking = self._flush_failed = False
+        self._refused: set[int] = set()
+        self._refusals = 0
+        self._repair: tuple[int, bytes, int] | None = None
+        """The offset and the start of a filled block that has failed, and the number of the next flush."""
+        self._init = 0
+        self._extents: list[tuple[int, int, int]] = []
+
+    # For the harness
+
+    def load(self, path: str, journal_start: int, journal_length: int) -> None:
+        """Open a new image."""
+        if self._image >= 0:
+            os.close(self._image)
+        self._image = os.open(path, os.O_RDWR)
+        self.size = os.fstat(self._image).st_size
+        self._journal = range(journal_start, journal_start + journal_length, BLOCK)
+
+    def watch(self, init: int) -> None:
+        """Count the calls of a machine that has just booted. It has no faults."""
+        # Opened first, because the kernel takes long to remove the last counter of a tracepoint.
+        old, self._counter, self._calls = self._counter, CallCounter(init), Calls()
+        if old is not None:
+            old.close()
+        self._init = init
+
+    def locate(self, extents: list[tuple[int, int, int]]) -> None:
+        """Learn where the files lie, before a flush error: the inode, the offset and the length of each extent."""
+        self._extents = extents
+
+    def begin(self, key: str, fault: str, amount: int) -> None:
+        """Start a fault, unless the power is being cut."""
+        if self._off:
+            return
+        self._count()
+        if fault in (_SLOW, _LYING):
+            self._bites[fault] += self._calls.begun - self._calls.ended
+        if fault == _ERROR:
+            self._armed_at, self._flush_failed = time.monotonic(), False
+        self._active[key] = fault, amount
+
+    def end(self, key: str) -> str | None:
+        """End the fault of a key, and return which it was."""
+        self._count()
+        fault, _ = self._active.pop(key, (None, 0))
+        if not self.amounts(_ERROR):
+            self._armed_at = self._repair = None
+        if fault == _LYING and not self.amounts(_LYING):
+            self._replaced.clear()
+        self.lock.notify_all()
+        return fault
+
+    def amounts(self, fault: str) -> list[int]:
+        """Return the amount of each active fault of a kind."""
+        return [amount for each, amount in self._active.values() if each == fault]
+
+    def bites(self) -> dict[str, int]:
+        """Return how many calls of the machine each fault has affected."""
+        self._count()
+        return self._bites
+
+    def refusals(self) -> int:
+        """Return how many writes and flushes have failed."""
+        return self._refusals
+
+    def lose_power(self) -> bool:
+        """End all faults, and return whether one held writes back. No later write becomes durable."""
+        self._count()
+        held = bool(self.amounts(_SLOW) or self.amounts(HELD) or self.amounts(_LYING))
+        if not held and not self._off and not self.amounts(_VOLATILE):
+            self._replaced.clear()
+        self._active.clear()
+        self._off, self._armed_at, self._repair, self._striking = True, None, None, False
+        self.lock.notify_all()
+        return held
+
+    def settle(self) -> list[int]:
+        """Undo the writes that were not durable, after the unmount. Return the blocks whose last write failed."""
+        self.lose_power()
+        for offset, block in self._replaced.items():
+            os.pwrite(self._image, block, offset)
+        refused = list(self._refused)
+        self._replaced, self._refused, self._off = {}, set(), False
+        return refused
+
+    # For the loop device
+
+    def read(self, size: int, offset: int) -> bytes:
+        """Read from the disk."""
+        return os.pread(self._image, size, offset)
+
+    def write(self, data: bytes, offset: int) -> int:
+        """Write to the disk; raises OSError."""
+        blocks = range(offset - offset % BLOCK, offset + len(data), BLOCK)
+        if self._must_fail(data[:BLOCK], offset):
+            self._refuse(blocks)
+        self._refused.difference_update(blocks)
+        self._replaced |= {at: self.read(BLOCK, at) for at in blocks if at not in self._replaced}
+        return os.pwrite(self._image, data, offset)
+
+    def flush(self) -> None:
+        """Make all writes durable; raises OSError. The image itself needs no flush: the host keeps its power."""
+        # ext4 flushes again after the one block that commits a transaction. That must not double the delay.
+        if len(self._replaced) > 1 or any(at not in self._journal for at in self._replaced):
+            begun = time.monotonic()
+            while (left_s := begun + sum(self.amounts(_SLOW)) / 1e9 - time.monotonic()) > 0:
+                self.lock.wait(left_s)
+        self.lock.wait_for(lambda: not self.amounts(HELD))
+        if (lost := self._lost_by_flush()) is not None:
+            for offset in lost:
+                os.pwrite(self._image, self._replaced.pop(offset), offset)
+            self._flush_failed = True
+            self._refuse(lost)
+        if not self._off and not self.amounts(_LYING):
+            self._replaced.clear()
+
+    def _count(self) -> None:
+        """Credit the latest calls to the active faults. A flush error ends when a call has failed."""
+        before, now = self._calls, self._counter.read() if self._counter else Calls()
+        self._calls = now
+        for fault in {fault for fault, _ in self._active.values()} - {_ERROR}:
+            self._bites[fault] += now.no_room - before.no_room if fault == _FULL else now.begun - before.begun
+        if self._striking and now.io_errors > before.io_errors:
+            self._bites[_ERROR] += 1
+            self._armed_at, self._striking = None, False
+
+    def _refuse(self, blocks: Iterable[int]) -> NoReturn:
+        self._striking = True
+        self._refused.update(blocks)
+        self._refusals += 1
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    def _lost_by_flush(self) -> list[int] | None:
+        """Return the blocks of direct writes that this flush loses, or None if it succeeds.
+
+        Only the file that is being flushed loses blocks, because nobody would see an error for another file.
+        """
+        if self._armed_at is not None:
+            self._count()
+        if self._armed_at is None or not (flushing := self._calls.begun - self._calls.ended):
+            return None
+        if self._flush_failed:
+            return []  # no process has seen the error yet, so the flush that failed may have been ext4's own
+        waited_s = time.monotonic() - self._armed_at
+        if waited_s < _DIRECT_S or flushing > 1 or (inode := procfs.direct_flush(self._init)) is None:
+            return None
+        places = [range(start, start + length) for each, start, length in self._extents if each == inode]
+        lost = [at for at in self._replaced if any(at in place for place in places)]
+        fills = any(self._changes_tail(self._replaced[at], at) for at in lost)
+        commits = any(at in self._journal for at in self._replaced)
+        return lost if (fills and not commits) or waited_s > _ANY_DIRECT_S else None
+
+    def _changes_tail(self, block: bytes, offset: int) -> bool:
+        return block[-_TAIL_BYTES:] != self.read(len(block), offset)[-_TAIL_BYTES:]
+
+    def _must_fail(self, block: bytes, offset: int) -> bool:
+        """Return whether a write that begins with `block` carries a file's data for a flush that is to fail.
+
+        The kernel's background writes are spared while no process flushes, because nobody would see their error.
+        A block that grew during the failed flush is written again by the next one, so that fails too.
+        """
+        if self._armed_at is not None or self._repair:
+            self._count()
+        if self._calls.begun == self._calls.ended:
+            return False
+        if self._armed_at is None:
+            return self._repair == (offset, block[:-_TAIL_BYTES], self._calls.begun)
+        fills = self._changes_tail(block, offset)
+        chosen = fills or self._striking or time.monotonic() > self._armed_at + _CHOOSY_S
+        fails = chosen and self._is_data(block, offset)
+        if fails and fills:
+            self._repair = offset, block[:-_TAIL_BYTES], self._calls.begun + 1
+        return fails
+
+    def _is_data(self, block: bytes, offset: int) -> bool:
+        """Return False for the zeros of a probe, and for ext4's own blocks, whose loss would make it read-only.
+
+        Those are the superblock, the journal, and the blocks of which the journal has a copy.
+        """
+        if offset < BLOCK or offset in self._journal or not any(block):
+            return False
+        return all(self.read(BLOCK, at) != block for at in self._journal)
+
+
+_TRACEFS = Path("/sys/kernel/tracing")
+_PERF_EVENT_OPEN = {"x86_64": 298, "aarch64": 241}
+_ATTRIBUTES = struct.Struct("=IIQ24xQ16x")  # type, size, config and flags of struct perf_event_attr
+_TYPE_TRACEPOINT, _INHERIT, _FD_CLOEXEC, _SET_FILTER = 2, 0x2, 0x8, 0x4008_2406
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+class Calls(NamedTuple):
+    """The flushes that have ended and begun on ext4, and the system calls that failed with EIO and ENOSPC."""
+
+    ended: int = 0
+    begun: int = 0
+    io_errors: int = 0
+    no_room: int = 0
+
+
+_EVENTS = (
+    ("ext4/ext4_sync_file_exit", ""),
+    ("ext4/ext4_sync_file_enter", ""),
+    ("raw_syscalls/sys_exit", f"ret == -{errno.EIO}"),
+    ("raw_syscalls/sys_exit", f"ret == -{errno.ENOSPC}"),
+)
+
+
+class CallCounter:
+    """Counts the `Calls` of a process and of all that it starts from now on. Raises OSError."""
+
+    def __init__(self, pid: int) -> None:
+        self._counters = [_open(event, condition, pid) for event, condition in _EVENTS]
+
+    def read(self) -> Calls:
+        """Return the counts so far."""
+        return Calls(*(struct.unpack("Q", os.read(fd, 8))[0] for fd in self._counters))
+
+    def close(self) -> None:
+        """Stop counting."""
+        for fd in self._counters:
+            os.close(fd)
+
+
+def require() -> None:
+    """Mount tracefs, unless it is mounted. Raises OSError if the kernel lacks a tracepoint."""
+    if not (_TRACEFS / "events").exists():
+        kernel.mount("tracefs", str(_TRACEFS), "tracefs")
+    if (
+        platform.machine() not in _PERF_EVENT_OPEN
+        or not Path("/proc/sys/kernel/perf_event_paranoid").exists()
+    ):
+        raise OSError(errno.ENOSYS, "no perf events")
+    for event, _ in _EVENTS:
+        _number(event)
+
+
+def _number(event: str) -> int:
+    return int((_TRACEFS / "events" / event / "id").read_text())
+
+
+def _open(event: str, condition: str, pid: int) -> int:
+    attributes = _ATTRIBUTES.pack(_TYPE_TRACEPOINT, _ATTRIBUTES.size, _number(event), _INHERIT)
+    call = ctypes.c_long(_PERF_EVENT_OPEN[platform.machine()])
+    fd: int = _libc.syscall(call, attributes, *map(ctypes.c_long, (pid, -1, -1, _FD_CLOEXEC)))
+    if fd < 0:
+        raise OSError(ctypes.get_errno(), f"perf_event_open: {os.strerror(ctypes.get_errno())}")
+    if condition:
+        fcntl.ioctl(fd, _SET_FILTER, condition.encode() + b"\0")
+    return fd

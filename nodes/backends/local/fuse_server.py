@@ -1,0 +1,79 @@
+"""Serves a `FaultyImage` as one file of FUSE: `python -m nodes.backends.local.fuse_server FILE` mounts it on FILE.
+
+Each line of the standard input is a JSON list: a method of the image, and its arguments. The reply is a line with
+the result. The first reply comes after the mount. The server ends with its input, or with the harness.
+"""
+
+import contextlib
+import json
+import os
+import stat
+import sys
+import threading
+import time
+import traceback
+from pathlib import Path
+
+import mfusepy
+
+from nodes.backends.local.fuse_image import FaultyImage
+
+
+class ImageFile:
+    """The operations of a file system whose root is the file, as mfusepy calls them."""
+
+    use_ns = True
+
+    def __init__(self) -> None:
+        self._image = FaultyImage()
+
+    def init(self, path: str) -> None:
+        """Begin to answer the harness."""
+        threading.Thread(target=self._answer, daemon=True).start()
+
+    def getattr(self, path: str, handle: int | None = None) -> dict[str, int]:
+        """Describe the file."""
+        return {"st_mode": stat.S_IFREG | 0o600, "st_nlink": 1, "st_size": self._image.size}
+
+    def read(self, path: str, size: int, offset: int, handle: int) -> bytes:
+        """Read from the disk."""
+        with self._image.lock:
+            return self._image.read(size, offset)
+
+    def write(self, path: str, data: bytes, offset: int, handle: int) -> int:
+        """Write to the disk."""
+        with self._image.lock:
+            return self._image.write(data, offset)
+
+    def fsync(self, path: str, datasync: int, handle: int) -> None:
+        """Flush the disk."""
+        with self._image.lock:
+            self._image.flush()
+
+    def _answer(self) -> None:
+        try:
+            for line in sys.stdin:
+                method, *arguments = json.loads(line)
+                with self._image.lock:
+                    reply = json.dumps(getattr(self._image, method)(*arguments))
+                os.write(1, f"{reply}\n".encode())
+        except OSError:
+            traceback.print_exc()
+        finally:
+            os._exit(1)
+
+
+def _end_with(parent: int) -> None:
+    """Exit once the parent's main thread is dead.
+
+    A killed harness keeps our input open while one of its threads waits for a slow flush, which only we can end.
+    """
+    with contextlib.suppress(OSError):
+        while Path(f"/proc/{parent}/stat").read_bytes().rpartition(b") ")[2][:1] != b"Z":
+            time.sleep(0.2)
+    os._exit(1)
+
+
+if __name__ == "__main__":
+    threading.Thread(target=_end_with, args=(os.getppid(),), daemon=True).start()
+    mfusepy.FUSE(ImageFile(), sys.argv[1], foreground=True, nothreads=True, direct_io=True, attr_timeout=0)

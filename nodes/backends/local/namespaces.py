@@ -1,0 +1,154 @@
+"""Moves the harness into new namespaces, so that a run changes nothing on the host and leaves nothing behind.
+
+After `enter` there are three processes:
+
+    supervisor  the process that the user started: forwards signals, and exits with the harness's status
+    └─ init     PID 1 of a new PID namespace: forwards signals, reaps orphans, ends when the harness ends
+       └─ harness   continues the caller of `enter`
+
+The kernel ends a PID namespace together with its PID 1. So killing any of the three ends all processes of the
+run. Mounts, network devices, firewall rules and loop devices disappear with the namespaces. No clean-up code is
+involved, so none can fail.
+"""
+
+import os
+import select
+import signal
+import sys
+from pathlib import Path
+
+from harness.errors import HarnessError, KilledError, MissingError
+from nodes.agent.linux import kernel
+
+_NAMESPACES = (
+    kernel.CLONE_NEWNET | kernel.CLONE_NEWNS | kernel.CLONE_NEWPID | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC
+)
+_FORWARDED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+_FOR_ROOT = (
+    "start the container with --privileged, or with --security-opt seccomp=unconfined --security-opt "
+    "systempaths=unconfined, and keep the sysctls user.max_*_namespaces above 0"
+)
+_FOR_OTHERS = (
+    "run as root, or allow user namespaces with sysctl (on Ubuntu kernel.apparmor_restrict_unprivileged_userns=0, "
+    "elsewhere user.max_user_namespaces=10000); a container needs --privileged"
+)
+
+_state = {"entered": False}
+
+
+def entered() -> bool:
+    """Return whether this process has passed `enter`."""
+    return _state["entered"]
+
+
+def enter() -> None:
+    """Continue in a child process with its own namespaces. The calling process becomes the supervisor.
+
+    Call this before starting any thread or event loop. The supervisor never returns: it exits with the harness's
+    status, or raises KilledError if a signal ended the harness. An ordinary user becomes root in a user
+    namespace. Ctrl-C reaches the harness exactly once. Ctrl-Z is ignored, because a suspended run measures
+    nothing.
+
+    Raises MissingError in the calling process if the host does not allow namespaces.
+    """
+    if entered():
+        return
+    if len(list(Path("/proc/self/task").iterdir())) > 1:
+        raise HarnessError("enter() was called too late: this process has threads already")
+    forwarded = [number for number in _FORWARDED if signal.getsignal(number) is not signal.SIG_IGN]
+    sys.stdout.flush()
+    sys.stderr.flush()
+    # Blocked from here on, so that no signal is lost before the child exists.
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, [*forwarded, signal.SIGCHLD])
+    remedy = _FOR_ROOT if os.geteuid() == 0 else _FOR_OTHERS
+    try:
+        _become_supervisor(forwarded)
+    except MissingError as error:
+        raise MissingError(
+            f"this host refuses namespaces ({error}). For real processes, {remedy}. "
+            "The simulator needs no privileges: --machines sim"
+        ) from error
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+    _state["entered"] = True
+
+
+def _become_supervisor(forwarded: list[signal.Signals]) -> None:
+    """Return only in the harness; raises MissingError in the original process."""
+    _leave_host()
+    alive_r, alive_w = os.pipe()
+    error_r, error_w = os.pipe()
+    killed_r, killed_w = os.pipe()
+    init = os.fork()
+    if init == 0:
+        for fd in (alive_w, error_r, killed_r):
+            os.close(fd)
+        _become_init(forwarded, alive_r, error_w, killed_w)
+        return
+    for fd in (alive_r, error_w, killed_w):
+        os.close(fd)
+    with os.fdopen(error_r) as errors:
+        failure = errors.read()
+    if failure:
+        os.waitpid(init, 0)
+        raise MissingError(failure)
+    signal.signal(signal.SIGTSTP, signal.SIG_IGN)
+    status = _supervise(init, forwarded)
+    number = int.from_bytes(os.read(killed_r, 1)) or max(0, -status)
+    if number:
+        raise KilledError(f"the run was killed ({signal.Signals(number).name})")
+    os._exit(status)
+
+
+def _become_init(forwarded: list[signal.Signals], alive_r: int, error_w: int, killed_w: int) -> None:
+    """Return only in the harness."""
+    try:
+        kernel.die_with_parent()
+        if select.select([alive_r], [], [], 0)[0]:  # end of file: the parent died before the prctl
+            os._exit(1)
+        os.close(alive_r)
+        os.setsid()
+        kernel.mount("none", "/", "none", flags=kernel.MS_REC | kernel.MS_PRIVATE)
+        kernel.mount("proc", "/proc", "proc")
+        kernel.mount("tmpfs", "/run", "tmpfs", data="mode=755")
+        kernel.set_link("lo", up=True)
+        harness = os.fork()
+    except OSError as error:
+        os.write(error_w, str(error).encode())
+        os._exit(1)
+    os.close(error_w)
+    if harness != 0:
+        status = _supervise(harness, forwarded)
+        if status < 0:
+            os.write(killed_w, bytes([-status]))
+        os._exit(max(0, status))
+    os.close(killed_w)
+    os.setsid()
+
+
+def _leave_host() -> None:
+    try:
+        try:
+            kernel.unshare(_NAMESPACES)
+        except PermissionError:
+            uid, gid = os.geteuid(), os.getegid()
+            kernel.unshare(kernel.CLONE_NEWUSER)
+            Path("/proc/self/setgroups").write_text("deny")
+            Path("/proc/self/uid_map").write_text(f"0 {uid} 1")
+            Path("/proc/self/gid_map").write_text(f"0 {gid} 1")
+            kernel.unshare(_NAMESPACES)
+    except OSError as error:
+        raise MissingError(str(error)) from error
+
+
+def _supervise(child: int, forwarded: list[signal.Signals]) -> int:
+    """Forward signals to `child`, reap all orphans, and return the child's status (negative: the signal)."""
+    while True:
+        received = signal.sigwait([*forwarded, signal.SIGCHLD])
+        if received != signal.SIGCHLD:
+            os.kill(child, received)
+            continue
+        while (ended := os.waitpid(-1, os.WNOHANG))[0] != 0:
+            if ended[0] == child:
+                return os.waitstatus_to_exitcode(ended[1])

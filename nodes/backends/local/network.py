@@ -1,0 +1,257 @@
+"""The network of a local cluster: addresses, the bridge, and the cables to the machines.
+
+The bridge is in the harness's network namespace, together with the clients. A machine's bridge port is outside
+the machine, so a cut needs no help from the machine and survives its reboot. Links are cut by MAC address, and a
+machine keeps its MAC address across reboots.
+
+Neighbour entries are static. With ARP, a partition would soon drop only broadcasts, which are not evidence for
+any one link. After the heal, the kernel would also wait before it resolved the address again.
+
+Cuts links on the bridge, by direction, and counts the dropped frames.
+
+Every frame passes one nftables table of the family `bridge`, so IPv4, IPv6 and ARP are cut alike. Unicast frames
+are matched by both MAC addresses. The counter of each link is the evidence that the cut hit traffic. Separate
+rules drop the harness's probes, which are not evidence. Broadcasts and multicasts are matched by sender and
+outgoing port, and are not counted.
+"""
+
+import asyncio
+import json
+import socket
+import time
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
+from functools import partial
+from pathlib import Path
+
+from msgspec import Struct
+
+from harness.api.machine import CLIENTS, Link
+from harness.errors import NodeError
+from nodes.agent.linux import kernel
+from nodes.agent.linux.boot import Boot, run_setup
+from nodes.agent.linux.programs import feed, nft
+from nodes.backends.links import KeyedSwitch
+
+BRIDGE = "br0"
+INTERFACE = "eth0"
+"""The name of the interface inside each machine."""
+
+_PLUG_S = 20.0
+_SHOW = ("ip", "-json", "-details", "link", "show", "dev")
+_CLIENTS_INDEX = 254
+MAX_MACHINES = _CLIENTS_INDEX - 1
+
+
+class BridgePort(Struct, frozen=True, kw_only=True):
+    """The addresses of a machine or of the clients. `interface` is the name on the bridge's side."""
+
+    name: str
+    interface: str
+    mac: str
+    ipv4: str
+    ipv6: str
+
+    def address(self, ip: int) -> str:
+        """Return the address of version 4 or 6."""
+        return self.ipv4 if ip == 4 else self.ipv6
+
+
+class BridgeCable:
+    """A veth pair between the bridge and one machine (`nodes.agent.linux.hardware.Cable`).
+
+    Each boot gets a new pair. `on_new_pair` runs before the machine can send through it.
+    """
+
+    def __init__(
+        self, port: BridgePort, everyone: Collection[BridgePort], on_new_pair: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._port = port
+        self._everyone = everyone
+        self._on_new_pair = on_new_pair
+
+    async def plug(self, boot: Boot) -> None:
+        """Create the pair, set the machine's addresses, and wait until packets get through.
+
+        The kernel drops packets for a moment after the interfaces come up, and a lost SYN costs a whole second.
+        """
+        await feed(cable_batch(self._port, boot.pid), "ip", "-batch", "-")
+        await self._on_new_pair()
+        addresses = machine_batch(self._port, self._everyone, versions=ip_versions())
+        await run_setup(boot, "ip", "-batch", "-", stdin=addresses, failure="has no network")
+        await wait_until_open(boot.name, partial(self._is_open, boot))
+
+    async def pull(self) -> None:
+        """Take the bridge's end down."""
+        if _exists(self._port.interface):
+            kernel.set_link(self._port.interface, up=False)
+
+    async def remove(self) -> None:
+        """Delete the pair. Orphaned connections may keep the old namespace alive, and must reach nobody."""
+        await delete_interface(self._port.interface)
+
+    async def _is_open(self, boot: Boot) -> bool:
+        (inner,) = json.loads(await run_setup(boot, *_SHOW, INTERFACE, failure="has no network"))
+        return inner["operstate"] == "UP" and await forwards(self._port.interface)
+
+
+async def forwards(interface: str) -> bool:
+    """Return whether a port of the bridge passes frames."""
+    (port,) = json.loads(await feed("", *_SHOW, interface))
+    return bool(port["operstate"] == "UP" and port["linkinfo"]["info_slave_data"]["state"] == "forwarding")
+
+
+async def wait_until_open(name: str, is_open: Callable[[], Awaitable[bool]]) -> None:
+    """Wait until the new cable of `name` passes frames; raises NodeError."""
+    deadline = time.monotonic() + _PLUG_S
+    while not await is_open():
+        if time.monotonic() > deadline:
+            raise NodeError(f"{name} has no network: its interface gets no carrier")
+        await asyncio.sleep(0.002)
+
+
+def ports(names: Iterable[str]) -> dict[str, BridgePort]:
+    """Return the ports of the machines, in order, and of the clients."""
+    indexed = {name: index for index, name in enumerate(names, start=1)}
+    return {name: _port(name, index) for name, index in {**indexed, CLIENTS: _CLIENTS_INDEX}.items()}
+
+
+def bridge_batch(everyone: Collection[BridgePort], *, versions: Collection[int]) -> str:
+    """Return the `ip` commands that create the bridge, with the clients' addresses."""
+    clients = next(port for port in everyone if port.name == CLIENTS)
+    create = f"link add {BRIDGE} address {clients.mac} type bridge mcast_snooping 0"
+    return "\n".join([create, *_addresses(BRIDGE, clients, everyone, versions)])
+
+
+def cable_batch(port: BridgePort, pid: int) -> str:
+    """Return the `ip` commands that connect the bridge to the network namespace of process `pid`."""
+    return "\n".join(
+        [
+            f"link add {port.interface} type veth peer name {INTERFACE} address {port.mac} netns {pid}",
+            f"link set {port.interface} addrgenmode none",
+            f"link set {port.interface} master {BRIDGE} up",
+        ]
+    )
+
+
+def machine_batch(port: BridgePort, everyone: Collection[BridgePort], *, versions: Collection[int]) -> str:
+    """Return the `ip` commands that set a machine's addresses, to be run on the machine."""
+    return "\n".join(["link set lo up", *_addresses(INTERFACE, port, everyone, versions)])
+
+
+def _addresses(
+    interface: str, port: BridgePort, everyone: Collection[BridgePort], versions: Collection[int]
+) -> list[str]:
+    own = {4: f"{port.ipv4}/24", 6: f"{port.ipv6}/64 nodad"}
+    return [
+        f"link set {interface} addrgenmode none",
+        *(f"address add {own[version]} dev {interface}" for version in versions),
+        f"link set {interface} up",
+        *(
+            f"neighbour replace {other.address(version)} lladdr {other.mac} dev {interface} nud permanent"
+            for other in everyone
+            if other is not port
+            for version in versions
+        ),
+    ]
+
+
+def ip_versions() -> tuple[int, ...]:
+    """Return the IP versions that this kernel supports."""
+    return (4, 6) if Path("/proc/sys/net/ipv6").exists() else (4,)
+
+
+async def delete_interface(name: str) -> None:
+    """Delete a network interface, if it exists."""
+    if _exists(name):
+        await feed(f"link delete {name}", "ip", "-batch", "-")
+
+
+def _exists(interface: str) -> bool:
+    return any(name == interface for _, name in socket.if_nameindex())
+
+
+def _port(name: str, index: int) -> BridgePort:
+    return BridgePort(
+        name=name,
+        interface=BRIDGE if name == CLIENTS else f"port{index}",
+        mac=f"02:ac:ed:00:00:{index:02x}",
+        ipv4=f"10.77.0.{index}",
+        ipv6=f"fd77::{index:x}",
+    )
+
+
+PROBE_PORT = 1
+"""Nothing listens on this port, so the receiving kernel answers a probe with a reset."""
+
+_TABLE = f"""\
+table bridge acked {{
+  set links {{ typeof ether saddr . ether daddr; counter; }}
+  set probed {{ typeof ether saddr . ether daddr; }}
+  set flooded_to_machines {{ typeof ether saddr . meta oifname; }}
+  set flooded_to_clients {{ typeof ether saddr; }}
+  chain to_one {{
+    tcp dport {PROBE_PORT} ether saddr . ether daddr @probed drop
+    tcp sport {PROBE_PORT} ether saddr . ether daddr @probed drop
+    ether saddr . ether daddr @links drop
+  }}
+  chain forward {{
+    type filter hook forward priority 0;
+    jump to_one
+    ether saddr . meta oifname @flooded_to_machines drop
+  }}
+  chain output {{
+    type filter hook output priority 0;
+    jump to_one
+    ether saddr . meta oifname @flooded_to_machines drop
+  }}
+  chain input {{
+    type filter hook input priority 0;
+    jump to_one
+    ether saddr @flooded_to_clients drop
+  }}
+}}
+"""
+
+
+class BridgeSwitch(KeyedSwitch):
+    """A `harness.api.capabilities.Switch` whose changes are atomic."""
+
+    def __init__(self, ports: Mapping[str, BridgePort]) -> None:
+        super().__init__(ports)
+        self.ports = ports
+        self._applied: frozenset[Link] = frozenset()
+
+    async def dropped(self) -> Mapping[Link, int]:
+        listing = json.loads(await feed("", "nft", "-j", "list", "set", "bridge", "acked", "links"))
+        (elements,) = (entry["set"].get("elem", []) for entry in listing["nftables"] if "set" in entry)
+        names = {port.mac: name for name, port in self.ports.items()}
+        counts = {}
+        for element in elements:
+            source, target = element["elem"]["val"]["concat"]
+            counts[names[source], names[target]] = element["elem"]["counter"]["packets"]
+        return counts
+
+    async def _create_table(self) -> None:
+        await nft(_TABLE)
+
+    async def _delete_table(self) -> None:
+        self._cuts.clear()
+        self._applied = frozenset()
+        await nft("table bridge acked", "delete table bridge acked")  # deleting a missing table is an error
+
+    async def _apply(self, links: frozenset[Link]) -> None:
+        await nft(
+            *self._commands("add", links - self._applied), *self._commands("delete", self._applied - links)
+        )
+        self._applied = links
+
+    def _commands(self, verb: str, links: Iterable[Link]) -> Iterator[str]:
+        for link in sorted(links):
+            source, target = (self.ports[name] for name in link)
+            for name in ("links", "probed"):
+                yield f"{verb} element bridge acked {name} {{ {source.mac} . {target.mac} }}"
+            if target.name == CLIENTS:
+                yield f"{verb} element bridge acked flooded_to_clients {{ {source.mac} }}"
+            else:
+                element = f'{source.mac} . "{target.interface}"'
+                yield f"{verb} element bridge acked flooded_to_machines {{ {element} }}"

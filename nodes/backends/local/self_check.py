@@ -1,0 +1,76 @@
+"""Tries three machines on this host. Run as a program, it prints the results as JSON.
+
+This is a separate program, because the caller must not be moved into other namespaces.
+"""
+
+import asyncio
+import json
+import sys
+import time
+from pathlib import Path
+
+from harness.api.capabilities import FaultyDisk, PowerControl
+from harness.api.machine import Check, ClusterConfig
+from harness.errors import AckedError, MissingError
+from nodes.agent.linux import files
+from nodes.backends.local.backend import LocalCluster, LocalMachines
+
+
+async def try_machines(folder: Path) -> list[Check]:
+    """Start as many machines as `acked verify` needs, partition two, cut the power of one, and report."""
+    cluster = LocalCluster(ClusterConfig(names=("n1", "n2", "n3"), folder=folder))
+    started = time.monotonic()
+    try:
+        await cluster.up()
+        took_s = time.monotonic() - started
+        return [
+            Check("machines", True, f"three machines were up in {took_s:.2f} s", needed=True),
+            await _partition(cluster),
+            await _power_cut(cluster),
+            _disk_faults(cluster),
+        ]
+    except AckedError as error:
+        return [Check("machines", False, str(error), needed=True)]
+    finally:
+        await cluster.down()
+
+
+async def _partition(cluster: LocalCluster) -> Check:
+    before = await cluster.reach("n1", "n2")
+    await cluster.cut("trial", [("n1", "n2"), ("n2", "n1")])
+    during = await cluster.reach("n1", "n2")
+    await cluster.mend("trial")
+    after = await cluster.reach("n1", "n2")
+    if (before, during, after) == (True, False, True):
+        return Check("partitions", True, "a link was cut and mended")
+    return Check("partitions", False, f"reached before, during and after a cut: {before}, {during}, {after}")
+
+
+async def _power_cut(cluster: LocalCluster) -> Check:
+    machine = cluster.machines["n1"]
+    if why := cluster.missing.get(PowerControl.__name__):
+        return Check("power cuts", False, str(why))
+    await machine.cut_power()
+    await machine.restore_power()
+    return Check("power cuts", True, "a machine lost its power and came back")
+
+
+def _disk_faults(cluster: LocalCluster) -> Check:
+    why = str(cluster.missing.get(FaultyDisk.__name__, ""))
+    return Check("disk faults", not why, why or "FUSE and the kernel's tracepoints are there")
+
+
+def main(folder: Path) -> None:
+    """Write the findings to standard output."""
+    try:
+        LocalMachines.enter()
+    except MissingError as error:
+        findings: list[Check] = [Check("namespaces", False, str(error), needed=True)]
+    else:
+        by = "in a user namespace" if files.why_not() else "as root"
+        findings = [Check("namespaces", True, by, needed=True), *asyncio.run(try_machines(folder))]
+    sys.stdout.write(json.dumps(findings))
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))

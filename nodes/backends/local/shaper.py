@@ -1,0 +1,156 @@
+"""Packet faults and clogs of local machines: sends the frames of impaired links through `relay`.
+
+The relay is one more port of the bridge. An nftables rule on the sender's interface takes a frame before the
+bridge sees it, and forwards it to that port. When the frame returns, it meets the cuts like any other. Broadcasts
+and multicasts are not impaired.
+
+The first fault starts the relay. Healthy links never pass it.
+"""
+
+import asyncio
+import pickle
+import socket
+import subprocess
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from typing import Any
+
+from harness import interpreter
+from harness.api.capabilities import PacketCounts, PacketFaults
+from harness.api.machine import CLIENTS, Link
+from harness.errors import HarnessError
+from harness.tasks import run_to_completion
+from nodes.agent.linux.programs import feed, last_line, nft
+from nodes.backends.links import PacketNetwork
+from nodes.backends.local import network
+from nodes.backends.local.network import BRIDGE, BridgeCable, BridgePort, BridgeSwitch
+
+_PORT, _INTERFACE = "relay-port", "relay"
+_NO_RULES = ("table netdev relay", "delete table netdev relay")  # deleting a missing table is an error
+
+_CABLE = f"""\
+link add {_PORT} gso_max_segs 1 type veth peer name {_INTERFACE}
+link set {_PORT} addrgenmode none master {BRIDGE}
+link set {_PORT} type bridge_slave learning off
+link set {_INTERFACE} addrgenmode none
+"""
+"""`gso_max_segs` gives the relay single packets, where TCP would hand over 64 kB at once."""
+
+_NO_FLOODS = f"""\
+table bridge relay {{
+  chain postrouting {{
+    type filter hook postrouting priority 0;
+    oifname "{_PORT}" drop
+  }}
+}}"""
+
+
+class BridgeShaper(BridgeSwitch):
+    """A switch that is also a `harness.api.capabilities.TrafficShaper` and `Cloggable`."""
+
+    def __init__(self, ports: Mapping[str, BridgePort], seed: int) -> None:
+        super().__init__(ports)
+        self._seed = seed
+        self._relay: subprocess.Popen[bytes] | None = None
+        self._calling = asyncio.Lock()
+        self._diverted = frozenset[Link]()
+
+    def cable(self, name: str) -> BridgeCable:
+        """Return the cable of a machine. The faults of its links outlive its reboots."""
+        return BridgeCable(self.ports[name], self.ports.values(), self._renew_rules)
+
+    async def shape(self, key: str, links: Collection[Link], faults: PacketFaults) -> None:
+        await run_to_completion(self._impair(PacketNetwork.shape, key, list(links), faults))
+
+    async def unshape(self, key: str) -> None:
+        await run_to_completion(self._impair(PacketNetwork.unshape, key))
+
+    async def shaped(self) -> Mapping[Link, PacketCounts]:
+        return await run_to_completion(self._count(PacketNetwork.shaped))
+
+    async def clog(self, key: str, links: Collection[Link]) -> None:
+        await run_to_completion(self._impair(PacketNetwork.clog, key, list(links)))
+
+    async def unclog(self, key: str) -> None:
+        await run_to_completion(self._impair(PacketNetwork.unclog, key))
+
+    async def held(self) -> Mapping[Link, int]:
+        return await run_to_completion(self._count(PacketNetwork.held))
+
+    async def _count(self, method: Callable[..., object]) -> Mapping[Link, Any]:
+        async with self._calling:
+            return await self._call(method) if self._relay else {}
+
+    async def _impair(self, method: Callable[..., object], *arguments: object) -> None:
+        async with self._calling:
+            if self._relay is None:
+                await self._start_relay()
+            links = frozenset[Link]()  # a dead relay gets no frames
+            try:
+                await self._call(method, *arguments)
+                shaped, held = await self._call(PacketNetwork.shaped), await self._call(PacketNetwork.held)
+                links = frozenset((*shaped, *held))
+            finally:
+                await self._divert(links)
+
+    async def _call(self, method: Callable[..., object], *arguments: object) -> Any:
+        return await asyncio.to_thread(self._exchange, (method, arguments))
+
+    def _exchange(self, message: object) -> Any:
+        relay = self._relay
+        assert relay and relay.stdin and relay.stdout and relay.stderr, "the relay was started with pipes"
+        try:
+            pickle.dump(message, relay.stdin)
+            relay.stdin.flush()
+            return pickle.load(relay.stdout)
+        except (BrokenPipeError, EOFError) as error:
+            why = last_line(relay.stderr.read()) or f"status {relay.wait()}"
+            raise HarnessError(f"the relay of impaired links has ended: {why}") from error
+
+    async def _start_relay(self) -> None:
+        await feed(_CABLE, "ip", "-batch", "-")
+        await nft(_NO_FLOODS)
+        await feed(f"link set {_PORT} up\nlink set {_INTERFACE} up", "ip", "-batch", "-")
+        pipe, argv = subprocess.PIPE, interpreter.command("-m", "nodes.backends.local.relay")
+        self._relay = await asyncio.to_thread(subprocess.Popen, argv, stdin=pipe, stdout=pipe, stderr=pipe)
+        await asyncio.to_thread(self._exchange, (_INTERFACE, self.ports, self._seed))
+        await network.wait_until_open("the relay", lambda: network.forwards(_PORT))
+
+    async def _stop_relay(self) -> None:
+        relay, self._relay, self._diverted = self._relay, None, frozenset()
+        if relay is not None:
+            with suppress(BrokenPipeError), relay:
+                relay.kill()
+            await nft("delete table bridge relay", *_NO_RULES)
+        await network.delete_interface(_PORT)
+
+    async def _renew_rules(self) -> None:
+        async with self._calling:
+            if self._diverted:
+                await self._divert(self._diverted)
+
+    async def _divert(self, links: frozenset[Link]) -> None:
+        """Send exactly these links through the relay."""
+        self._diverted = links
+        interfaces = socket.if_nameindex()
+        present = {name for _, name in interfaces}
+        chains = (self._chain(port) for port in self.ports.values() if port.interface in present)
+        try:
+            await nft(*_NO_RULES, "table netdev relay {", *chains, "}")
+        except HarnessError:
+            if socket.if_nameindex() == interfaces:
+                raise
+            await self._divert(links)  # a power cut has just removed an interface
+
+    def _chain(self, sender: BridgePort) -> str:
+        receivers = sorted(
+            self.ports[target].mac for source, target in self._diverted if source == sender.name
+        )
+        if not receivers:
+            return ""
+        hook = "egress" if sender.name == CLIENTS else "ingress"
+        return f"""\
+chain {sender.interface} {{
+  type filter hook {hook} device "{sender.interface}" priority 0;
+  ether saddr {sender.mac} ether daddr {{ {", ".join(receivers)} }} fwd to "{_PORT}"
+}}"""

@@ -1,0 +1,276 @@
+"""The harness's side of supervised processes: turns the events of a machine into logs, lines and deaths.
+
+Writes the output of a supervised process to a log of limited size, and passes complete lines to listeners.
+"""
+
+import asyncio
+import os
+import re
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from harness import files
+from harness.api.machine import LOG_CUT, MACHINE, ClusterConfig, Death, OnLine
+from harness.errors import FolderError, NodeError
+from nodes.agent.linux.boot import KILLED
+from nodes.agent.linux.processes import Supervisor
+
+LONGEST_LINE_BYTES = 1 << 20
+
+_WARN_AT = 0.8
+_TAIL_BYTES = 1 << 15
+"""Enough for an error and the list of options that some servers print after it."""
+_SHOWN_CHARACTERS = 1 << 10
+_PAUSE_NS = 5_000_000_000
+"""What a process printed before a pause of this length does not explain its exit."""
+
+_REASONS = (
+    re.compile(
+        r"address already in use|cannot assign requested|unrecognized|unknown (variable|option|field)"
+        r"|cannot allocate memory|not defined|invalid value|^caused by",
+        re.IGNORECASE,
+    ),
+    re.compile(r"\b(FATAL|PANIC|ERROR|FTL|panic)[]:](?! Aborting)|^[\w.$]+(Error|Exception):"),
+)
+"""How servers word the cause of a failure, and how they mark an error."""
+
+
+class LineBuffer:
+    """Splits a stream into lines. To bound memory, a line beyond LONGEST_LINE_BYTES only goes to the log."""
+
+    def __init__(self) -> None:
+        self._held = b""
+        self._inside_long_line = False
+
+    def feed(self, chunk: bytes) -> tuple[bytes, list[bytes]]:
+        """Return the bytes to log now, and the lines that `chunk` completes, without their newlines."""
+        data = self._held + chunk
+        end = data.rfind(b"\n") + 1
+        block, self._held = data[:end], data[end:]
+        lines = block.split(b"\n")[:-1]
+        if lines and self._inside_long_line:
+            del lines[0]
+            self._inside_long_line = False
+        if len(self._held) > LONGEST_LINE_BYTES:
+            block, self._held = block + self._held, b""
+            self._inside_long_line = True
+        return block, lines
+
+    def rest(self) -> bytes:
+        """Return the unfinished last line. It is only for the log, because half a report is not evidence."""
+        rest, self._held = self._held, b""
+        return rest
+
+
+class LogStream:
+    """One output stream of a process, appended to the descriptor `log`.
+
+    `recorder` and `on_line` receive each complete line. A recorder stores the lines, so the log then omits them.
+    """
+
+    def __init__(
+        self,
+        log: int,
+        path: Path,
+        limit_mb: int,
+        recorder: OnLine | None = None,
+        on_line: OnLine | None = None,
+    ) -> None:
+        self._log: int | None = log
+        self._path = path
+        self._limit_mb = limit_mb
+        self._recorded = recorder is not None
+        self._listeners = [listener for listener in (recorder, on_line) if listener is not None]
+        self._buffer = LineBuffer()
+        self._tail = b""
+        self._tail_ns = 0
+
+    @property
+    def lines(self) -> list[str]:
+        """The last non-blank lines of the log, complete or not, with unprintable characters replaced."""
+        text = self._tail.decode(errors="replace")
+        lines = (line.expandtabs(1).rstrip()[:_SHOWN_CHARACTERS] for line in text.splitlines())
+        return ["".join(letter if letter.isprintable() else "?" for letter in line) for line in lines if line]
+
+    @property
+    def last_line(self) -> str:
+        """The last of `lines`, or an empty string."""
+        return "".join(self.lines[-1:])
+
+    def take(self, at_ns: int, chunk: bytes) -> None:
+        """Handle output that arrived at `at_ns`."""
+        if not self._recorded:
+            earlier = self._tail if at_ns - self._tail_ns < _PAUSE_NS else b""
+            self._tail, self._tail_ns = (earlier + chunk)[-_TAIL_BYTES:], at_ns
+        block, lines = self._buffer.feed(chunk)
+        if self._recorded and lines:
+            block = block.replace(b"\n".join((*lines, b"")), b"", 1)
+        self._write(block)
+        for line in lines:
+            for listener in self._listeners:
+                listener(at_ns, line)
+
+    def end(self) -> None:
+        """Close the stream. Idempotent."""
+        if rest := self._buffer.rest():
+            self._write(rest + b"\n")  # the other stream may still write to the same log
+        self._close()
+
+    def _write(self, block: bytes) -> None:
+        """Append to the log. On failure, warn once and drop the output, because the process must not block."""
+        if self._log is None or not block:
+            return
+        limit, limit_text = self._limit_mb << 20, f"its limit of {self._limit_mb} MB"
+        try:
+            size = os.fstat(self._log).st_size
+            if size + len(block) > limit:
+                os.write(self._log, f"\n{LOG_CUT}: it has reached {limit_text}\n".encode())
+                self._close()
+                self._warn(f"the log ends at {limit_text}")
+                return
+            if size < _WARN_AT * limit <= size + len(block):
+                self._warn(f"the log has reached {_WARN_AT:.0%} of {limit_text}")
+            while block:
+                block = block[os.write(self._log, block) :]
+        except OSError as error:
+            self._close()
+            self._warn("the log ends here", exception=error)
+
+    def _warn(self, text: str, **context: object) -> None:
+        asyncio.get_running_loop().call_exception_handler({"message": f"{self._path}: {text}", **context})
+
+    def _close(self) -> None:
+        if self._log is not None:
+            os.close(self._log)
+            self._log = None
+
+
+def reason_among(lines: Sequence[str]) -> str:
+    """Return the line that says why a server exited. Its very last line often says only that it did."""
+    unindented = [line for line in reversed(lines) if not line.startswith(" ")]
+    found = (line for pattern in _REASONS for line in unindented if pattern.search(line))
+    return next(found, lines[-1] if lines else "")
+
+
+def open_log(
+    path: Path, *, recorder: OnLine | None, on_line: OnLine | None, limit_mb: int
+) -> tuple[LogStream, LogStream]:
+    """Open a log for appending, and return the streams for standard output and error; raises FolderError."""
+    try:
+        files.claim(path).parent.mkdir(parents=True, exist_ok=True)
+        fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
+    except OSError as error:
+        raise FolderError(f"can't open a log: {error}") from error
+    if os.fstat(fd).st_size > 0:
+        with suppress(OSError):  # on a full disk, the first lost line causes the warning
+            os.write(fd, f"--- {path.stem} started again, {datetime.now(UTC):%F %T} UTC\n".encode())
+    return LogStream(os.dup(fd), path, limit_mb, recorder, on_line), LogStream(fd, path, limit_mb)
+
+
+class ProcessHandle:
+    """A supervised process (`harness.api.machine.Process`). `streams` are its standard output and error."""
+
+    def __init__(self, name: str, number: int, supervisor: Supervisor, streams: Sequence[LogStream]) -> None:
+        self.name = name
+        self.number = number
+        self.streams = streams
+        self.watchers = 0
+        """How many callers have waited for or requested the exit. If any has, the exit is not a `Death`."""
+        self._supervisor = supervisor
+        self._status: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+
+    @property
+    def returncode(self) -> int | None:
+        return self._status.result() if self._status.done() else None
+
+    async def wait(self) -> int:
+        """Wait for the exit and return the status. The last output may arrive later."""
+        self.watchers += 1
+        try:
+            return await asyncio.shield(self._status)
+        except asyncio.CancelledError:
+            self.watchers -= 1
+            raise
+
+    async def stop(self, *, grace_s: float = 2.0) -> None:
+        if self.returncode is None:
+            self.watchers += 1
+            await self._supervisor.stop(self.number, grace_s)
+
+    def reason(self) -> str:
+        """Return the line of the output that best explains the exit. A killed process explains nothing."""
+        out, err = self.streams
+        return err.last_line if self.returncode == KILLED else reason_among([*out.lines, *err.lines])
+
+    def on_exit(self, status: int) -> None:
+        """Record the exit status."""
+        if not self._status.done():
+            self._status.set_result(status)
+
+    def abandon(self) -> None:
+        """Close the log and count the process as killed, because no more events will arrive."""
+        for stream in self.streams:
+            stream.end()
+        self.on_exit(KILLED)
+
+
+class ProcessTable:
+    """All processes that were started on the machine called `machine`."""
+
+    def __init__(self, machine: str, config: ClusterConfig) -> None:
+        self.machine = machine
+        self._config = config
+        self._folder = config.folder.resolve()
+        self._processes: list[ProcessHandle] = []
+
+    def add(self, name: str, supervisor: Supervisor, on_line: OnLine | None) -> ProcessHandle:
+        """Open the log of a process that is about to start; raises NodeError if one of that name still runs."""
+        config, log = self._config, self._folder / self._log(name)
+        if any(process.name == name and process.returncode is None for process in self._processes):
+            raise NodeError(f"{self.machine}: {name} is running already; see {log}")
+        recorder = None if config.on_line is None else partial(config.on_line, self.machine)
+        streams = open_log(log, recorder=recorder, on_line=on_line, limit_mb=config.log_limit_mb)
+        self._processes.append(ProcessHandle(name, len(self._processes), supervisor, streams))
+        return self._processes[-1]
+
+    def on_event(self, event: Mapping[str, Any], at_ns: int | None = None) -> None:
+        """Handle an event of the machine's service that arrived at `at_ns` (default: now)."""
+        match event:
+            case {"event": "output", "process": number, "stream": stream, "data": b""}:
+                self._processes[number].streams[stream].end()
+            case {"event": "output", "process": number, "stream": stream, "data": data}:
+                self._processes[number].streams[stream].take(at_ns or time.monotonic_ns(), data)
+            case {"event": "exit", "process": number, "status": status, "unexpected": unexpected}:
+                process = self._processes[number]
+                process.on_exit(status)
+                if unexpected and not process.watchers:
+                    self._report(process.name, status, process.reason(), self._log(process.name))
+            case {"event": "lost", "text": text}:
+                self._report(MACHINE, KILLED, text, "")
+            case {"event": "stranger", "text": text} if self._config.on_stranger:
+                self._config.on_stranger(text)
+
+    def abandon(self) -> None:
+        """Count all processes as killed, because the machine's host is gone."""
+        for process in self._processes:
+            process.abandon()
+
+    def last_lines(self) -> str:
+        """Return the last error output of each process, as a suffix for a message."""
+        lines = ((process.name, process.streams[1].last_line) for process in self._processes)
+        return "".join(f"; the last output of {name}: {line}" for name, line in lines if line)
+
+    def _log(self, process: str) -> str:
+        return f"logs/{self.machine}/{process}.log"
+
+    def _report(self, process: str, status: int, line: str, log: str) -> None:
+        if (on_death := self._config.on_death) is not None:
+            now = time.monotonic_ns()
+            on_death(
+                Death(node=self.machine, process=process, at_ns=now, status=status, last_line=line, log=log)
+            )

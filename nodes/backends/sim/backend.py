@@ -1,0 +1,102 @@
+"""The machines of kind `sim`, and the network between them."""
+
+import asyncio
+import datetime
+from collections.abc import Collection, Mapping
+from functools import partial
+
+from harness.api.backend import MachineKind
+from harness.api.machine import CLIENTS, Cluster, ClusterConfig
+from harness.errors import HarnessError
+from nodes.backends.links import PacketNetwork
+from nodes.backends.sim.loop import Owner, VirtualLoop
+from nodes.backends.sim.machine import SimulatedMachine
+from nodes.backends.sim.network import Station, TcpNetwork, send_packet
+from nodes.backends.sim.process import SimulatedKernel, SimulatedProcess
+from nodes.backends.sim.random_streams import Tape
+
+_BEGIN = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
+
+
+class SimulatedTime:
+    """The loop's virtual time as a `harness.history.history.Time`."""
+
+    def __init__(self, loop: VirtualLoop) -> None:
+        self.monotonic_ns = loop.time_ns
+
+    def utc(self) -> datetime.datetime:
+        return _BEGIN + datetime.timedelta(microseconds=self.monotonic_ns() // 1000)
+
+
+class SimulatedMachines(MachineKind):
+    """Runs simulated machines in one process and in virtual time. The seed determines the whole run."""
+
+    def new_event_loop(self) -> VirtualLoop:
+        return VirtualLoop()  # type: ignore[abstract]  # it has only what a simulation calls
+
+    def cluster(self, config: ClusterConfig) -> Cluster:
+        return SimulatedCluster(config)
+
+
+class SimulatedCluster(PacketNetwork):
+    """A `Cluster` of simulated machines, with every ability in `harness.api.capabilities`."""
+
+    kind = "sim"
+    missing: Mapping[str, str] = {}
+    exposed, patience_s = "", 0.0
+
+    def __init__(self, config: ClusterConfig) -> None:
+        self.machines: dict[str, SimulatedMachine] = {}
+        loop = asyncio.get_running_loop()
+        if not isinstance(loop, VirtualLoop):
+            raise HarnessError("simulated machines need a VirtualLoop")
+        self._loop = loop
+        self.time = SimulatedTime(loop)
+        tape = Tape(config.seed)
+        super().__init__(tape.stream)
+        self._clients = Station(CLIENTS)
+        self._stations = {CLIENTS: self._clients}
+        self._net = TcpNetwork(loop, self, self._station_of)
+        loop.internet = self._net
+        for number, name in enumerate(config.names, start=1):
+            address = f"10.99.0.{number}" if config.ip == 4 else f"fd99::{number}"
+            kernel = SimulatedKernel(name, self._net, tape, config.folder / "logs" / name, config.on_death)
+            on_line = None if config.on_line is None else partial(config.on_line, name)
+            self.machines[name] = SimulatedMachine(kernel, address, tape, on_line)
+            self._stations[name] = kernel.station
+            self._net.stations[address] = kernel.station
+
+    async def up(self) -> None:
+        """Do nothing: the machines are up from the start."""
+
+    async def down(self) -> None:
+        for machine in self.machines.values():
+            await machine.kill()
+
+    async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
+        scheduler, answer = self._loop.scheduler, self._loop.create_future()
+        there, back = self.between(source, target), self.between(target, source)
+        here, beyond = self._stations[source], self._stations[target]
+
+        def finish() -> None:
+            if not answer.done():
+                answer.set_result(True)
+
+        if here.powered:
+            send = partial(send_packet, scheduler, probe=True)
+            send(there, beyond, lambda: send(back, here, finish))
+        try:
+            async with asyncio.timeout(timeout_s):
+                return bool(await answer)
+        except TimeoutError:
+            return False
+
+    async def connections(self, one: str, other: str) -> Collection[int]:
+        return tuple(self._net.connections(one, other))
+
+    async def reset(self, one: str, other: str) -> None:
+        for endpoint in self._net.connections(one, other).values():
+            endpoint.reset()
+
+    def _station_of(self, owner: Owner | None) -> Station:
+        return owner.kernel.station if isinstance(owner, SimulatedProcess) else self._clients

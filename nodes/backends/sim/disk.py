@@ -1,0 +1,356 @@
+"""A simulated disk: files in memory that can be faulty, and that lose unflushed data in a power cut.
+
+Each process uses the disk through its own `DiskView`. Random choices decide what survives a power cut; see
+`disk_file` for contents and `disk_names` for names.
+"""
+
+import errno
+import os
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from msgspec import Struct
+
+from harness.api.capabilities import DiskFault
+from nodes.backends.sim.disk_files import Choices, File, Folder, Names, Ranges, failure
+
+DurabilityWatcher = Callable[[str, Ranges], None]
+"""Called with a path and the byte ranges that a flush made durable. A file is first reported, as one range,
+when its name becomes durable. No ranges mean that the name was durably removed."""
+
+
+Step = Callable[[str, Path | None], None]
+"""Called with the method's name and the path before each call that changes the disk. An exception aborts the
+call, as if the process had died there."""
+
+
+@dataclass(slots=True, kw_only=True)
+class DiskFaultState:
+    """The active faults of a disk, and their counters. The fields may change at any time.
+
+    `sync_error` waits until it makes a difference, and then resets itself.
+    """
+
+    lying: bool = False
+    """Flushes succeed but make nothing durable. The first flush after the fault catches up."""
+    sync_error: bool = False
+    """The next flush of a file raises EIO. As on Linux, the data stays visible but is never written, and later
+    flushes succeed (Rebello and others 2020, "Can applications recover from fsync failures?")."""
+    stall_ns: int = 0
+    capacity_bytes: int | None = None
+    """The limit for the total size of all files. A call that exceeds it raises ENOSPC and changes nothing."""
+    bites: Counter[DiskFault] = field(default_factory=Counter)
+    """How often each kind of fault has made a difference."""
+    writes: int = 0
+    flushes: int = 0
+
+
+class SimulatedDisk:
+    """A disk, blank at first. Give each disk its own `choices`: their names do not tell disks apart."""
+
+    def __init__(self, choices: Choices) -> None:
+        self._choices = choices
+        self.faults = DiskFaultState()
+        self.names = Names()
+        self.used_bytes = 0
+        self.identity = self._new_identity()
+        self._views: dict[str, list[DiskView]] = {}
+        self.watcher: DurabilityWatcher | None = None
+        self._descriptors = 2
+
+    # Processes
+
+    def view(self, owner: str, *, step: Step | None = None) -> "DiskView":
+        """Return a view for the process `owner`, valid until `release`."""
+        view = DiskView(self, step)
+        self._views.setdefault(owner, []).append(view)
+        return view
+
+    def release(self, owner: str) -> None:
+        """Close the files of a dead process and free its locks. Its writes stay in the page cache."""
+        for view in self._views.pop(owner, ()):
+            view.release()
+
+    # Power and replacement
+
+    def power_cut(self) -> None:
+        """Release all views, and lose a random part of the unflushed changes."""
+        self._release_all()
+        changes = len(self.names.journal)
+        kept = self._choices.below("names kept", changes + 1) if changes else 0
+        self.names.lose_power(kept)
+        for file in self._all_files():
+            file.lose_power(self._choices)
+        self.used_bytes = sum(file.size for file in self._all_files())
+
+    def wipe(self) -> None:
+        """Replace the disk with a blank one that has a new `identity`. The faults and the watcher stay."""
+        self._release_all()
+        self.names = Names()
+        self.used_bytes = 0
+        self.identity = self._new_identity()
+
+    # For the machine and the harness
+
+    def write_file(self, path: Path, data: bytes) -> None:
+        """Create a durable file and its folders. All other changes of names become durable too."""
+        files = self.view("put")
+        try:
+            files.make_folder(path.parent)
+            descriptor = files.open(path, create=True, truncate=True)
+            files.write(descriptor, data, 0)
+            files.sync(descriptor)
+            files.sync_folder(path.parent)
+        finally:
+            self.release("put")
+
+    def contents(self) -> dict[str, bytes | None]:
+        """Return the visible content of every path. A folder's content is None."""
+        return {
+            path: None if isinstance(node, Folder) else node.read(node.size, 0)
+            for path, node in sorted(self.names.visible.items())
+        }
+
+    # Durable content
+
+    def durable_bytes(self, path: Path) -> bytes | None:
+        """Return the content that no power cut can destroy, or None if no file durably has this name."""
+        node = self.names.durable.get(str(path))
+        return node.content() if isinstance(node, File) else None
+
+    def durable_tail(self, path: str, start: int) -> bytes:
+        """Return a file's durable bytes from `start` to the last written byte, or b"" if there is no file."""
+        node = self.names.durable.get(path)
+        return node.written(start) if isinstance(node, File) else b""
+
+    def durable_paths(self) -> list[Path]:
+        """Return the files whose names are durable, sorted."""
+        return [Path(path) for path, node in sorted(self.names.durable.items()) if isinstance(node, File)]
+
+    def rot(self, path: Path) -> int | None:
+        """Flip a durable bit of a file; see `File.rot`."""
+        return self.names.existing(path).rot(self._choices)
+
+    # For views
+
+    def opened(self, file: File) -> int:
+        """Return a new descriptor."""
+        file.opened += 1
+        self._descriptors += 1
+        return self._descriptors
+
+    def closed(self, file: File, descriptor: int) -> None:
+        """Drop a descriptor and its lock."""
+        file.opened -= 1
+        if file.locked_by == descriptor:
+            file.locked_by = None
+        self.unlinked(file)
+
+    def unlinked(self, file: File | None) -> None:
+        """Free a file's space if the file has neither a name nor a descriptor."""
+        if file is not None and file.path is None and not file.opened:
+            self.used_bytes -= file.size
+
+    def reserve(self, size: int) -> None:
+        """Claim space. Raises OSError (ENOSPC) if the disk is full."""
+        capacity = self.faults.capacity_bytes
+        if capacity is not None and self.used_bytes + size > capacity:
+            self.faults.bites[DiskFault.FULL] += 1
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        self.used_bytes += size
+
+    def flush(self, file: File, count: int) -> None:
+        """Make the first `count` unflushed changes of a file durable, unless a fault prevents that."""
+        faults = self.faults
+        faults.flushes += 1
+        if faults.sync_error:
+            faults.sync_error = False
+            faults.bites[DiskFault.FLUSH_ERROR] += 1
+            file.drop(count)
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        if faults.lying:
+            faults.bites[DiskFault.LYING_FLUSH] += 1
+            return
+        path = file.durable_path
+        if self.watcher and path is not None:
+            ranges = file.ranges(count)
+            file.flush(count)
+            self.watcher(path, ranges)
+        else:
+            file.flush(count)
+
+    def flush_names(self) -> None:
+        """Make all changes of names durable, unless a fault prevents that."""
+        if not self.names.journal:
+            return
+        if self.faults.lying:
+            self.faults.bites[DiskFault.LYING_FLUSH] += 1
+            return
+        edits = self.names.commit(len(self.names.journal))
+        if self.watcher:
+            for path in dict.fromkeys(path for path, _ in edits):
+                node = self.names.durable.get(path)
+                if not isinstance(node, Folder):
+                    self.watcher(path, [(0, node.durable_size)] if node is not None else [])
+
+    def stalled_ns(self) -> int:
+        """Return the extra duration of a flush that begins now. Call once for each flush."""
+        if self.faults.stall_ns:
+            self.faults.bites[DiskFault.SLOW] += 1
+        return self.faults.stall_ns
+
+    def _all_files(self) -> list[File]:
+        return [node for _, node in sorted(self.names.visible.items()) if isinstance(node, File)]
+
+    def _release_all(self) -> None:
+        for owner in list(self._views):
+            self.release(owner)
+
+    def _new_identity(self) -> str:
+        return f"simulated {self._choices.below('disk identity', 1 << 64):016x}"
+
+
+class RunningFlush(Struct, frozen=True):
+    """A flush that covers the first `upto` changes of a file."""
+
+    file: File
+    upto: int
+
+
+class DiskView:
+    """The store's `Files` for one process. After `release`, every call but `close` fails with EBADF."""
+
+    def __init__(self, disk: SimulatedDisk, step: Step | None) -> None:
+        self._disk = disk
+        self._step = step
+        self._files: dict[int, File] = {}
+        self._alive = True
+
+    # Descriptors
+
+    def open(self, path: Path, *, create: bool = False, truncate: bool = False) -> int:
+        self._begin("open", path, quiet=not (create or truncate))
+        file = self._disk.names.file(path) if create else self._disk.names.existing(path)
+        if file is None:
+            file = self._disk.names.create(path)
+        elif truncate and file.size:
+            self._disk.used_bytes -= file.size
+            file.truncate()
+        return self._descriptor(file)
+
+    def close(self, descriptor: int) -> None:
+        if self._alive:
+            file = self._file(descriptor)
+            del self._files[descriptor]
+            self._disk.closed(file, descriptor)
+
+    def lock(self, path: Path) -> int:
+        self._begin("lock", path)
+        file = self._disk.names.file(path) or self._disk.names.create(path)
+        if file.locked_by is not None:
+            raise failure(errno.EWOULDBLOCK, path)
+        file.locked_by = descriptor = self._descriptor(file)
+        return descriptor
+
+    # Content
+
+    def read(self, descriptor: int, size: int, offset: int) -> bytes:
+        return self._file(descriptor).read(size, offset)
+
+    def write(self, descriptor: int, data: bytes, offset: int) -> None:
+        file = self._file(descriptor, "write")
+        disk, end = self._disk, offset + len(data)
+        disk.faults.writes += 1
+        if end > file.size:
+            if not data:
+                return
+            disk.reserve(end - file.size)
+        file.write(data, offset)
+
+    def size(self, descriptor: int) -> int:
+        return self._file(descriptor).size
+
+    def allocate(self, descriptor: int, size: int) -> None:
+        file = self._file(descriptor, "allocate")
+        if size > file.size:
+            self._disk.reserve(size - file.size)
+            file.allocate(size)
+
+    # Flushes
+
+    def sync(self, descriptor: int) -> None:
+        self._sync("sync", descriptor)
+
+    def sync_data(self, descriptor: int) -> None:
+        self._sync("sync_data", descriptor)
+
+    def _sync(self, name: str, descriptor: int) -> None:
+        file = self._file(descriptor, name)
+        if file.unflushed:
+            self._disk.flush(file, len(file.unflushed))
+
+    def begin_sync(self, descriptor: int) -> RunningFlush:
+        """Begin a flush that takes time. The flush does not cover later writes."""
+        file = self._file(descriptor, "sync")
+        return RunningFlush(file, file.base + len(file.unflushed))
+
+    def end_sync(self, flush: RunningFlush) -> None:
+        """Complete a flush, unless another flush or a power cut came first. Raises OSError if it fails."""
+        count = flush.upto - flush.file.base
+        if count > 0:
+            self._disk.flush(flush.file, count)
+
+    # Names
+
+    def rename(self, old: Path, new: Path) -> None:
+        self._begin("rename", old)
+        self._disk.unlinked(self._disk.names.rename(old, new))
+
+    def unlink(self, path: Path) -> None:
+        self._begin("unlink", path)
+        self._disk.unlinked(self._disk.names.unlink(path))
+
+    def exists(self, path: Path) -> bool:
+        self._begin("exists", path, quiet=True)
+        return str(path) in self._disk.names.visible
+
+    def names(self, folder: Path) -> list[str]:
+        self._begin("names", folder, quiet=True)
+        return self._disk.names.children(folder)
+
+    def make_folder(self, folder: Path) -> None:
+        self._begin("make_folder", folder)
+        self._disk.names.make_folder(folder)
+
+    def sync_folder(self, folder: Path) -> None:
+        self._begin("sync_folder", folder)
+        self._disk.names.expect_folder(folder)
+        self._disk.flush_names()
+
+    def release(self) -> None:
+        """Close all files, because the process has died."""
+        self._alive = False
+        for descriptor, file in self._files.items():
+            self._disk.closed(file, descriptor)
+        self._files.clear()
+
+    def _begin(self, name: str, path: Path, *, quiet: bool = False) -> None:
+        if not self._alive:
+            raise failure(errno.EBADF, path)
+        if self._step is not None and not quiet:
+            self._step(name, path)
+
+    def _descriptor(self, file: File) -> int:
+        descriptor = self._disk.opened(file)
+        self._files[descriptor] = file
+        return descriptor
+
+    def _file(self, descriptor: int, step: str | None = None) -> File:
+        file = self._files.get(descriptor)
+        if file is None:
+            raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+        if step is not None and self._step is not None:
+            self._step(step, file.path)
+        return file

@@ -1,0 +1,144 @@
+"""Injects faults into a simulated disk. Faults have keys, so that they can overlap and end independently."""
+
+import errno
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from harness.api.capabilities import DiskFault, DiskProbe
+from nodes.backends.sim.disk import SimulatedDisk
+from nodes.backends.sim.disk_files import File
+from nodes.backends.sim.random_streams import Tape
+
+_OF_FLUSHES = (DiskFault.LYING_FLUSH, DiskFault.FLUSH_ERROR, DiskFault.SLOW)
+_PROBE = Path("/probe")
+
+
+class DiskFaultInjector:
+    """The faults of one disk. `tape` draws which bits rot."""
+
+    def __init__(self, disk: SimulatedDisk, tape: Tape) -> None:
+        self._disk = disk
+        self._tape = tape
+        self._active: dict[str, tuple[DiskFault, int]] = {}
+        """Each fault with its amount. For a full disk, that is the disk's capacity."""
+        self._probes = 0
+
+    def begin(self, key: str, fault: DiskFault, amount: int) -> None:
+        """Inject a fault under `key`."""
+        if fault is DiskFault.FULL:
+            amount += self._disk.used_bytes
+        self._active[key] = fault, amount
+        if fault is DiskFault.FLUSH_ERROR:
+            self._disk.faults.sync_error = True
+        else:
+            self._set_lasting()
+
+    def end(self, key: str) -> bool:
+        """End the fault of `key`. Return False if another key keeps the same fault active."""
+        if key not in self._active:
+            return True
+        (fault, _), faults = self._active.pop(key), self._disk.faults
+        self._set_lasting()
+        if self._amounts(fault):
+            return False
+        if fault is DiskFault.FLUSH_ERROR:
+            faults.sync_error = False
+        if fault is DiskFault.LYING_FLUSH:
+            self._write_out()
+        return True
+
+    def rot(self, bits: int) -> int:
+        """Flip durable bits, and return how many were flipped."""
+        return sum(self._rot() for _ in range(bits))
+
+    def bites(self) -> Mapping[DiskFault, int]:
+        """Return how often each fault has made a difference."""
+        return {fault: self._disk.faults.bites[fault] for fault in DiskFault}
+
+    def use(self, fault: DiskFault) -> int:
+        """Return how many flushes or writes `fault` could have affected."""
+        faults = self._disk.faults
+        return faults.flushes if fault in _OF_FLUSHES else faults.writes
+
+    def probe(self) -> DiskProbe:
+        """Write, flush and remove a file; `took_ns` is only the extra time of the flush."""
+        with self._uncounted():
+            probe, faults = self._write_probe(), self._disk.faults
+            if not probe.full:
+                return probe
+            capacity, faults.capacity_bytes = faults.capacity_bytes, None
+            try:
+                return replace(self._write_probe(), full=True)
+            finally:
+                faults.capacity_bytes = capacity
+
+    def _amounts(self, fault: DiskFault) -> list[int]:
+        return [amount for each, amount in self._active.values() if each is fault]
+
+    def _set_lasting(self) -> None:
+        """Combine the active faults that last until they are ended."""
+        faults = self._disk.faults
+        faults.lying = bool(self._amounts(DiskFault.LYING_FLUSH))
+        faults.stall_ns = sum(self._amounts(DiskFault.SLOW))
+        faults.capacity_bytes = min(self._amounts(DiskFault.FULL), default=None)
+
+    def _rot(self) -> bool:
+        """Flip a bit in a random file, weighted by size. Return False if the disk is empty."""
+        disk = self._disk
+        sizes = {path: len((disk.durable_bytes(path) or b"").rstrip(b"\0")) for path in disk.durable_paths()}
+        total = sum(sizes.values())
+        if not total:
+            return False
+        place = self._tape.below("rotten byte", total)
+        for path, size in sizes.items():
+            if place < size:
+                return disk.rot(path) is not None
+            place -= size
+        return False
+
+    def _write_out(self) -> None:
+        """Make durable everything that lying flushes have skipped."""
+        with self._uncounted():
+            for node in list(self._disk.names.visible.values()):
+                if isinstance(node, File) and node.unflushed:
+                    self._disk.flush(node, len(node.unflushed))
+            self._disk.flush_names()
+
+    @contextmanager
+    def _uncounted(self) -> Iterator[None]:
+        """Use the disk without changing its counters or triggering a one-time fault."""
+        faults = self._disk.faults
+        bites, error = Counter(faults.bites), faults.sync_error
+        writes, flushes = faults.writes, faults.flushes
+        faults.sync_error = False
+        try:
+            yield
+        finally:
+            faults.bites, faults.sync_error = bites, error
+            faults.writes, faults.flushes = writes, flushes
+
+    def _write_probe(self) -> DiskProbe:
+        files = self._disk.view("probe")
+        self._probes += 1  # an earlier probe's content may still be durable
+        content = self._probes.to_bytes(8, "big") * 512
+        try:
+            descriptor = files.open(_PROBE, create=True, truncate=True)
+            files.write(descriptor, content, 0)
+            took_ns = self._disk.stalled_ns()
+            files.sync(descriptor)
+            files.sync_folder(_PROBE.parent)
+            durable = self._disk.durable_bytes(_PROBE) == content
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            return DiskProbe(full=True, took_ns=0, durable=False)
+        else:
+            return DiskProbe(took_ns=took_ns, durable=durable)
+        finally:
+            if files.exists(_PROBE):
+                files.unlink(_PROBE)
+            self._disk.release("probe")

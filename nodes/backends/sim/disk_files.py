@@ -1,0 +1,315 @@
+"""One file of a simulated disk: its page cache, its durable content, and the unflushed changes between the two.
+
+A page cache writes sectors back at any time and in any order. A power cut therefore leaves each sector in any
+state that the sector has had since the last flush. A write may be lost, kept, torn at a sector boundary, or
+overtaken by a later write. Within a sector, writes are neither torn nor reordered. The file's length is also any
+length that it has had, and an extending write may stop at any sector.
+
+The buffers end at the last written byte. The zeros from there to the file's length take no memory.
+
+The names on a simulated disk, and the journal of their unflushed changes.
+
+A power cut keeps a prefix of the journal. Each change is atomic, including both sides of a rename. A flush of any
+folder makes all earlier changes durable, as on ext4. A flush of a file makes no name durable, because POSIX does
+not promise that.
+"""
+
+import errno
+import os
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Protocol
+
+SECTOR_BYTES = 512
+
+Change = tuple[int, bytes | None, int]
+"""An unflushed change: the offset, the bytes written there (None for a truncation), and the new length."""
+
+Ranges = Sequence[tuple[int, int]]
+"""Byte ranges of a file, as (start, end)."""
+
+
+class Choices(Protocol):
+    """The source of a disk's random choices."""
+
+    def below(self, name: str, bound: int) -> int:
+        """Return a uniformly distributed integer in [0, bound). `name` says what is being chosen."""
+
+
+@dataclass(slots=True, eq=False)
+class File:
+    """An inode. `path` is the name that processes see, and `durable_path` the name that survives a power cut."""
+
+    path: Path | None = None
+    durable_path: str | None = None
+    opened: int = 0
+    locked_by: int | None = None
+    cached: bytearray = field(default_factory=bytearray)
+    size: int = 0
+    durable: bytearray = field(default_factory=bytearray)
+    durable_size: int = 0
+    unflushed: list[Change] = field(default_factory=list)
+    base: int = 0
+    """How many changes were flushed or lost before those in `unflushed`."""
+
+    # The page cache
+
+    def read(self, size: int, offset: int) -> bytes:
+        """Read from the page cache."""
+        return _cut_out(self.cached, self.size, offset, offset + size)
+
+    def write(self, data: bytes, offset: int) -> None:
+        """Write to the page cache."""
+        _apply(self.cached, offset, data)
+        self.size = max(self.size, offset + len(data))
+        self.unflushed.append((offset, data, self.size))
+
+    def allocate(self, size: int) -> None:
+        """Extend the file with zeros."""
+        self.size = size
+        self.unflushed.append((size, b"", size))
+
+    def truncate(self) -> None:
+        """Empty the file."""
+        self.cached.clear()
+        self.size = 0
+        self.unflushed.append((0, None, 0))
+
+    # Flushes
+
+    def flush(self, count: int) -> None:
+        """Make the first `count` unflushed changes durable."""
+        durable, unflushed = self.durable, self.unflushed
+        for offset, data, _ in unflushed if count == len(unflushed) else unflushed[:count]:
+            _apply(durable, offset, data)
+        self.durable_size = unflushed[count - 1][2]
+        self.drop(count)
+
+    def drop(self, count: int) -> None:
+        """Mark the first `count` unflushed changes as clean, without writing them."""
+        del self.unflushed[:count]
+        self.base += count
+
+    def ranges(self, count: int) -> list[tuple[int, int]]:
+        """Return the byte ranges of the first `count` unflushed changes."""
+        return [(offset, offset + len(data)) for offset, data, _ in self.unflushed[:count] if data]
+
+    def content(self) -> bytes:
+        """Return the durable content."""
+        return _cut_out(self.durable, self.durable_size, 0, self.durable_size)
+
+    def written(self, start: int) -> bytes:
+        """Return the durable content from `start` on, without the zeros that were never written."""
+        return bytes(self.durable[start : self.durable_size])
+
+    # Power cuts
+
+    def lose_power(self, choices: Choices) -> None:
+        """Choose a state for the length and for every sector."""
+        if self.unflushed:
+            lengths = self._lengths()
+            kept = choices.below(f"{self.durable_path} length", len(lengths)) if len(lengths) > 1 else 0
+            for sector, versions in self._versions(lengths[kept]):
+                version = versions[choices.below(f"{self.durable_path} sectors", len(versions))]
+                _apply(self.durable, sector * SECTOR_BYTES, version)
+            self.durable_size = lengths[kept]
+            self.drop(len(self.unflushed))
+        del self.durable[self.durable_size :]
+        self.cached, self.size = self.durable[:], self.durable_size
+        self.path = None if self.durable_path is None else Path(self.durable_path)
+
+    def _lengths(self) -> list[int]:
+        """Return the lengths since the last flush, the durable one first."""
+        lengths = {self.durable_size: None}
+        size = self.durable_size
+        for _, data, after in self.unflushed:
+            if data:
+                lengths |= dict.fromkeys(range(_round_down(size) + SECTOR_BYTES, after, SECTOR_BYTES))
+            size = after
+            lengths[size] = None
+        return list(lengths)
+
+    def _versions(self, length: int) -> Iterator[tuple[int, list[bytes]]]:
+        """Yield the sectors that begin before `length` and have changed, each with its states, in order."""
+        content = self.durable[:]
+        found: dict[int, dict[bytes, None]] = {}
+        for offset, data, _ in self.unflushed:
+            end = len(content) if data is None else offset + len(data)
+            first = _round_down(offset)
+            for start in range(first, min(end, length), SECTOR_BYTES):
+                found.setdefault(start, {_sector(content, start): None})
+            _apply(content, offset, data)
+            for start in range(first, min(end, length), SECTOR_BYTES):
+                found[start][_sector(content, start)] = None
+        for start in sorted(found):
+            if len(found[start]) > 1:
+                yield start // SECTOR_BYTES, list(found[start])
+
+    # Damage
+
+    def rot(self, choices: Choices) -> int | None:
+        """Flip a durable bit, and its cached copy unless that is dirty. Return the byte's offset, or None.
+
+        Trailing zeros are spared unless the file holds nothing else, because damage to reserved space is harmless.
+        """
+        if not self.durable:
+            return None
+        size = len(self.durable.rstrip(b"\0")) or len(self.durable)
+        at, bit = divmod(choices.below(f"{self.durable_path} rotten bit", size * 8), 8)
+        self.durable[at] ^= 1 << bit
+        dirty = any(
+            offset <= at and (data is None or at < offset + len(data)) for offset, data, _ in self.unflushed
+        )
+        if not dirty and at < len(self.cached):
+            self.cached[at] ^= 1 << bit
+        return at
+
+
+def _apply(content: bytearray, offset: int, data: bytes | None) -> None:
+    if data is None:
+        del content[offset:]
+    elif data:
+        if offset > len(content):
+            content.extend(bytes(offset - len(content)))
+        if offset == len(content):
+            content += data
+        else:
+            content[offset : offset + len(data)] = data
+
+
+def _cut_out(content: bytearray, size: int, start: int, end: int) -> bytes:
+    end = min(end, size)
+    found = bytes(content[start:end])
+    return found + bytes(end - start - len(found)) if len(found) < end - start else found
+
+
+def _sector(content: bytearray, start: int) -> bytes:
+    return bytes(content[start : start + SECTOR_BYTES]).ljust(SECTOR_BYTES, b"\0")
+
+
+def _round_down(offset: int) -> int:
+    return offset - offset % SECTOR_BYTES
+
+
+class Folder:
+    """A folder. Its children are found by their paths."""
+
+
+Inode = File | Folder
+Binding = tuple[str, Inode | None]
+"""A path and its new inode, or None if the name is removed."""
+
+_FOLDER = Folder()
+
+
+def failure(code: int, path: Path | str) -> OSError:
+    """Return the error that the system would raise."""
+    return OSError(code, os.strerror(code), str(path))
+
+
+class Names:
+    """A tree of names, keyed by absolute path."""
+
+    def __init__(self) -> None:
+        self.visible: dict[str, Inode] = {"/": _FOLDER}
+        self.durable: dict[str, Inode] = {"/": _FOLDER}
+        self.journal: list[tuple[Binding, ...]] = []
+
+    def file(self, path: Path) -> File | None:
+        """Return the file of this name, if there is one; raises IsADirectoryError if it is a folder."""
+        node = self.visible.get(str(path))
+        if isinstance(node, Folder):
+            raise failure(errno.EISDIR, path)
+        if node is None:
+            self.expect_folder(_parent(path))
+        return node
+
+    def existing(self, path: Path) -> File:
+        """Return the file of this name; raises FileNotFoundError if there is none."""
+        file = self.file(path)
+        if file is None:
+            raise failure(errno.ENOENT, path)
+        return file
+
+    def expect_folder(self, folder: Path | str) -> None:
+        """Raise the error that the system would raise if there is no such folder."""
+        if not isinstance(self.visible.get(str(folder)), Folder):
+            above = (folder, *Path(folder).parents)
+            nearest = next(filter(None, (self.visible.get(str(path)) for path in above)))
+            raise failure(errno.ENOTDIR if isinstance(nearest, File) else errno.ENOENT, folder)
+
+    def children(self, folder: Path) -> list[str]:
+        """Return the names in a folder, sorted."""
+        self.expect_folder(folder)
+        inside = str(folder).rstrip("/") + "/"
+        rest = (path[len(inside) :] for path in self.visible if path.startswith(inside) and path != inside)
+        return sorted(name for name in rest if "/" not in name)
+
+    def create(self, path: Path) -> File:
+        """Create an empty file."""
+        file = File(path)
+        self._change((str(path), file))
+        return file
+
+    def unlink(self, path: Path) -> File:
+        """Remove a file's name, and return the file."""
+        file = self.existing(path)
+        file.path = None
+        self._change((str(path), None))
+        return file
+
+    def rename(self, old: Path, new: Path) -> File | None:
+        """Rename a file, and return the file that it replaces."""
+        self.expect_folder(_parent(old))
+        self.expect_folder(_parent(new))
+        file, replaced = self.existing(old), self.file(new)
+        if replaced is not None:
+            replaced.path = None
+        file.path = new
+        self._change((str(old), None), (str(new), file))
+        return replaced
+
+    def make_folder(self, folder: Path) -> None:
+        """Create a folder and its parents, each in a separate change."""
+        node = self.visible.get(str(folder))
+        if isinstance(node, File):
+            raise failure(errno.EEXIST, folder)
+        if node is None:
+            above = self.visible.get(str(folder.parent))
+            if isinstance(above, File):
+                raise failure(errno.ENOTDIR, folder)
+            self.make_folder(folder.parent)
+            self._change((str(folder), _FOLDER))
+
+    def commit(self, count: int) -> list[Binding]:
+        """Make the first `count` changes of the journal durable, and return them."""
+        bindings = [binding for change in self.journal[:count] for binding in change]
+        for path, node in bindings:
+            before = self.durable.pop(path, None)
+            if isinstance(before, File) and before.durable_path == path:
+                before.durable_path = None
+            if node is not None:
+                self.durable[path] = node
+            if isinstance(node, File):
+                node.durable_path = path
+        del self.journal[:count]
+        return bindings
+
+    def lose_power(self, kept: int) -> None:
+        """Keep the first `kept` changes of the journal, and undo the rest."""
+        self.commit(kept)
+        self.journal.clear()
+        self.visible = dict(self.durable)
+
+    def _change(self, *bindings: Binding) -> None:
+        self.journal.append(bindings)
+        for path, node in bindings:
+            if node is None:
+                del self.visible[path]
+            else:
+                self.visible[path] = node
+
+
+def _parent(path: Path) -> str:
+    return str(path).rpartition("/")[0] or "/"

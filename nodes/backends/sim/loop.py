@@ -1,0 +1,391 @@
+"""An asyncio event loop with virtual time, built on the `scheduler`.
+
+A simulated cluster and the harness's own coroutines all run on one such loop, in one thread.
+
+The discrete-event scheduler under the simulator's event loop. Its time jumps from one event to the next.
+
+A callback takes no time unless its process accounts for some. Events of one instant run in the order in which they
+were scheduled, so a run depends only on its inputs.
+
+Each callback has an owner: the simulated process that scheduled it, or None for the harness and the network. The
+callbacks of a dead process never run. Those of a stopped or busy process run later, in their original order.
+"""
+
+import asyncio
+import contextvars
+import math
+import weakref
+from asyncio import events
+from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from contextvars import Context
+from heapq import heappop, heappush
+from typing import Any, Protocol, TypeVar
+
+from msgspec import Struct
+
+from harness.errors import HarnessError
+
+STANDSTILL = 100_000
+"""This many callbacks at one instant mean a busy loop, which ends the simulation."""
+
+
+class ProcessDied(BaseException):
+    """The running process has died in the middle of a callback."""
+
+
+class Owner:
+    """The scheduler's view of a simulated process. Its tasks inherit `context`, where OWNER names the process."""
+
+    def __init__(self) -> None:
+        self.dead = False
+        self.stopped = False
+        self.waiting: deque[Event] = deque()
+        self.busy_until_ns = 0
+        self.spent_ns = 0
+        self.tasks: weakref.WeakKeyDictionary[asyncio.Task[Any], None] = weakref.WeakKeyDictionary()
+        self.context = contextvars.copy_context()
+        self.context.run(OWNER.set, self)
+
+    def about_to_send(self, *, to_client: bool) -> None:
+        """Called before the process sends data. May raise ProcessDied."""
+
+    def true_ns(self, delay_ns: int) -> int:
+        """Return the true time that the machine's clock needs to advance by `delay_ns`."""
+        return delay_ns
+
+
+OWNER: contextvars.ContextVar[Owner | None] = contextvars.ContextVar("owner", default=None)
+
+
+Event = list[Any]
+"""[time in ns, callback, args, context, owner]. A list is faster to create and unpack than an object."""
+
+CALLBACK = 1
+
+
+class Scheduler:
+    """The queues of events, and the time, which begins at 0. `on_error` gets the exceptions of callbacks."""
+
+    def __init__(self, on_error: Callable[[dict[str, Any]], None]) -> None:
+        self._on_error = on_error
+        self.now_ns = 0
+        self.owner: Owner | None = None
+        """The process whose callback is running."""
+        self.ready: deque[Event] = deque()
+        self.signalled: deque[Event] = deque()
+        self.stopping = False
+        self._times: list[int] = []
+        """A heap of the keys of `_due`."""
+        self._due: dict[int, list[Event]] = {}
+
+    def clear(self) -> None:
+        """Drop all events."""
+        self.ready.clear()
+        self._times.clear()
+        self._due.clear()
+
+    def time_ns(self) -> int:
+        """Return `now_ns` plus the time that the running process has spent in its callback."""
+        return self.now_ns if self.owner is None else self.now_ns + self.owner.spent_ns
+
+    def at_ns(
+        self, when_ns: int, callback: Callable[..., Any], *args: Any, owner: Owner | None = None
+    ) -> None:
+        """Schedule a callback at a true time. The callback can't be cancelled."""
+        due_ns = when_ns if when_ns > self.now_ns else self.now_ns
+        self._put([due_ns, callback, args, None, owner])
+
+    def run_as(self, owner: Owner | None, callback: Callable[..., Any], *args: Any) -> None:
+        """Schedule a callback of `owner` after all events that are already due."""
+        self.ready.append([self.now_ns, callback, args, None, owner])
+
+    def release(self, owner: Owner) -> None:
+        """Resume a stopped process."""
+        owner.stopped = False
+        self._resume(owner)
+
+    def end(self, owner: Owner) -> None:
+        """Drop the events of a dead process, and close its coroutines."""
+        owner.dead = True
+        owner.waiting.clear()
+        current, self.owner = self.owner, owner
+        for task in list(owner.tasks):
+            if not task.done():
+                _close(task)
+        self.owner = current
+
+    def after(
+        self,
+        delay_ns: int,
+        callback: Callable[..., Any],
+        args: tuple[Any, ...],
+        context: contextvars.Context | None,
+    ) -> Event:
+        """Schedule a callback after a delay, measured by the clock of its owner's machine."""
+        owner = self.owner if context is None else context.get(OWNER)
+        if owner is not None:
+            delay_ns = owner.true_ns(delay_ns)
+        event = [self.time_ns() + max(0, delay_ns), callback, args, context, owner]
+        self._put(event)
+        return event
+
+    def _put(self, event: Event) -> None:
+        due_ns = event[0]
+        if (others := self._due.get(due_ns)) is not None:
+            others.append(event)
+        else:
+            self._due[due_ns] = [event]
+            heappush(self._times, due_ns)
+
+    def _resume(self, owner: Owner) -> None:
+        """Move a process's postponed events to the front of the queue, if the process can run."""
+        if owner.waiting and not owner.stopped and owner.busy_until_ns <= self.now_ns:
+            self.ready.extendleft(reversed(owner.waiting))
+            owner.waiting.clear()
+
+    def run(self) -> None:
+        """Run events, and advance the time whenever none is ready, until `stopping` is set."""
+        ready, times, due, signalled = self.ready, self._times, self._due, self.signalled
+        left = STANDSTILL
+        while not self.stopping:
+            if signalled:
+                ready.append(signalled.popleft())
+            if not ready:
+                if not times:
+                    raise HarnessError("the simulation has come to a standstill: no event is scheduled")
+                due_ns = heappop(times)
+                ready.extend(due.pop(due_ns))
+                if due_ns > self.now_ns:
+                    self.now_ns = due_ns
+                    left = STANDSTILL
+            event = ready.popleft()
+            _, callback, args, context, owner = event
+            if callback is None:
+                continue
+            if owner is not None:
+                if owner.dead:
+                    continue
+                if owner.stopped or owner.waiting or owner.busy_until_ns > self.now_ns:
+                    owner.waiting.append(event)
+                    continue
+                context = context or owner.context
+            left -= 1
+            if not left:
+                raise HarnessError(f"the simulation stands still at {self.now_ns / 1e9:.3f} s: {callback}")
+            event[CALLBACK] = None
+            self.owner = owner
+            try:
+                if context is None:
+                    callback(*args)
+                else:
+                    context.run(callback, *args)
+            except (KeyboardInterrupt, SystemExit):
+                raise
+            except ProcessDied:
+                pass
+            except BaseException as error:
+                self._on_error({"message": f"in {callback}", "exception": error})
+            finally:
+                self.owner = None
+                if owner is not None and owner.spent_ns:
+                    owner.busy_until_ns = self.now_ns + owner.spent_ns
+                    owner.spent_ns = 0
+                    self.at_ns(owner.busy_until_ns, self._resume, owner)
+
+
+def _close(task: "asyncio.Task[Any]") -> None:
+    """Close a task's coroutine, repeatedly if it awaits during its cleanup."""
+    task._log_destroy_pending = False  # type: ignore[attr-defined]
+    asyncio._unregister_task(task)
+    coroutine = task.get_coro()
+    assert coroutine is not None, "only an eager task lacks a coroutine"
+    for _ in range(100):
+        try:
+            coroutine.close()
+        except RuntimeError:  # the coroutine awaits in a `finally`
+            continue
+        except BaseException:
+            return
+        return
+
+
+T = TypeVar("T")
+
+
+class Internet(Protocol):
+    """The network that makes the loop's connections. `source` is None for the harness's clients."""
+
+    async def connect(
+        self, source: Owner | None, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int
+    ) -> tuple[asyncio.Transport, asyncio.BaseProtocol]:
+        """Connect to an address; raises OSError."""
+
+    def listen(self, owner: Owner, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int) -> Any:
+        """Listen at an address, and return an object with `close`. Raises OSError."""
+
+
+class Handle(Struct):
+    """The loop's counterpart of `asyncio.TimerHandle`. A callback that has run counts as cancelled."""
+
+    event: Event
+
+    def cancel(self) -> None:
+        self.event[CALLBACK] = None
+        self.event[CALLBACK + 1] = ()
+
+    def cancelled(self) -> bool:
+        return self.event[CALLBACK] is None
+
+
+class VirtualLoop(asyncio.AbstractEventLoop):
+    """The event loop. A callback or task belongs to the owner in its `context`, or else to the running process."""
+
+    def __init__(self) -> None:
+        self.scheduler = Scheduler(self.call_exception_handler)
+        self.time_ns = self.scheduler.time_ns
+        self.internet: Internet | None = None
+        self._running = self._closed = False
+        self._handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
+
+    def time(self) -> float:
+        return self.time_ns() / 1e9
+
+    # Callbacks
+
+    def call_soon(  # type: ignore[override]
+        self, callback: Callable[..., Any], *args: Any, context: Context | None = None
+    ) -> Handle:
+        owner = self.scheduler.owner if context is None else context.get(OWNER)
+        event = [self.scheduler.now_ns, callback, args, context, owner]
+        self.scheduler.ready.append(event)
+        return Handle(event)
+
+    def call_soon_threadsafe(  # type: ignore[override]
+        self, callback: Callable[..., Any], *args: Any, context: Context | None = None
+    ) -> Handle:
+        """Schedule a callback from a signal handler. It joins the queue between two events."""
+        event = [self.scheduler.now_ns, callback, args, context, None]
+        self.scheduler.signalled.append(event)
+        return Handle(event)
+
+    def call_later(  # type: ignore[override]
+        self, delay: float, callback: Callable[..., Any], *args: Any, context: Context | None = None
+    ) -> Handle:
+        return Handle(self.scheduler.after(math.ceil(delay * 1e9), callback, args, context))
+
+    def call_at(  # type: ignore[override]
+        self, when: float, callback: Callable[..., Any], *args: Any, context: Context | None = None
+    ) -> Handle:
+        return Handle(self.scheduler.after(_ns_at(when) - self.time_ns(), callback, args, context))
+
+    # Running
+
+    def run_forever(self) -> None:
+        self._running = True
+        events._set_running_loop(self)
+        try:
+            self.scheduler.run()
+        finally:
+            self.scheduler.stopping = False
+            self._running = False
+            events._set_running_loop(None)
+
+    def run_until_complete(self, future: Generator[Any, None, T] | Awaitable[T]) -> T:
+        task = asyncio.ensure_future(future, loop=self)  # type: ignore[arg-type]
+        task.add_done_callback(self._done)
+        try:
+            self.run_forever()
+        finally:
+            task.remove_done_callback(self._done)
+        if not task.done():
+            raise RuntimeError("the loop was stopped before its task was done")
+        return task.result()
+
+    def _done(self, _: "asyncio.Future[Any]") -> None:
+        self.stop()
+
+    def stop(self) -> None:
+        self.scheduler.stopping = True
+
+    def is_running(self) -> bool:
+        return self._running
+
+    def is_closed(self) -> bool:
+        return self._closed
+
+    def close(self) -> None:
+        self._closed = True
+        self.scheduler.clear()
+
+    async def shutdown_asyncgens(self) -> None:
+        """Do nothing: this loop does not track asynchronous generators."""
+
+    async def shutdown_default_executor(self, timeout: float | None = None) -> None:
+        """Do nothing: this loop has no executor."""
+
+    # Tasks
+
+    def create_future(self) -> "asyncio.Future[Any]":
+        return asyncio.Future(loop=self)
+
+    def create_task(  # type: ignore[override, unused-ignore]
+        self, coro: Coroutine[Any, Any, T], *, name: str | None = None, context: Context | None = None
+    ) -> "asyncio.Task[T]":
+        task: asyncio.Task[T] = asyncio.Task(coro, loop=self, name=name, context=context)
+        owner = self.scheduler.owner if context is None else context.get(OWNER)
+        if owner is not None:
+            owner.tasks[task] = None
+        return task
+
+    # Errors
+
+    def get_debug(self) -> bool:
+        return False
+
+    def set_debug(self, enabled: bool) -> None:
+        """Do nothing: this loop has no debug mode."""
+
+    def set_exception_handler(
+        self, handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None
+    ) -> None:
+        self._handler = handler
+
+    def default_exception_handler(self, context: dict[str, Any]) -> None:
+        """End the simulation, because an uncaught exception is a defect."""
+        error = context.get("exception")
+        if isinstance(error, ProcessDied):
+            return
+        raise HarnessError(f"{context.get('message')}: {error!r}") from error
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        if self._handler is not None:
+            self._handler(self, context)
+        else:
+            self.default_exception_handler(context)
+
+    # Connections
+
+    async def create_connection(  # type: ignore[override]
+        self, protocol_factory: Callable[[], asyncio.BaseProtocol], host: str, port: int
+    ) -> tuple[asyncio.Transport, asyncio.BaseProtocol]:
+        assert self.internet is not None, "a cluster is up"
+        return await self.internet.connect(OWNER.get(), protocol_factory, host, port)
+
+    async def create_server(  # type: ignore[override]
+        self,
+        protocol_factory: Callable[[], asyncio.BaseProtocol],
+        host: str,
+        port: int,
+        *,
+        backlog: int = 100,
+    ) -> Any:
+        owner = OWNER.get()
+        assert self.internet is not None and owner is not None, "only simulated processes listen"
+        return self.internet.listen(owner, protocol_factory, host, port)
+
+
+def _ns_at(when: float) -> int:
+    """Convert seconds to nanoseconds, rounding up so that a timer never fires before `time()` reaches `when`."""
+    when_ns = math.ceil(when * 1e9)
+    return when_ns if when_ns / 1e9 >= when else when_ns + 1

@@ -1,0 +1,223 @@
+"""A machine of kind `sim`: the interfaces of `harness.api`, implemented in memory and in virtual time."""
+
+import asyncio
+import itertools
+import random
+import signal
+from collections.abc import Collection, Mapping, Sequence
+from itertools import dropwhile
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from harness import files, plugins
+from harness.api.capabilities import ClockReading, DiskFault, DiskProbe, Point
+from harness.api.injection import Hold
+from harness.api.machine import Completed, OnLine
+from harness.errors import NodeError
+from harness.interpreter import Imports
+from nodes.backends.sim.disk_faults import DiskFaultInjector
+from nodes.backends.sim.process import CrashTrap, Program, SimulatedKernel, SimulatedProcess
+from nodes.backends.sim.random_streams import Tape
+
+_STORE = "nodes.reference"
+
+
+class SimulatedMachine:
+    """A `Machine` with abilities for faults of processes, power, disks and clocks."""
+
+    directory = "/data"
+
+    def __init__(self, kernel: SimulatedKernel, address: str, tape: Tape, on_line: OnLine | None) -> None:
+        self.name = kernel.station.name
+        self.address = address
+        self.disk = kernel.disk
+        self._kernel = kernel
+        self._loop = kernel.loop
+        self._tape = tape
+        self._on_line = on_line
+        self._pids = itertools.count(100)
+        self._injector = DiskFaultInjector(self.disk, tape.part(f"breakage {self.name}"))
+        self._drifts: dict[str, int] = {}
+
+    async def folder_of(self, user: str) -> str:
+        """Create the folder. The simulated disk has no owners."""
+        folder = Path(self.directory, user)
+        files = self.disk.view("folder")
+        try:
+            files.make_folder(folder)
+            files.sync_folder(folder)
+        finally:
+            self.disk.release("folder")
+        return str(folder)
+
+    async def run(
+        self,
+        argv: Sequence[str],
+        *,
+        stdin: bytes = b"",
+        timeout_s: float = 30.0,
+        env: Mapping[str, str] | None = None,
+    ) -> Completed:
+        """Raise NodeError: a simulated machine has no commands."""
+        raise NodeError(f"{self.name} is simulated: it can't run {argv[0]}")
+
+    async def put(self, local: Path, remote: str) -> None:
+        self.disk.write_file(Path(remote), local.read_bytes())  # noqa: ASYNC240 - virtual time does not pass
+
+    async def get(self, remote: str, local: Path) -> None:
+        if not await self.exists(remote):
+            raise NodeError(f"{self.name}: {remote}: no such file")
+        for path, content in self.disk.contents().items():
+            if content is not None and Path(path).is_relative_to(remote):
+                target = local / Path(path).relative_to(remote)
+                files.claim(target).parent.mkdir(parents=True, exist_ok=True)
+                target.write_bytes(content)
+
+    async def exists(self, remote: str) -> bool:
+        return remote in self.disk.names.visible
+
+    async def flush(self, remote: str, *, file_system: bool = False) -> None:
+        """Do nothing: an adapter writes here only by `put`, which is durable."""
+
+    async def start(
+        self,
+        name: str,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str] | None = None,
+        on_line: OnLine | None = None,
+    ) -> SimulatedProcess:
+        """Start the reference store, which is the only program that can be simulated."""
+        if not self._kernel.station.powered:
+            raise NodeError(f"{self.name} has no power")
+        program, rest = _program(argv)
+        pid = next(self._pids)
+        rng = random.Random(self._tape.below(f"process {self.name}", 1 << 53))
+        listeners = [each for each in (self._on_line, on_line) if each is not None]
+        process = SimulatedProcess(self._kernel, name, pid, env=env or {}, on_line=listeners, rng=rng)
+        self._kernel.running[pid] = process
+        process.begin(program, rest)
+        return process
+
+    async def alive(self) -> Collection[int]:
+        return tuple(self._kernel.running)
+
+    async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
+        """Treat every signal as SIGTERM."""
+        for process in [each for each in self._kernel.running.values() if name in ("", each.name)]:
+            process.awaited = True
+            if by:
+                process.terminate()
+
+    # Faults
+
+    async def kill(self) -> Collection[int]:
+        victims = self._kernel.end_all(silently=False)
+        await self._outlast_victims()
+        return victims
+
+    async def _outlast_victims(self) -> None:
+        """Let a fault last until the end of its victims' last callbacks, whose reports are dated ahead."""
+        if (left_ns := self._kernel.last_death_ns - self._loop.time_ns()) > 0:
+            await asyncio.sleep((left_ns + 1) / 1e9)
+
+    async def pause(self) -> None:
+        for process in self._kernel.running.values():
+            process.stopped = True
+
+    async def resume(self) -> None:
+        for process in self._kernel.running.values():
+            self._loop.scheduler.release(process)
+
+    async def stopped(self) -> bool:
+        return bool(self._kernel.running) and all(
+            process.stopped for process in self._kernel.running.values()
+        )
+
+    async def cut_power(self) -> None:
+        self._kernel.lose_power()
+        await self._outlast_victims()
+
+    async def crash_at(self, point: Point, *, count: int, power: bool, within_s: float) -> Collection[int]:
+        trap = CrashTrap(point, count, self._loop.create_future(), power=power)
+        self._kernel.traps.append(trap)
+        try:
+            async with asyncio.timeout(within_s):
+                return await trap.sprung
+        except TimeoutError:
+            return () if trap.sprung.cancelled() else trap.sprung.result()
+        finally:
+            self._kernel.traps.remove(trap)
+            await self._outlast_victims()
+
+    async def restore_power(self) -> None:
+        self._kernel.station.powered = True
+
+    async def powered(self) -> bool:
+        return self._kernel.station.powered
+
+    async def wipe(self) -> None:
+        self._kernel.end_all(silently=False)
+        self._kernel.markers.clear()
+        self.disk.wipe()
+        await self._outlast_victims()
+
+    async def disk_identity(self) -> str:
+        return self.disk.identity
+
+    async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
+        self._injector.begin(key, fault, amount)
+
+    async def mend_disk(self, key: str) -> bool:
+        return self._injector.end(key)
+
+    async def disk_bites(self) -> Mapping[DiskFault, int]:
+        return self._injector.bites()
+
+    async def disk_use(self, fault: DiskFault) -> int:
+        return self._injector.use(fault)
+
+    async def hold_flushes(self, key: str) -> None:
+        if self._kernel.station.powered:
+            self._kernel.holds.begin(key)
+
+    async def flushes_held(self, key: str) -> Hold:
+        return Hold(for_ns=self._kernel.holds.lasted_ns(key))
+
+    async def release_flushes(self, key: str) -> bool:
+        if alone := self._kernel.holds.end(key):
+            self._kernel.release_flushes()
+        return alone
+
+    async def rot(self, bits: int) -> int:
+        return self._injector.rot(bits)
+
+    async def probe_disk(self) -> DiskProbe:
+        if not self._kernel.station.powered:
+            raise NodeError(f"{self.name} has no power")
+        probe = self._injector.probe()
+        took_ns = self._kernel.mean_flush_ns + probe.took_ns
+        await asyncio.sleep(took_ns / 1e9)
+        return replace(probe, took_ns=took_ns)
+
+    async def set_drift(self, key: str, ppm: int) -> None:
+        self._drifts[key] = ppm
+        self._kernel.clock.set_drift(sum(self._drifts.values()), self._loop.time_ns())
+
+    async def jump_clock(self, by_ns: int) -> None:
+        self._kernel.clock.jump(by_ns)
+
+    async def read_clocks(self) -> ClockReading:
+        now_ns = self._loop.time_ns()
+        return ClockReading(
+            monotonic_ns=self._kernel.clock.read_ns(now_ns), wall_ns=self._kernel.clock.wall_ns(now_ns)
+        )
+
+
+def _program(argv: Sequence[str]) -> tuple[Program, tuple[str, ...]]:
+    argv = [argv[0], *dropwhile(Imports.GIVEN.value.__contains__, argv[1:])]
+    if argv[1:3] != ["-m", _STORE]:
+        raise NodeError(f"simulated machines can't run {argv[0]}: only `python -m {_STORE}`")
+    program: Program = plugins.import_builtin("simulated-store")
+    return program, tuple(argv[3:])

@@ -1,0 +1,376 @@
+"""The processes of a simulated machine, and the kernel that they share.
+
+A process is a coroutine that sees only its own machine's clock, disk and network. Time passes while it waits for
+the disk, and it can die at any step.
+
+A machine's clock: the true time with drift, and with jumps of the wall clock.
+"""
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+from harness.api.capabilities import Point
+from harness.api.machine import Death, OnDeath, OnLine
+from nodes.backends.flush_stalls import HoldTimes
+from nodes.backends.links import MS
+from nodes.backends.sim.disk import SimulatedDisk
+from nodes.backends.sim.loop import Owner, ProcessDied
+from nodes.backends.sim.network import Station, TcpNetwork
+from nodes.backends.sim.random_streams import Tape
+
+T = TypeVar("T")
+
+KILLED = -9
+TERMINATED = -15
+
+HANDING_OVER_NS = 50_000
+"""The time that a process needs to hand a job to a background thread."""
+
+Program = Callable[["SimulatedProcess", Sequence[str]], Awaitable[int]]
+"""A coroutine function that takes the process and its arguments, and returns the exit status."""
+
+
+class SimulatedProcess(Owner):
+    """A `Process` for the harness, and a `StoreHost` for the program that runs in it."""
+
+    def __init__(
+        self,
+        kernel: "SimulatedKernel",
+        name: str,
+        pid: int,
+        *,
+        env: Mapping[str, str],
+        on_line: Sequence[OnLine],
+        rng: random.Random,
+    ) -> None:
+        super().__init__()
+        self.kernel = kernel
+        self.pid = pid
+        self.env = env
+        self.markers = kernel.markers
+        self.rng = rng
+        self.key = f"{name} {pid}"
+        self.files = kernel.disk.view(self.key, step=self._step)
+        self.last_line = ""
+        self.awaited = False
+        self.suppress: Callable[[bytes], bool] | None = None
+        """Returns True for each line of `report` that must be left out."""
+        self.name = name
+        self._on_line = tuple(on_line)
+        self.returncode: int | None = None
+        self._ended = asyncio.Event()
+        self._on_terminate: Callable[[], object] = lambda: kernel.end(self, TERMINATED)
+        self._jobs_end_ns = 0
+        self._unfinished: list[Callable[[], None]] = []
+        self._in_background = False
+        self._loop = kernel.loop
+        self._scheduler = kernel.loop.scheduler
+        self._clock = kernel.clock
+
+    # harness.api.machine.Process
+
+    async def wait(self) -> int:
+        self.awaited = True
+        while self.returncode is None:
+            await self._ended.wait()
+        return self.returncode
+
+    async def stop(self, *, grace_s: float = 2.0) -> None:
+        self.terminate()
+        try:
+            async with asyncio.timeout(grace_s):
+                await self.wait()
+        except TimeoutError:
+            self.kernel.end(self, KILLED)
+
+    # Start and exit
+
+    def terminate(self) -> None:
+        """Send SIGTERM. A paused process gets it when it wakes."""
+        self.awaited = True
+        self._scheduler.run_as(self, self._on_terminate)
+
+    def begin(self, program: Program, argv: Sequence[str]) -> None:
+        """Start the program."""
+
+        async def main() -> None:
+            try:
+                status = await program(self, argv)
+            except Exception as error:
+                self.log(f"{type(error).__name__}: {error}")
+                status = 1
+            self._loop.call_soon(self.kernel.end, self, status)
+
+        self._scheduler.run_as(self, lambda: self._loop.create_task(main()))
+
+    def exited(self, status: int) -> None:
+        """Release the resources of the process, and wake those who wait for it."""
+        self.returncode = status
+        done_ns = max(self.busy_until_ns, self._scheduler.now_ns + self.spent_ns)
+        self.kernel.last_death_ns = max(self.kernel.last_death_ns, done_ns)
+        self._scheduler.end(self)
+        self.kernel.disk.release(self.key)
+        self._ended.set()
+
+    # nodes.reference.host.StoreHost
+
+    def now_ns(self) -> int:
+        true_ns, ahead_ns = self._scheduler.now_ns + self.spent_ns, self._clock.ahead_ns
+        return self._clock.read_ns(true_ns) if ahead_ns is None else true_ns + ahead_ns
+
+    def wall_ns(self) -> int:
+        return self._clock.wall_ns(self._scheduler.now_ns + self.spent_ns)
+
+    def true_ns(self, delay_ns: int) -> int:
+        return delay_ns if self._clock.ahead_ns is not None else self._clock.true_ns(delay_ns)
+
+    def new_identity(self) -> str:
+        return self.kernel.disk.identity
+
+    def flush(self, descriptor: int, then: Callable[[BaseException | None], None]) -> None:
+        token = self._background(lambda: self.files.begin_sync(descriptor))
+        wait_ns = self.kernel.sync_ns() + self.kernel.disk.stalled_ns()
+
+        def end() -> None:
+            try:
+                self.files.end_sync(token)
+            except OSError as error:
+                then(error)
+            else:
+                self.reach(Point.FLUSHED)
+                then(None)
+
+        self._scheduler.at_ns(self._loop.time_ns() + wait_ns, self._unless_held, end, owner=self)
+
+    def work(self, job: Callable[[], T], then: Callable[[T | None, BaseException | None], None]) -> None:
+        self.spent_ns += HANDING_OVER_NS
+        self._jobs_end_ns = max(self._jobs_end_ns, self._loop.time_ns()) + self.kernel.job_ns()
+
+        def carry_out() -> None:
+            try:
+                result = self._background(job)
+            except Exception as error:
+                then(None, error)
+            else:
+                then(result, None)
+
+        self._scheduler.at_ns(self._jobs_end_ns, self._unless_held, carry_out, owner=self)
+
+    def _unless_held(self, finish: Callable[[], None]) -> None:
+        """Finish the work of a background thread, in its order, as soon as the disk holds no flushes."""
+        self._unfinished.append(finish)
+        self.catch_up()
+
+    def catch_up(self) -> None:
+        """Finish the background work that has waited for the disk. Call this as the process."""
+        while self._unfinished and not self.kernel.holds.active:
+            self._unfinished.pop(0)()
+
+    def _background(self, job: Callable[[], T]) -> T:
+        """Run a job whose flushes do not keep the process busy."""
+        self._in_background = True
+        try:
+            return job()
+        finally:
+            self._in_background = False
+
+    def report(self, lines: bytes) -> None:
+        for line in lines.splitlines():
+            if self.suppress is None or not self.suppress(line):
+                self.print(line)
+
+    def print(self, line: bytes) -> None:
+        """Print one line to standard output, bypassing `suppress`."""
+        at_ns = self._scheduler.now_ns + self.spent_ns
+        for listener in self._on_line:
+            listener(at_ns, line)
+
+    def log(self, line: str) -> None:
+        """Print a line to standard error. The cleanup of a dead process prints nothing."""
+        if self.returncode is not None:
+            return
+        self.last_line = line
+        self.kernel.log(self.name, line)
+
+    def on_terminate(self, then: Callable[[], None]) -> None:
+        self._on_terminate = then
+
+    def close(self) -> None:
+        """Do nothing: there are no threads."""
+
+    def _step(self, call: str, path: Path | None) -> None:
+        """Account for the time of a disk call, and die here if a crash is due."""
+        if self.dead:
+            raise ProcessDied
+        if call == "write":
+            if self.kernel.traps:
+                self.reach(Point.WRITE)
+        elif call.startswith("sync"):
+            if not self._in_background:
+                if self.kernel.holds.active:  # a callback can't wait half-way for an unknown time
+                    self.kernel.release_flushes()
+                self.spent_ns += self.kernel.sync_ns()
+            self.reach(Point.FLUSH)
+
+    def about_to_send(self, *, to_client: bool) -> None:
+        if self.kernel.traps or self.dead:
+            self.reach(Point.REPLY if to_client else Point.SEND)
+
+    def reach(self, point: Point) -> None:
+        """Pass a crash point. Raises ProcessDied if the process does not survive it."""
+        if self.kernel.traps:
+            self.kernel.reached(point)
+        if self.dead:
+            raise ProcessDied
+
+
+@dataclass(eq=False)
+class CrashTrap:
+    """A crash that is due when processes have reached `point` `count` times. `sprung` gets the victims' ids."""
+
+    point: Point
+    count: int
+    sprung: "asyncio.Future[tuple[int, ...]]"
+    power: bool
+
+    def springs(self, point: Point) -> bool:
+        """Count a step, and return whether the crash is due."""
+        if self.point not in (point, Point.ANY) or self.sprung.done():
+            return False
+        self.count -= 1
+        return not self.count
+
+
+class SimulatedKernel:
+    """The processes of one machine and the hardware that they share. Their standard error goes to `logs`."""
+
+    def __init__(self, name: str, net: TcpNetwork, tape: Tape, logs: Path, on_death: OnDeath | None) -> None:
+        self.loop = net.loop
+        self.station = Station(name)
+        self.disk = SimulatedDisk(tape.part(f"disk {name}"))
+        self.clock = MachineClock()
+        self.markers: set[str] = set()
+        self.running: dict[int, SimulatedProcess] = {}
+        self.traps: list[CrashTrap] = []
+        self.last_death_ns = 0
+        self.holds = HoldTimes(lambda: self.loop.scheduler.now_ns)
+        self.mean_flush_ns = tape.choice(f"disk speed {name}", (MS // 2, 1 * MS, 2 * MS, 4 * MS))
+        self._disk_times = tape.stream(f"disk times {name}")
+        self._net = net
+        self._logs = logs
+        self._on_death = on_death
+
+    def end(self, process: SimulatedProcess, status: int) -> None:
+        """End one process, and report its death unless somebody waits for it."""
+        if self.running.pop(process.pid, None) is None:
+            return
+        self._net.died(process, silently=False)
+        process.exited(status)
+        if self._on_death is not None and not process.awaited:
+            self._on_death(
+                Death(
+                    node=self.station.name,
+                    process=process.name,
+                    at_ns=self.loop.time_ns(),
+                    status=status,
+                    last_line=process.last_line,
+                    log=f"logs/{self.station.name}/{process.name}.err",
+                )
+            )
+
+    def end_all(self, *, silently: bool) -> tuple[int, ...]:
+        """Kill all processes and return their ids. With `silently`, their peers notice nothing."""
+        victims, self.running = self.running, {}
+        for process in victims.values():
+            self._net.died(process, silently=silently)  # first, so that its cleanup sends nothing
+            process.exited(KILLED)
+        return tuple(victims)
+
+    def lose_power(self) -> None:
+        """Cut the power at this instant."""
+        if self.station.powered:
+            self.end_all(silently=True)
+            self.station.powered = False
+            self.markers.clear()
+            self.disk.power_cut()
+
+    def release_flushes(self) -> None:
+        """End all holds."""
+        self.holds.interrupt()
+        for process in self.running.values():
+            self.loop.scheduler.run_as(process, process.catch_up)
+
+    def reached(self, point: Point) -> None:
+        """Crash if a trap is due at the point that a process has reached."""
+        for trap in self.traps:
+            if trap.springs(point):
+                victims = tuple(self.running)
+                if trap.power:
+                    self.lose_power()
+                else:
+                    self.end_all(silently=False)
+                trap.sprung.set_result(victims)
+                return
+
+    def log(self, name: str, line: str) -> None:
+        """Append a line to the standard error of the process `name`."""
+        path = self._logs / f"{name}.err"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with path.open("a") as file:
+            file.write(line + "\n")
+
+    def sync_ns(self) -> int:
+        """Draw the duration of a flush on a healthy disk."""
+        mean = self.mean_flush_ns
+        return mean // 4 + int(self._disk_times.expovariate(4 / 3) * mean)
+
+    def job_ns(self) -> int:
+        """Draw the duration of a background job."""
+        return int(self._disk_times.expovariate(1.0) * MS)
+
+
+MILLION = 1_000_000
+SIMULATION_BEGINS_NS = 946_684_800 * 1_000_000_000
+"""Midnight of 1 January 2000, UTC. Every wall clock starts here."""
+
+
+class MachineClock:
+    """Converts the true time into one machine's time. The monotonic time may drift, but never goes back."""
+
+    def __init__(self) -> None:
+        self._base_ns = 0
+        self._since_ns = 0
+        self._drift_ppm = 0
+        self.ahead_ns: int | None = 0
+        """The constant offset of the monotonic time from the true time, or None while the clock drifts."""
+        self._offset_ns = SIMULATION_BEGINS_NS
+
+    def read_ns(self, true_ns: int) -> int:
+        """Return the monotonic time at a true time."""
+        passed_ns = true_ns - self._since_ns
+        return self._base_ns + passed_ns + passed_ns * self._drift_ppm // MILLION
+
+    def wall_ns(self, true_ns: int) -> int:
+        """Return the wall clock's time, in nanoseconds since 1970, at a true time."""
+        return self.read_ns(true_ns) + self._offset_ns
+
+    def true_ns(self, delay_ns: int) -> int:
+        """Return the true time that this clock needs to advance by at least `delay_ns`."""
+        if not self._drift_ppm:
+            return delay_ns
+        return -(-delay_ns * MILLION // (MILLION + self._drift_ppm))
+
+    def set_drift(self, ppm: int, true_ns: int) -> None:
+        """Let the clock run `ppm` millionths too fast from now on (negative: too slow)."""
+        assert ppm > -MILLION, "a clock does not run backwards"
+        self._base_ns, self._since_ns = self.read_ns(true_ns), true_ns
+        self._drift_ppm = ppm
+        self.ahead_ns = None if ppm else self._base_ns - self._since_ns
+
+    def jump(self, by_ns: int) -> None:
+        """Set the wall clock forward, or back."""
+        self._offset_ns += by_ns

@@ -1,0 +1,40 @@
+"""The only source of randomness in a simulation: named streams of random numbers.
+
+Each stream stays the same when another part of the simulation draws more or fewer numbers. A run with one
+operation removed therefore resembles the original run, and shrinking relies on that.
+"""
+
+import random
+from collections.abc import Sequence
+from typing import TypeVar
+
+from harness.randomness import derive
+
+T = TypeVar("T")
+
+
+class Tape:
+    """The streams of one run, made from its seed."""
+
+    def __init__(self, seed: int) -> None:
+        self._seed = seed
+        self._streams: dict[str, random.Random] = {}
+
+    def part(self, name: str) -> "Tape":
+        """Return an independent tape for a part of the simulation."""
+        return Tape(derive(self._seed, "part", name))
+
+    def stream(self, name: str) -> random.Random:
+        """Return the stream with this name, creating it on first use."""
+        stream = self._streams.get(name)
+        if stream is None:
+            stream = self._streams[name] = random.Random(derive(self._seed, "tape", name))
+        return stream
+
+    def below(self, name: str, bound: int) -> int:
+        """Return an integer in [0, bound)."""
+        return int(self.stream(name).random() * bound)
+
+    def choice(self, name: str, items: Sequence[T]) -> T:
+        """Return one of `items`."""
+        return items[self.below(name, len(items))]

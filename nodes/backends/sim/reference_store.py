@@ -1,0 +1,156 @@
+"""Runs the reference store's own code as a program of simulated machines.
+
+Reads from a simulated disk which log entries of the reference store are really durable.
+
+A buggy node may report an entry as flushed too early. The simulator therefore suppresses the node's own reports of
+that, and reports each entry at the instant when a power cut can no longer destroy it. The simulator does trust the
+node's reports of truncation, so an entry that becomes durable only after its truncation is not reported.
+"""
+
+import json
+import struct
+import zlib
+from argparse import ArgumentParser
+from collections.abc import Callable, Sequence
+from functools import cache, lru_cache
+from pathlib import Path
+from typing import Any
+
+from nodes.backends.sim.disk import SimulatedDisk
+from nodes.backends.sim.disk_files import Ranges
+from nodes.backends.sim.process import SimulatedProcess
+from nodes.reference.log import FRAME, HEAD, Range
+from nodes.reference.wal import BASE, CUT, HEADER, VALUE
+from nodes.source_code import OWN_CODE, load
+
+
+async def run(process: SimulatedProcess, argv: Sequence[str]) -> int:
+    """Run a node with the options of `python -m nodes.reference`, and the code that PYTHONPATH names."""
+    code = process.env.get("PYTHONPATH", OWN_CODE)
+    settings, folder = _parse(code, tuple(argv))
+    _watch_log(process)
+    status: int = await load(code, "server").run_node(settings, folder, process)
+    return status
+
+
+def _watch_log(process: SimulatedProcess) -> None:
+    """Let the machine's disk report durable entries, instead of the node."""
+    disk, time_ns = process.kernel.disk, process.kernel.loop.time_ns
+    watch = LogWatch(disk, lambda entries: process.print(line(entries, time_ns())))
+    process.suppress = watch.replaces
+
+
+@lru_cache(maxsize=256)
+def _parse(code: str, argv: tuple[str, ...]) -> tuple[Any, Path]:
+    parsed = _parser(code).parse_args(argv)
+    return load(code, "settings").settings_from(vars(parsed)), Path(parsed.data)
+
+
+@cache
+def _parser(code: str) -> ArgumentParser:
+    parser: ArgumentParser = load(code, "settings").parser()
+    return parser
+
+
+_SNAPSHOT_HEAD_BYTES = 8
+_ENTRY = struct.Struct(FRAME.format + HEAD.format[1:])
+_ENTRY_BYTES, _FRAME_BYTES, _HEAD_BYTES = _ENTRY.size, FRAME.size, HEAD.size
+_STORED = b'{"event":"stored"'
+_TRUNCATED = b'{"event":"truncated"'
+
+
+class LogWatch:
+    """Watches a disk, and calls `report` for the entries that become durable."""
+
+    def __init__(self, disk: SimulatedDisk, report: Callable[[Range], None]) -> None:
+        self._disk = disk
+        self._report = report
+        self._read: dict[tuple[str, str], int] = {}
+        self._truncated: list[Range] = []
+        disk.watcher = self._durable
+
+    def replaces(self, printed: bytes) -> bool:
+        """Read a line of the node's output. Return True if this watch's own reports replace the line."""
+        if printed.startswith(_TRUNCATED):
+            event = json.loads(printed)
+            self._truncated.append((event["epoch"], event["first"], event["last"]))
+        return printed.startswith(_STORED) and b'"medium":"disk"' in printed
+
+    def _durable(self, path: str, ranges: Ranges) -> None:
+        folder, _, name = path.rpartition("/")
+        if name.endswith(".log") and folder.endswith("/log"):
+            changed_from, _ = min(ranges, default=(0, 0))
+            found = self._of_segment(path, changed_from)
+        elif name == "snapshot":
+            found = _of_snapshot(self._disk.durable_tail(path, 0))
+        else:
+            return
+        for entries in found:
+            self._report(entries)
+
+    def _of_segment(self, path: str, changed_from: int) -> list[Range]:
+        """Return the entries of a segment that are new and not truncated."""
+        key = (self._disk.identity, path)
+        begin = self._read.get(key, HEADER.size)
+        if changed_from < begin:  # the segment was rewritten, as recovery does
+            begin = HEADER.size
+        content, offset = self._disk.durable_tail(path, begin), 0
+        found: list[Range] = []
+        while (entry := _entry(content, offset)) is not None:
+            index, epoch, end = entry
+            if index and not (self._truncated and self._is_truncated(epoch, index)):
+                _extend(found, epoch, index)
+            elif not index and epoch in (CUT, BASE):
+                self._truncated.clear()
+                _cut(found, VALUE.unpack_from(content, offset + _ENTRY_BYTES)[0])
+            offset = end
+        self._read[key] = begin + offset
+        return found
+
+    def _is_truncated(self, epoch: int, index: int) -> bool:
+        return any(of == epoch and first <= index <= last for of, first, last in self._truncated)
+
+
+def _extend(found: list[Range], epoch: int, index: int) -> None:
+    if found and found[-1][0] == epoch and found[-1][2] + 1 == index:
+        found[-1] = (epoch, found[-1][1], index)
+    else:
+        found.append((epoch, index, index))
+
+
+def _cut(found: list[Range], after: int) -> None:
+    """Remove the entries that a later mark in the same segment truncates."""
+    while found and found[-1][2] > after:
+        epoch, first, _ = found.pop()
+        if first <= after:
+            found.append((epoch, first, after))
+
+
+def line(entries: Range, at_ns: int) -> bytes:
+    """Return a report of durable entries in the store's own format."""
+    epoch, first, last = entries
+    return b'{"event":"stored","at":%d,"epoch":%d,"first":%d,"last":%d,"medium":"disk"}' % (
+        at_ns, epoch, first, last
+    )  # fmt: skip
+
+
+def _entry(content: bytes, offset: int) -> tuple[int, int, int] | None:
+    """Return the index, the epoch and the end of the frame at `offset`, or None if no intact frame is there."""
+    if offset + _ENTRY_BYTES > len(content):
+        return None
+    length, crc, index, epoch = _ENTRY.unpack_from(content, offset)
+    begin = offset + _FRAME_BYTES
+    end: int = begin + length
+    if length < _HEAD_BYTES or end > len(content) or zlib.crc32(content[begin:end]) != crc:
+        return None
+    return index, epoch, end
+
+
+def _of_snapshot(content: bytes) -> list[Range]:
+    """Return the entries that a snapshot covers, according to its header."""
+    length = int.from_bytes(content[:4], "big")
+    try:
+        head = json.loads(content[_SNAPSHOT_HEAD_BYTES : _SNAPSHOT_HEAD_BYTES + length])
+    except ValueError:
+        return []
+    return [tuple(row) for row in head.get("history", ())]

@@ -1,0 +1,48 @@
+"""The entry point of the kind `ssh`."""
+
+from collections.abc import Mapping
+
+from harness.api.backend import Hosts, MachineKind
+from harness.api.machine import Cluster, ClusterConfig
+from harness.api.planning import DefaultMatrix
+from harness.errors import UsageError
+
+_FAILURES = (
+    *("probe", "primary-restarts", "all-lose-power", "primary-lost", "primary-cut-off"),
+    *("replicas-down", "replica-lags", "primary-paused", "logs-diverge"),
+    *("switchover", "rolling-restart", "replicas-stopped", "stale-node-returns", "replica-rebuilt"),
+)
+
+
+class SshMachines(MachineKind):
+    """The user's hosts, over SSH.
+
+    It imports paramiko only when needed.
+    """
+
+    def __init__(self, hosts: Hosts | None = None) -> None:
+        self._hosts = hosts
+
+    def on_hosts(self, hosts: Hosts) -> "SshMachines":
+        return SshMachines(hosts)
+
+    def default_matrix(self) -> DefaultMatrix:
+        why = (
+            "Acked does not make the disks of your hosts fail, so it leaves out the failures that need that."
+        )
+        return DefaultMatrix(failures=_FAILURES, why=why)
+
+    def cluster(self, config: ClusterConfig) -> Cluster:
+        from nodes.backends.ssh.cluster import SshCluster
+
+        return SshCluster(config, self._require_hosts())
+
+    async def clean_up(self) -> Mapping[str, str]:
+        from nodes.backends.ssh.cluster import evict
+
+        return await evict(self._require_hosts())
+
+    def _require_hosts(self) -> Hosts:
+        if self._hosts is None:
+            raise UsageError("machines of kind ssh need hosts: name them with --nodes-file or --node")
+        return self._hosts

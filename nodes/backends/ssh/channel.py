@@ -1,0 +1,485 @@
+"""The channel to a remote agent: calls and events that survive a broken connection.
+
+The channel keeps one connection open. If that connection breaks or stays silent for QUIET_S, the channel
+reconnects with back-off, and `nodes.agent.protocol` delivers the pending messages exactly once. After GONE_S
+without a connection the machine is lost for good, and every call raises NodeError.
+
+One SSH connection to an agent: sends the agent's code, starts it, and carries frames in two threads.
+"""
+
+import asyncio
+import functools
+import itertools
+import json
+import os
+import queue
+import secrets
+import select
+import shlex
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Executor
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any, cast
+
+import paramiko
+
+from harness import interpreter
+from harness.api.backend import Host
+from harness.api.machine import ClockSample
+from harness.errors import AckedError, HarnessError, MissingError, NodeError
+from harness.interpreter import Imports
+from nodes import source_code
+from nodes.agent import bootstrap
+from nodes.agent.host import HostService
+from nodes.agent.linux.programs import last_line
+from nodes.agent.protocol import Frame, FrameDecoder, FrameError, ReliableStream, encode
+from nodes.backends.ssh.login import SUDO_PASSWORD, Login
+
+MAX_LOGINS = 16
+"""How many logins may run at once. Each one costs CPU time on this host."""
+
+_SENT = (
+    *("harness/__init__.py", "harness/randomness.py", "harness/errors.py", "harness/tasks.py"),
+    "harness/interpreter.py",
+    *("nodes/__init__.py", "nodes/agent/linux", "nodes/agent", "nodes/agent/injectors"),
+)
+_SUDO_PROMPT = b"acked asks for the password of sudo:"
+_START_S = 60.0
+"""How long the login shell, sudo and Python may take on a slow host."""
+_READ_BYTES = 1 << 18
+_KEPT_BYTES = 1 << 16
+_BROKEN = (OSError, EOFError, paramiko.SSHException)
+
+
+class SshTransport:
+    """Logs in and attaches to the host's agent. The constructor blocks, and raises NodeError."""
+
+    def __init__(self, login: Login) -> None:
+        self._queue: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
+        self._connection = login.connect()
+        with ExitStack() as undo:
+            undo.callback(self._connection.close)
+            try:
+                self._channel = self._connection.transport.open_session(timeout=_START_S)
+                self._unread = _Handshake(login.host, self._channel).run()
+            except NodeError as error:
+                raise NodeError(f"{login.label}: {error}") from error
+            except _BROKEN as error:
+                why = str(error) or type(error).__name__
+                raise NodeError(f"{login.label}: the connection broke: {why}") from error
+            undo.pop_all()
+
+    def start(self, on_frame: Callable[[int, Frame], None], on_end: Callable[[str], None]) -> None:
+        """Start the threads. They call `on_frame` with each frame and its time of arrival, and then `on_end`."""
+        threading.Thread(target=self._read, args=(on_frame, on_end), daemon=True, name="ssh read").start()
+        threading.Thread(target=self._write, daemon=True, name="ssh write").start()
+
+    def send(self, data: bytes) -> None:
+        """Queue data without blocking. If the connection breaks, the data is lost."""
+        if data:
+            self._queue.put(data)
+
+    def finish(self) -> None:
+        """Send end-of-file after the queued data, which makes the other side exit."""
+        self._queue.put(None)
+
+    def close(self) -> None:
+        """Close the connection. Idempotent; may block briefly."""
+        self.finish()
+        with suppress(*_BROKEN):
+            self._connection.close()
+
+    def _read(self, on_frame: Callable[[int, Frame], None], on_end: Callable[[str], None]) -> None:
+        decoder, why = FrameDecoder(), "the agent closed the connection"
+        try:
+            while chunk := self._unread or self._channel.recv(_READ_BYTES):
+                self._unread, at_ns = b"", time.monotonic_ns()
+                for frame in decoder.feed(chunk):
+                    on_frame(at_ns, frame)
+        except (*_BROKEN, FrameError) as error:
+            why = str(error) or type(error).__name__
+        self.finish()
+        on_end(why)
+
+    def _write(self) -> None:
+        with suppress(*_BROKEN):  # the reading thread reports the failure
+            while (data := self._queue.get()) is not None:
+                self._channel.sendall(data)
+            self._channel.shutdown_write()
+
+
+@functools.cache
+def agent_code() -> source_code.Package:
+    """Return the agent's code. Python runs the unpacked folder by its `__main__.py`."""
+    root = Path(__file__).parents[3]
+    return source_code.pack(root, _SENT, {"__main__.py": (root / "nodes/agent/__main__.py").read_bytes()})
+
+
+def agent_command(host: Host, *, password: bool) -> str:
+    """Return the shell command that runs `nodes.agent.bootstrap`.
+
+    With `password`, sudo reads a password from standard input; the command never contains a secret. The login
+    shell expands SSH_CONNECTION, because sudo removes it from the environment.
+    """
+    source = Path(bootstrap.__file__).read_text()
+    argv = interpreter.command(
+        "-c", source, host.directory, agent_code().name, imports=Imports.NOTHING, python=host.python
+    )
+    if host.sudo:
+        argv = ["sudo", *(["-S", "-p", _SUDO_PROMPT.decode()] if password else ["-n"]), "--", *argv]
+    return f'exec {shlex.join(argv)} "$SSH_CONNECTION"'
+
+
+class _Handshake:
+    """The exchange with sudo and with the bootstrap script, before the first frame."""
+
+    def __init__(self, host: Host, channel: paramiko.Channel) -> None:
+        self._host = host
+        self._channel = channel
+        self._password = os.environ.get(SUDO_PASSWORD) if host.sudo else None
+        self._password_sent = False
+        self._out = self._err = b""
+        self._deadline = time.monotonic() + _START_S
+
+    def run(self) -> bytes:
+        """Start the agent, and return the bytes that were read beyond the handshake; raises NodeError."""
+        self._channel.exec_command(agent_command(self._host, password=bool(self._password)))
+        code = b"" if self._message()["cached"] else agent_code().data
+        self._channel.sendall(b"%d\n" % len(code) + code)
+        self._message()
+        return self._out
+
+    def _message(self) -> Any:
+        line = b""
+        while not line.startswith(bootstrap.MARK.encode()):  # other lines come from the login shell
+            while b"\n" not in self._out:
+                self._answer_sudo()
+                self._read()
+            line, _, self._out = self._out.partition(b"\n")
+        try:
+            message = json.loads(line[len(bootstrap.MARK) :])
+        except ValueError as error:
+            raise NodeError(f"the agent sent a malformed line: {line[:200]!r}") from error
+        if "error" in message:
+            raise NodeError(message["error"])
+        return message
+
+    def _answer_sudo(self) -> None:
+        if _SUDO_PROMPT in self._err:
+            if self._password is None or self._password_sent:
+                raise NodeError(f"sudo refuses the password of {SUDO_PASSWORD}")
+            self._channel.sendall(self._password.encode() + b"\n")
+            self._password_sent, self._err = True, b""
+
+    def _read(self) -> None:
+        if (remaining_s := self._deadline - time.monotonic()) <= 0:
+            detail = f"; its last output: {line}" if (line := last_line(self._err)) else ""
+            raise NodeError(f"the agent did not start within {_START_S:g} s{detail}")
+        if not select.select([self._channel], [], [], remaining_s)[0]:
+            return
+        if self._channel.recv_stderr_ready():
+            self._err = (self._err + self._channel.recv_stderr(_READ_BYTES))[-_KEPT_BYTES:]
+        elif self._channel.recv_ready():
+            self._out = (self._out + self._channel.recv(_READ_BYTES))[-_KEPT_BYTES:]
+        else:
+            raise NodeError(self._explain_exit(self._channel.recv_exit_status()))
+
+    def _explain_exit(self, status: int) -> str:
+        line = last_line(self._err)
+        reason = line or f"exit status {status}"
+        if self._host.sudo and (not line or "sudo" in line):
+            remedy = "" if self._password_sent else f"; allow it without a password, or set {SUDO_PASSWORD}"
+            return f"sudo is refused: {reason}{remedy}"
+        return f"the agent can't be started: {reason}"
+
+
+HEARTBEAT_S = 1.0
+GREET_S = 30.0
+"""The least time that an agent gets to start and to answer the hello."""
+QUIET_S = 8.0
+GONE_S = 30.0
+"""Less than the agent's patience, after which the host heals itself."""
+CALL_S = 120.0
+_CLOCK_TRIES = 4
+_FAST_ROUND_TRIP_NS = 1_000_000
+_END_S = 40.0
+_LEAVE_S = 10.0
+_BACK_OFF_S = (0.1, 0.2, 0.5, 1.0, 2.0)
+_LONGEST_BACK_OFF_S = 5.0
+
+
+class AgentConnection:
+    """One connection on the event loop. It sends `hello`; frames after the agent's greeting go to `on_frame`."""
+
+    def __init__(self, transport: SshTransport, hello: Frame, on_frame: Callable[[int, Frame], None]) -> None:
+        self.transport = transport
+        self.greeting: Frame | None = None
+        self.greeted_or_ended = asyncio.Event()
+        self.ended = asyncio.Event()
+        self.why_ended = ""
+        self.heard_ns = time.monotonic_ns()
+        self._on_frame = on_frame
+        self._loop = asyncio.get_running_loop()
+        transport.send(encode(hello))
+        transport.start(self._from_thread(self._receive), self._from_thread(self.end))
+
+    def end(self, why: str) -> None:
+        """Mark the connection as broken, and ignore further frames."""
+        self.why_ended = self.why_ended or why
+        self.ended.set()
+        self.greeted_or_ended.set()
+
+    async def ends_within(self, timeout_s: float) -> bool:
+        """Wait for the connection to end, and return whether it did."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self.ended.wait()
+        return self.ended.is_set()
+
+    async def accepted(self, name: str, timeout_s: float) -> Frame:
+        """Wait for the greeting and return it; raises NodeError unless the agent accepts this harness."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self.greeted_or_ended.wait()
+        except TimeoutError as error:
+            raise NodeError(f"{name}: its agent did not answer within {timeout_s:g} s") from error
+        if self.greeting is None:
+            raise NodeError(f"{name}: the connection broke: {self.why_ended}")
+        if why := self.greeting.get("refused"):
+            self.transport.finish()  # so that no process of this connection stays on the host
+            await self.ends_within(_LEAVE_S)
+            raise NodeError(
+                f"{name}: {why}; it is free again once that run ends or its patience_s has passed"
+            )
+        return self.greeting
+
+    def _receive(self, at_ns: int, frame: Frame) -> None:
+        self.heard_ns = at_ns
+        if not self.greeted_or_ended.is_set():
+            self.greeting = frame
+            self.greeted_or_ended.set()
+        elif not self.ended.is_set():
+            try:
+                self._on_frame(at_ns, frame)
+            except FrameError as error:
+                self.end(str(error))
+
+    def _from_thread(self, callback: Callable[..., None]) -> Callable[..., None]:
+        def schedule(*arguments: object) -> None:
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(callback, *arguments)
+
+        return schedule
+
+
+class AgentChannel:
+    """The channel to one agent. `host` is a proxy of the agent's service; `connect` runs in `threads`."""
+
+    def __init__(
+        self,
+        name: str,
+        connect: Callable[[], SshTransport],
+        *,
+        threads: Executor,
+        patience_s: float,
+        on_event: Callable[[Frame, int], None],
+        on_clock: Callable[[ClockSample], None],
+        on_gone: Callable[[str], None],
+    ) -> None:
+        self.host = cast(HostService, _Proxy(self._call, ()))
+        self.left_clean = False
+        """Whether `close` has seen the agent heal the host and exit."""
+        self._name = name
+        self._connect = connect
+        self._threads = threads
+        self._patience_s = patience_s
+        self._on_event, self._on_clock, self._on_gone = on_event, on_clock, on_gone
+        self._token = secrets.token_hex(16)
+        self._stream = ReliableStream()
+        self._ids = itertools.count(1)
+        self._pending: dict[int, asyncio.Future[tuple[Any, int]]] = {}
+        self._connection: AgentConnection | None = None
+        self._in_sync = False
+        self._instance: str | None = None
+        self._gone: str | None = None
+        self._closed = False
+        self._tasks: list[asyncio.Task[None]] = []
+
+    async def open(self) -> None:
+        """Connect to a new agent and compare its clock with ours; raises NodeError."""
+        await self._join()
+        self._gone = None
+        await self._compare_clocks(max(GREET_S, self._patience_s))
+        self._tasks = [asyncio.create_task(self._keep_connected()), asyncio.create_task(self._heartbeat())]
+
+    async def detach(self) -> None:
+        """Disconnect from a host that lost power. Calls raise NodeError until `open` reaches its next agent."""
+        await self._stop_tasks()
+        self._fail_calls("has no power")
+        await self._disconnect()
+        self._stream, self._instance = ReliableStream(), None
+
+    async def close(self) -> None:
+        """Have the agent heal the host, wait for that, and disconnect. Idempotent; raises NodeError."""
+        await self._stop_tasks()
+        if self._instance is None or self._closed:
+            return
+        self._closed = True
+        if self._gone is None and (self._connection is None or self._connection.ended.is_set()):
+            with suppress(NodeError):
+                await self._join()
+        if self._connection is None:
+            state = self._gone or "is out of reach"
+            raise NodeError(f"{self._name} {state}; the host heals itself after {self._patience_s:g} s")
+        try:
+            self._connection.transport.send(encode({"over": True}))
+            if not await self._connection.ends_within(_END_S):
+                raise NodeError(f"{self._name}: its agent did not exit within {_END_S:g} s")
+            self.left_clean = self._gone is None
+        finally:
+            await self._disconnect()
+
+    async def _call(self, request: Frame, timeout_s: float) -> tuple[Any, int]:
+        """Return the result of a request, and the time at which the reply arrived."""
+        if self._gone is not None:
+            raise NodeError(f"{self._name} {self._gone}")
+        number = next(self._ids)
+        self._pending[number] = asyncio.get_running_loop().create_future()
+        try:
+            self._send(self._stream.post({"id": number, **request}))
+            async with asyncio.timeout(timeout_s):
+                return await self._pending[number]
+        except TimeoutError as error:
+            raise NodeError(f"{self._name}: no reply to {request['call']} in {timeout_s:g} s") from error
+        except FrameError as error:
+            raise NodeError(f"{self._name}: {request['call']} can't be sent: {error}") from error
+        finally:
+            del self._pending[number]
+
+    def _send(self, data: bytes) -> None:
+        if self._connection is not None and self._in_sync:  # otherwise `_join` sends the backlog in order
+            self._connection.transport.send(data)
+
+    def _on_frame(self, at_ns: int, frame: Frame) -> None:
+        if (message := self._stream.take(frame)) is None:
+            return
+        if "event" in message:
+            self._on_event(message, at_ns)
+        elif (reply := self._pending.get(message["id"])) is not None and not reply.done():
+            if "error" in message:
+                reply.set_exception(_remote_error(self._name, message["error"], message["text"]))
+            else:
+                reply.set_result((message["result"], at_ns))
+        self._send(self._stream.acknowledgement())
+
+    async def _join(self) -> None:
+        """Replace the connection, and send the messages that the agent lacks; raises NodeError."""
+        await self._disconnect()
+        transport = await asyncio.get_running_loop().run_in_executor(self._threads, self._connect)
+        hello = {"token": self._token, "received": self._stream.received, "patience_s": self._patience_s}
+        self._connection = AgentConnection(transport, hello, self._on_frame)
+        try:
+            greeting = await self._connection.accepted(self._name, max(GREET_S, self._patience_s))
+        except BaseException:
+            await self._disconnect()
+            raise
+        if self._instance in (None, greeting["instance"]):
+            self._instance, self._in_sync = greeting["instance"], True
+            self._send(self._stream.resend(greeting["received"]))
+        else:
+            self._lose(
+                "has a new agent, so all its processes are gone: the host restarted, or it was out of reach "
+                f"for {self._patience_s:g} s and healed itself"
+            )
+
+    async def _disconnect(self) -> None:
+        connection, self._connection, self._in_sync = self._connection, None, False
+        if connection is not None:
+            connection.end("closed")
+            await asyncio.get_running_loop().run_in_executor(self._threads, connection.transport.close)
+
+    async def _keep_connected(self) -> None:
+        while self._gone is None and self._connection is not None:
+            await self._connection.ended.wait()
+            if why := await _retry(self._join, self._connection.why_ended):
+                self._lose(f"is gone: out of reach for {GONE_S:g} s ({why})")
+
+    async def _heartbeat(self) -> None:
+        while self._gone is None:
+            with suppress(NodeError):  # `_keep_connected` decides whether the machine is lost
+                await self._compare_clocks(QUIET_S)
+            if (
+                self._connection is not None
+                and time.monotonic_ns() - self._connection.heard_ns > QUIET_S * 1e9
+            ):
+                self._connection.end(f"the agent was silent for {QUIET_S:g} s")
+            await asyncio.sleep(HEARTBEAT_S)
+
+    async def _compare_clocks(self, timeout_s: float) -> None:
+        for _ in range(_CLOCK_TRIES):  # a slow round trip gives an imprecise sample
+            sent_ns = time.monotonic_ns()
+            reading, received_ns = await self._call({"call": "clock", "args": (), "kwargs": {}}, timeout_s)
+            self._on_clock(clock_sample(*reading, sent_ns=sent_ns, received_ns=received_ns))
+            if received_ns - sent_ns < _FAST_ROUND_TRIP_NS:
+                break
+
+    async def _stop_tasks(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _lose(self, why: str) -> None:
+        self._fail_calls(why)
+        if not self._closed:
+            self._on_gone(why)
+
+    def _fail_calls(self, why: str) -> None:
+        self._gone = self._gone or why
+        for reply in self._pending.values():
+            if not reply.done():
+                reply.set_exception(NodeError(f"{self._name} {why}"))
+
+
+class _Proxy:
+    """Turns `proxy.a.b(...)` into a request for `a.b`. A keyword `timeout_s` also extends the wait for a reply."""
+
+    def __init__(self, call: Callable[[Frame, float], Awaitable[tuple[Any, int]]], path: tuple[str, ...]):
+        self._call = call
+        self._path = path
+
+    def __getattr__(self, name: str) -> "_Proxy":
+        return _Proxy(self._call, (*self._path, name))
+
+    async def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        request = {"call": ".".join(self._path), "args": args, "kwargs": kwargs}
+        result, _ = await self._call(request, max(CALL_S, kwargs.get("timeout_s", 0) + GONE_S))
+        return result
+
+
+def clock_sample(monotonic_ns: int, boot_id: str, *, sent_ns: int, received_ns: int) -> ClockSample:
+    """Compare a remote clock with ours, given that it was read between `sent_ns` and `received_ns`."""
+    middle_ns, error_ns = (sent_ns + received_ns) // 2, (received_ns - sent_ns + 1) // 2
+    return ClockSample(at_ns=middle_ns, ahead_ns=monotonic_ns - middle_ns, error_ns=error_ns, start=boot_id)
+
+
+async def _retry(join: Callable[[], Awaitable[None]], why: str) -> str | None:
+    """Try to reconnect for GONE_S. Return None on success, and otherwise the last reason for the failure."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(GONE_S):
+            for delay_s in itertools.chain(_BACK_OFF_S, itertools.repeat(_LONGEST_BACK_OFF_S)):
+                try:
+                    await join()
+                    return None
+                except AckedError as error:
+                    why = str(error)
+                await asyncio.sleep(delay_s)
+    return why
+
+
+def _remote_error(name: str, kind: str, text: str) -> AckedError:
+    """Rebuild an error of the agent. Its FolderError becomes a NodeError, because it is not about our folder."""
+    known = {"NodeError": NodeError, "FolderError": NodeError, "MissingError": MissingError}
+    return known.get(kind, HarnessError)(text if text.startswith(name) else f"{name}: {text}")

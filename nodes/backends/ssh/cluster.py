@@ -1,0 +1,295 @@
+"""A cluster of SSH machines: the user's hosts, each with an agent, for the duration of one run.
+
+An SSH machine: the agent's service over a channel, plus uploads and the host's clocks.
+
+Cleans hosts after a run whose harness may be long gone (`acked cluster clean`).
+"""
+
+import asyncio
+import ipaddress
+import itertools
+import os
+import secrets
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from harness.api.backend import Hosts
+from harness.api.capabilities import (
+    ClockReading,
+    Clocks,
+    Cloggable,
+    CrashPoints,
+    FaultyDisk,
+    HoldsFlushes,
+    ResetsConnections,
+    Switch,
+)
+from harness.api.machine import CLIENTS, ClusterConfig, Elsewhere, OnLine
+from harness.errors import AckedError, HarnessError, NodeError, UsageError
+from harness.tasks import together
+from nodes.agent.host import MachineFacts, MachineSpec
+from nodes.agent.injectors import clock
+from nodes.agent.injectors.clock import MAX_PPM
+from nodes.agent.linux.files import CHUNK_BYTES
+from nodes.agent.linux.probe import accepts, connects
+from nodes.backends.agent_machine import AgentMachine
+from nodes.backends.process_output import ProcessHandle, ProcessTable
+from nodes.backends.ssh.channel import MAX_LOGINS, AgentChannel, AgentConnection, SshTransport
+from nodes.backends.ssh.login import Login
+from nodes.backends.ssh.network import AddressHint, HostNetwork, choose_addresses, list_candidates
+
+
+class SshMachine(AgentMachine):
+    """A machine on a remote host (also `OwnFiles` and `Clocks`).
+
+    Its processes have their own PID namespace, mounts and /dev/shm, and share everything else with the host. A
+    power cut ends the processes, drops unflushed data and silences the machine, while the host keeps running.
+    """
+
+    software = ""
+
+    def __init__(self, config: ClusterConfig, channel: AgentChannel, processes: ProcessTable, python: str):
+        super().__init__(config, channel.host.machine, processes)
+        self.channel = channel
+        self.host = channel.host
+        self.python = python
+        self._drifts: dict[str, int] = {}
+
+    async def create(self, spec: MachineSpec, *, blank: bool = True) -> MachineFacts:
+        """Create the machine on its host and boot it."""
+        facts = await self.host.create(spec, blank=blank)
+        self.address, self.directory, self.software = spec["address"], facts["directory"], facts["software"]
+        return facts
+
+    async def start(
+        self,
+        name: str,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str] | None = None,
+        on_line: OnLine | None = None,
+    ) -> ProcessHandle:
+        await self.host.ports.check()
+        return await super().start(name, argv, env=env, on_line=on_line)
+
+    async def put(self, local: Path, remote: str) -> None:
+        upload = secrets.token_hex(8)
+        try:
+            with local.open("rb") as file:
+                while chunk := file.read(CHUNK_BYTES):
+                    await self.host.upload(upload, chunk)
+                async with self._without_holds():
+                    await self.host.put_upload(upload, remote, os.fstat(file.fileno()).st_mode)
+        except OSError as error:
+            raise HarnessError(f"{local}: can't be read: {error.strerror or error}") from error
+        except NodeError:
+            with suppress(NodeError):  # the machine is gone, as the first error says
+                await self.host.remove_upload(upload)
+            raise
+        await self.host.remove_upload(upload)
+
+    async def set_drift(self, key: str, ppm: int) -> None:
+        drifts = {**self._drifts, key: ppm}
+        if abs(total := sum(drifts.values())) > MAX_PPM:
+            raise NodeError(f"{self.name}: its kernel allows a clock drift of {MAX_PPM} ppm, not {total}")
+        await self.host.injectors.drift_clocks(total)
+        self._drifts = drifts
+
+    async def jump_clock(self, by_ns: int) -> None:
+        await self.host.injectors.jump_clock(by_ns)
+
+    async def read_clocks(self) -> ClockReading:
+        return ClockReading(**await self.host.injectors.read_clocks())
+
+
+_ELSEWHERE: Mapping[type, str | Elsewhere] = {
+    Cloggable: Elsewhere("the network between hosts can't hold packets back", ["sim"]),
+    ResetsConnections: Elsewhere("connections between hosts can't be reset", ["sim"]),
+    FaultyDisk: Elsewhere("the disks of hosts can't be made to fail", ["sim", "vagrant"]),
+    HoldsFlushes: Elsewhere("the disks of hosts can't hold their flushes", ["sim", "local", "vagrant"]),
+    CrashPoints: Elsewhere("processes on hosts can't be crashed at a chosen step", ["sim"]),
+}
+_ANSWER_S = 2.0
+_CHECK_S = 10.0
+
+MakeMachine = Callable[[ClusterConfig, AgentChannel, ProcessTable, str], SshMachine]
+
+
+class SshCluster(HostNetwork):
+    """Hosts as machines (`Cluster`, `Watched`). `missing` and `exposed` are complete after `up`."""
+
+    kind = "ssh"
+
+    def __init__(self, config: ClusterConfig, hosts: Hosts, make: MakeMachine = SshMachine) -> None:
+        if len(hosts.hosts) < len(config.names):
+            raise UsageError(
+                f"{len(config.names)} nodes need as many hosts, and {len(hosts.hosts)} are named"
+            )
+        self._ports = dict(config.ports)
+        self.missing = {ability.__name__: why for ability, why in _ELSEWHERE.items()}
+        self.exposed, self.patience_s = "", 0.0
+        self._config = config
+        self._hosts = hosts
+        self._threads = ThreadPoolExecutor(MAX_LOGINS, "ssh login")
+        self._lost: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self._logins = {
+            name: Login(name, hosts.hosts[index], hosts) for index, name in enumerate(config.names)
+        }
+        self.machines = {name: self._make_machine(name, make) for name in config.names}
+        super().__init__({name: machine.host for name, machine in self.machines.items()})
+
+    async def up(self) -> None:
+        """Start the agents, find addresses at which all hosts meet, and boot the machines; raises NodeError."""
+        machines, port = self.machines, self._hosts.probe_port
+        await together(map(self._open, machines.values()))
+        facts = await together(machine.host.facts(port) for machine in machines.values())
+        hints = await together(map(_address_hint, self._logins.values()))
+        candidates = dict(zip(machines, list_candidates(facts, hints), strict=True))
+        self.addresses = await choose_addresses(self._agents, candidates, ip=self._config.ip, port=port)
+        created = await together(machine.create(self._spec(name)) for name, machine in machines.items())
+        await together(self._refuse_forwarded(name, setting) for name in machines for setting in self._ports)
+        for name, result in zip(machines, created, strict=True):
+            for ability, why in result["missing"].items():
+                self.missing.setdefault(ability, f"{name}: {why}")
+            if result["exposed"] and not self.exposed:
+                self.exposed = f"{name}: {result['exposed']}"
+        kernels = {clock.boot_id(): "this host"}
+        for name, host in zip(machines, facts, strict=True):
+            if (other := kernels.setdefault(host["kernel"], name)) != name:
+                self.missing.setdefault(Clocks.__name__, f"{name} and {other} share a kernel and its clock")
+        if Switch.__name__ not in self.missing:
+            await self._check_management()
+
+    async def down(self) -> None:
+        try:
+            await together(map(self._close, self.machines.values()))
+        finally:
+            self._threads.shutdown(wait=False, cancel_futures=True)
+
+    async def lost(self) -> str:
+        return await asyncio.shield(self._lost)
+
+    async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
+        if target == CLIENTS:  # nothing listens on this host, and a probe tests both directions anyway
+            source, target = target, source
+        probe = connects if source == CLIENTS else self._agents[source].reach
+        return await probe(self.machines[target].address, self._hosts.probe_port, timeout_s=timeout_s)
+
+    async def _open(self, machine: SshMachine) -> None:
+        await machine.channel.open()
+
+    async def _close(self, machine: SshMachine) -> None:
+        await machine.channel.close()
+
+    def _make_machine(self, name: str, make: MakeMachine) -> SshMachine:
+        config, login, processes = self._config, self._logins[name], ProcessTable(name, self._config)
+
+        def on_gone(why: str) -> None:
+            processes.abandon()
+            processes.on_event({"event": "lost", "text": why})
+            if not self._lost.done():
+                self._lost.set_result(f"{name} {why}{processes.last_lines()}")
+
+        channel = AgentChannel(
+            name,
+            partial(SshTransport, login),
+            threads=self._threads,
+            patience_s=self._hosts.patience_s,
+            on_event=processes.on_event,
+            on_clock=partial(config.on_clock, name) if config.on_clock else lambda _: None,
+            on_gone=on_gone,
+        )
+        return make(config, channel, processes, login.host.python)
+
+    def _spec(self, name: str) -> MachineSpec:
+        return MachineSpec(
+            name=name,
+            address=self.addresses.address[name],
+            probe_port=self._hosts.probe_port,
+            ports=self._ports,
+            everyone=sorted(self.addresses.everyone),
+            clients=self.addresses.clients[name],
+            device=self._logins[name].host.device,
+            disk_mb=self._config.disk_mb,
+            log_limit_mb=self._config.log_limit_mb,
+        )
+
+    async def _refuse_forwarded(self, name: str, setting: str) -> None:
+        """Raise NodeError if a port answers although no socket of the host listens on it."""
+        address, port = self.machines[name].address, self._ports[setting]
+        if await accepts(address, port, timeout_s=_ANSWER_S):
+            raise NodeError(
+                f"{name} ({address}): port {port} is forwarded to a server that is not part of this run, such "
+                f"as a container: stop that, or choose another port with the setting ports.{setting}"
+            )
+
+    async def _check_management(self) -> None:
+        """Isolate all machines briefly, to prove that partitions work and can't cut off an agent.
+
+        Raises NodeError. A host whose agent was cut off heals itself after `patience_s`.
+        """
+        key = "check of the management path"
+        await self.cut(key, list(itertools.permutations([*self.machines, CLIENTS], 2)))
+        try:
+            await together(map(self._check_isolated, self.machines.values()))
+        finally:
+            await self.mend(key)
+
+    async def _check_isolated(self, machine: SshMachine) -> None:
+        name = machine.name
+        try:
+            async with asyncio.timeout(_CHECK_S):
+                await machine.host.clock()
+        except (AckedError, TimeoutError) as error:
+            raise NodeError(
+                f"{name}: a partition cuts off its agent, so the partition could not be healed; give the "
+                "machines a network of their own (`address`), apart from the one for SSH"
+            ) from error
+        if await self.reach(CLIENTS, name):
+            raise NodeError(f"{name} is not cut off by its firewall: {machine.address} still answers")
+
+
+async def _address_hint(login: Login) -> AddressHint:
+    if login.host.address:
+        return AddressHint((str(ipaddress.ip_address(login.host.address)),), explicit=True)
+    try:
+        found = await asyncio.get_running_loop().getaddrinfo(login.hostname(), None, type=socket.SOCK_STREAM)
+    except socket.gaierror:  # only a jump host may know the name
+        return AddressHint(())
+    addresses = dict.fromkeys(str(address[0]) for *_, address in found)
+    return AddressHint(tuple(each for each in addresses if not ipaddress.ip_address(each).is_link_local))
+
+
+_END_S = 60.0
+
+
+async def evict(hosts: Hosts) -> Mapping[str, str]:
+    """Heal and clean all hosts. Return for each host what failed or is left, or an empty string."""
+    logins = {host.destination: Login(host.destination, host, hosts) for host in hosts.hosts}
+    with ThreadPoolExecutor(MAX_LOGINS, "ssh login") as threads:
+        problems = await asyncio.gather(*(_evict(login, threads) for login in logins.values()))
+    return dict(zip(logins, problems, strict=True))
+
+
+async def _evict(login: Login, threads: Executor) -> str:
+    """End agents until a fresh one reports its inspection of the host. A closed connection proves nothing."""
+    loop, name, leftovers = asyncio.get_running_loop(), login.host.destination, None
+    try:
+        async with asyncio.timeout(_END_S):
+            while leftovers is None:
+                transport = await loop.run_in_executor(threads, SshTransport, login)
+                try:
+                    connection = AgentConnection(transport, {"evict": True}, lambda *_: None)
+                    await connection.ended.wait()
+                    leftovers = (connection.greeting or {}).get("left")
+                finally:
+                    await loop.run_in_executor(threads, transport.close)
+    except AckedError as error:
+        return str(error)
+    except TimeoutError:
+        return f"{name}: its agent did not exit within {_END_S:g} s"
+    return f"{name}: not clean: {'; '.join(map(str, leftovers))}" if leftovers else ""

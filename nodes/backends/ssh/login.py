@@ -1,0 +1,263 @@
+"""Logs in to a host like OpenSSH's client: with its configuration, keys and agent, and a check of the host key.
+
+These calls block. Each failure is a NodeError of one line that says what to do. Passwords come from the
+environment and are stored nowhere else.
+
+Connects to the first address of a host that answers (RFC 8305, "happy eyeballs").
+
+A name may resolve to several IPv4 and IPv6 addresses, and a firewall may silently drop the packets to some.
+
+Checks host keys against the known_hosts files of the cluster and of the user.
+
+An unknown host is refused, unless the user allows trust on first use. A changed key is always refused.
+"""
+
+import errno
+import logging
+import os
+import selectors
+import shlex
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import fabric
+import paramiko
+from invoke.exceptions import Failure
+
+from harness import masking
+from harness.api.backend import Host, Hosts
+from harness.errors import AckedError, FolderError, NodeError, UsageError
+
+PASSWORD = "ACKED_SSH_PASSWORD"  # noqa: S105 - a variable's name
+PASSPHRASE = "ACKED_SSH_PASSPHRASE"  # noqa: S105
+SUDO_PASSWORD = "ACKED_SUDO_PASSWORD"  # noqa: S105
+
+_CONNECT_S = 15
+_STEP_S = 30.0
+"""The limit for each step of a login after the TCP connect. An emulated machine needs seconds."""
+_KEEPALIVE_S = 15
+
+# paramiko raises its errors. Without a handler it would also print them.
+logging.getLogger("paramiko").addHandler(logging.NullHandler())
+
+
+class Login:
+    """Opens connections to one host. `label` names the node and the host in messages."""
+
+    def __init__(self, name: str, host: Host, hosts: Hosts) -> None:
+        self.label = f"{name} ({host.destination})"
+        self.host = host
+        self._hosts = hosts
+        default = Path(os.environ.get("XDG_CONFIG_HOME") or "~/.config", "acked/known_hosts").expanduser()
+        self._known_hosts = Path(hosts.known_hosts) if hosts.known_hosts else default
+
+    def hostname(self) -> str:
+        """Return the host's real name or address according to ssh_config; raises UsageError."""
+        return str(self._connection().host)
+
+    def connect(self) -> fabric.Connection:
+        """Open a new connection; raises NodeError."""
+        connection = self._connection()
+        files = self._key_files(connection)
+        try:
+            hops = [connection]
+            while isinstance(hops[-1].gateway, fabric.Connection):
+                hops.append(hops[-1].gateway)
+            for hop in hops:
+                trust(hop.client, files, own=self._known_hosts, accept_new=self._hosts.accept_new)
+            _dial_first_hop(hops[-1])
+            connection.open()
+        except AckedError as error:
+            connection.close()
+            raise type(error)(f"{self.label}: {error}") from error
+        except Exception as error:
+            connection.close()
+            raise NodeError(f"{self.label}: {_explain(error, connection, files)}") from error
+        connection.transport.set_keepalive(_KEEPALIVE_S)
+        return connection
+
+    def _connection(self) -> fabric.Connection:
+        try:
+            config = fabric.Config(lazy=True, runtime_ssh_path=self._hosts.ssh_config or None)
+            config.load_ssh_config()
+        except (OSError, paramiko.SSHException) as error:
+            raise UsageError(
+                f"{self._hosts.ssh_config or '~/.ssh/config'}: can't be read: {error}"
+            ) from error
+        return fabric.Connection(
+            self.host.host,
+            user=self.host.user or None,
+            port=self.host.port or None,
+            config=config,
+            connect_timeout=_CONNECT_S,
+            connect_kwargs=self._auth_options(config.base_ssh_config.lookup(self.host.host)),
+        )
+
+    def _auth_options(self, configured: paramiko.SSHConfigDict) -> dict[str, Any]:
+        """Return the options that try the named key, and also the default keys unless ssh_config forbids it."""
+        only = configured.get("identitiesonly", "no") == "yes"
+        options: dict[str, Any] = {
+            "allow_agent": not only,
+            "look_for_keys": not only,
+            "banner_timeout": _STEP_S,
+            "auth_timeout": _STEP_S,
+            "channel_timeout": _STEP_S,
+            "password": os.environ.get(PASSWORD),
+            "passphrase": os.environ.get(PASSPHRASE),
+        }
+        return {**options, "key_filename": [self.host.identity]} if self.host.identity else options
+
+    def _key_files(self, connection: fabric.Connection) -> list[Path]:
+        """Return the files of known host keys, the cluster's own first."""
+        configured = connection.ssh_config.get("userknownhostsfile", "~/.ssh/known_hosts ~/.ssh/known_hosts2")
+        usual = [*configured.split(), "/etc/ssh/ssh_known_hosts"]
+        return [self._known_hosts, *(Path(name).expanduser() for name in usual)]
+
+
+def _dial_first_hop(first: fabric.Connection) -> None:
+    """Open the TCP connection ourselves, because paramiko gives up at the first silent address."""
+    sock = _Proxy(first.gateway) if first.gateway else dial(first.host, int(first.port), limit_s=_CONNECT_S)
+    first.gateway, first.connect_kwargs = None, {**first.connect_kwargs, "sock": sock}
+
+
+class _Proxy(paramiko.ProxyCommand):
+    """A ProxyCommand that has the caller's whole environment, even if it reconnects during a run."""
+
+    def __init__(self, command: str) -> None:
+        self.cmd, self.timeout, pipe = shlex.split(command), None, subprocess.PIPE
+        self.process = subprocess.Popen(
+            self.cmd, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0, env=masking.read_original()
+        )
+
+
+def _explain(error: Exception, connection: fabric.Connection, files: list[Path]) -> str:
+    place = f"{connection.host}:{connection.port}"
+    match error:
+        case paramiko.BadHostKeyException():
+            return explain_mismatch(error, files)
+        case paramiko.PasswordRequiredException():
+            return f"its key is encrypted: add it to an agent (ssh-add), or set {PASSPHRASE}"
+        case paramiko.AuthenticationException():
+            return (
+                f"{connection.user} is refused at {place}: none of the keys was accepted"
+                f"{', nor the password' if os.environ.get(PASSWORD) else ''} ({error})"
+            )
+        case socket.gaierror():
+            return f"{connection.host} is not known: {error.strerror}"
+        case TimeoutError():
+            return f"no answer from {place} within {_CONNECT_S} s"
+        case OSError():
+            return f"{place} can't be reached: {error.strerror or error}"
+        case Failure():
+            return f"the proxy for {place} failed: {error}"
+    return f"no connection to {place}: {error or type(error).__name__}"
+
+
+_HEAD_START_S = 0.25
+"""The delay before the next address is tried."""
+
+
+def dial(host: str, port: int, *, limit_s: float) -> socket.socket:
+    """Return a blocking socket. Raises TimeoutError, or OSError with the outcome for each address."""
+    untried = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    deadline = time.monotonic() + limit_s
+    failed: dict[str, int] = {}
+    with selectors.DefaultSelector() as pending:
+        try:
+            while untried or pending.get_map():
+                if untried:
+                    family, _, _, _, address = untried.pop(0)
+                    if code := _start(pending, family, address):
+                        failed[str(address[0])] = code
+                        continue
+                remaining_s = deadline - time.monotonic()
+                ready = pending.select(max(0.0, min(remaining_s, _HEAD_START_S) if untried else remaining_s))
+                for key, _ in ready:
+                    sock: socket.socket = pending.unregister(key.fileobj).data[0]
+                    if not (code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
+                        sock.setblocking(True)
+                        return sock
+                    sock.close()
+                    failed[key.data[1]] = code
+                if not ready and remaining_s <= 0:
+                    break
+            silent = [key.data[1] for key in pending.get_map().values()]
+        finally:
+            for key in pending.get_map().values():
+                key.data[0].close()
+    if not failed:
+        raise TimeoutError
+    if len(failed) == 1 and not silent:
+        (code,) = failed.values()
+        raise OSError(code, os.strerror(code))
+    reasons = [f"{address}: {os.strerror(code)}" for address, code in failed.items()]
+    raise OSError(errno.EHOSTUNREACH, ", ".join([*reasons, *(f"{address}: no answer" for address in silent)]))
+
+
+def _start(pending: selectors.BaseSelector, family: int, address: tuple[Any, ...]) -> int:
+    """Start to connect, and return 0 or an errno."""
+    try:
+        sock = socket.socket(family, socket.SOCK_STREAM)
+    except OSError as error:  # a kernel without that version of IP
+        return error.errno or errno.EAFNOSUPPORT
+    sock.setblocking(False)
+    if (code := sock.connect_ex(address)) not in (0, errno.EINPROGRESS):
+        sock.close()
+        return code
+    pending.register(sock, selectors.EVENT_WRITE, (sock, address[0]))
+    return 0
+
+
+_file_lock = threading.Lock()
+"""Logins run in parallel and share one file."""
+
+
+class _UnknownHostPolicy(paramiko.MissingHostKeyPolicy):
+    def __init__(self, own: Path, accept_new: bool) -> None:
+        self._own = own
+        self._accept_new = accept_new
+
+    def missing_host_key(self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey) -> None:
+        if not self._accept_new:
+            raise NodeError(
+                f"the host key of {hostname} is not known: {_describe(key)}; compare it with the one on the "
+                f"host (ssh-keygen -lf /etc/ssh/ssh_host_…_key.pub), then add it to {self._own} (ssh-keyscan), "
+                "or pass --accept-new-host-keys"
+            )
+        try:
+            self._own.parent.mkdir(parents=True, exist_ok=True)
+            with _file_lock, self._own.open("a") as file:
+                file.write(f"{hostname} {key.get_name()} {key.get_base64()}\n")
+        except OSError as error:
+            raise FolderError(f"{self._own}: can't be written: {error.strerror or error}") from error
+
+
+def trust(client: paramiko.SSHClient, files: Sequence[Path], *, own: Path, accept_new: bool) -> None:
+    """Load the known keys from `files`. With `accept_new`, the key of an unknown host is added to `own`."""
+    for file in files:
+        if file.is_file():
+            client.load_system_host_keys(str(file))
+    client.set_missing_host_key_policy(_UnknownHostPolicy(own, accept_new))
+
+
+def explain_mismatch(error: paramiko.BadHostKeyException, files: Sequence[Path]) -> str:
+    """Return the message for a changed key, with both fingerprints and the file that has the known key."""
+    holding = [str(file) for file in files if _holds(file, error.expected_key)]
+    return (
+        f"the host key of {error.hostname} is {_describe(error.key)}, but {' and '.join(holding)} "
+        f"{'has' if len(holding) == 1 else 'have'} {_describe(error.expected_key)}: if the host was reinstalled, "
+        "remove that line; if not, somebody may be intercepting the connection"
+    )
+
+
+def _describe(key: paramiko.PKey) -> str:
+    return f"{key.get_name()} {key.fingerprint}"
+
+
+def _holds(file: Path, key: paramiko.PKey) -> bool:
+    return file.is_file() and key.get_base64() in file.read_text(errors="replace")

@@ -1,0 +1,267 @@
+"""Partitions and packet faults between remote hosts.
+
+The receiver of a link drops or shapes its packets, and counts them. For a link to the clients the sender does
+that, because Acked changes nothing on the host where it runs.
+
+Chooses the address at which the other hosts and the clients reach each host.
+
+A host has several addresses, and only a test shows which of them the others can reach. Some addresses identify no
+host at all: a container bridge has the same address everywhere.
+"""
+
+import asyncio
+import ipaddress
+import itertools
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+import msgspec
+
+from harness.api.capabilities import PacketCounts, PacketFaults
+from harness.api.machine import CLIENTS, Link
+from harness.errors import NodeError
+from harness.tasks import run_to_completion, together
+from nodes.agent.host import HostFacts, HostService, locate
+from nodes.agent.injectors.netem import ShapedLink, qdisc
+from nodes.backends.links import KeyedSwitch, combine
+
+_ALL_PAIRS_UP_TO = 12
+"""In a larger cluster, each host probes only the next one."""
+
+Probes = Mapping[Link, Mapping[str, str]]
+"""For each (source, target): the addresses at which the target answered, each with the source address it saw."""
+
+
+class AddressHint(NamedTuple):
+    """The addresses that a host's name resolves to, or the one that the user gave (`explicit`)."""
+
+    addresses: tuple[str, ...]
+    explicit: bool = False
+
+
+class HostAddresses(NamedTuple):
+    """A host's agent identity, the addresses that no other host has, and the addresses to try, in order."""
+
+    identity: str
+    own: frozenset[str]
+    candidates: tuple[str, ...]
+
+
+class AddressMap(NamedTuple):
+    """By machine: its chosen address, all addresses it may send from, and the clients' address as it sees it."""
+
+    address: Mapping[str, str]
+    machines: Mapping[str, frozenset[str]]
+    clients: Mapping[str, str]
+
+    @property
+    def everyone(self) -> frozenset[str]:
+        """All addresses of the cluster and its clients."""
+        return frozenset(self.clients.values()).union(*self.machines.values())
+
+
+def list_candidates(facts: Sequence[HostFacts], hints: Sequence[AddressHint]) -> Iterator[HostAddresses]:
+    """Yield the addresses to try for each host."""
+    owners = Counter(address for host in facts for address in set(host["addresses"]))
+    for host, (named, explicit) in zip(facts, hints, strict=True):
+        own = [address for address in host["addresses"] if owners[address] == 1]
+        # A named address that the host does not have belongs to a router, and few systems can listen on that.
+        ranked = dict.fromkeys([*(address for address in own if address in named), *own, *named])
+        yield HostAddresses(host["identity"], frozenset(own), named if explicit else tuple(ranked))
+
+
+async def choose_addresses(
+    agents: Mapping[str, HostService], hosts: Mapping[str, HostAddresses], *, ip: int, port: int
+) -> AddressMap:
+    """Probe from all hosts and from here, and choose addresses that everybody reaches.
+
+    With `ip` 4, IPv6 is the fallback. Raises NodeError that names who can't reach whom, or who shares an address.
+    """
+    names = list(hosts)
+    few = len(names) <= _ALL_PAIRS_UP_TO
+    links = list(itertools.permutations(names, 2) if few else itertools.pairwise([*names, names[0]]))
+    links += [(CLIENTS, name) for name in names]
+    locators = {CLIENTS: locate} | {name: agent.locate for name, agent in agents.items()}
+    unreachable, lacking = [], []
+    for version in (4, 6) if ip == 4 else (6,):
+        candidates = {
+            name: [each for each in host.candidates if ipaddress.ip_address(each).version == version]
+            for name, host in hosts.items()
+        }
+        if without := [name for name in names if not candidates[name]]:
+            lacking.append(f"{without[0]} has no IPv{version} address of its own: set its `address`")
+            continue
+        # The first candidate usually works. The others may be silent, which costs a time-out.
+        first = {name: each[:1] for name, each in candidates.items()}
+        for tried in (first, candidates) if first != candidates else (first,):
+            found = await together(
+                locators[source](hosts[to].identity, tried[to], port) for source, to in links
+            )
+            probes = dict(zip(links, found, strict=True))
+            best = {name: min(each, key=partial(_failures, probes, name)) for name, each in tried.items()}
+            failed = [link for link in links if best[link[1]] not in probes[link]]
+            if not failed:
+                return address_map(hosts, best, probes)
+        unreachable.append(_explain(failed, best, port))
+    raise NodeError((unreachable + lacking)[0])
+
+
+def address_map(hosts: Mapping[str, HostAddresses], chosen: Mapping[str, str], probes: Probes) -> AddressMap:
+    """Build the map; raises NodeError if two places share an address, because a cut could not separate them."""
+    seen = {link: found[chosen[link[1]]] for link, found in probes.items()}
+    clients = {name: seen[CLIENTS, name] for name in hosts}
+    machines = {}
+    for name, host in hosts.items():
+        sources = (address for (source, _), address in seen.items() if source == name)
+        machines[name] = host.own.difference(clients.values()) | {chosen[name], *sources}
+    remedy = "each needs an address of its own"
+    for one, other in itertools.combinations(machines, 2):
+        if shared := machines[one] & machines[other]:
+            raise NodeError(f"{one} and {other} are both at {min(shared)}: {remedy}")
+    for (viewer, address), name in itertools.product(clients.items(), machines):
+        if address in machines[name]:
+            raise NodeError(f"{name} and the clients are both at {address}, as {viewer} sees it: {remedy}")
+    return AddressMap(chosen, machines, clients)
+
+
+def _failures(probes: Probes, name: str, address: str) -> int:
+    return sum(target == name and address not in found for (_, target), found in probes.items())
+
+
+def _explain(failed: Sequence[Link], addresses: Mapping[str, str], port: int) -> str:
+    for source, target in failed:
+        if source == CLIENTS:
+            return (
+                f"{target} can't be reached from here at {addresses[target]}, port {port}; the clients run "
+                "here, so let them through, or name another `address` of the host"
+            )
+    pairs = ", ".join(f"{source} - {target} ({addresses[target]})" for source, target in failed[:8])
+    return f"no answer on port {port} between {pairs}: open the hosts' firewalls, or name other addresses"
+
+
+class HostNetwork(KeyedSwitch):
+    """A `Switch` and `TrafficShaper` that uses each host's firewall and netem. Set `addresses` before use.
+
+    Each host changes atomically, and all hosts change at about the same time.
+    """
+
+    addresses: AddressMap
+
+    def __init__(self, agents: Mapping[str, HostService]) -> None:
+        super().__init__([*agents, CLIENTS])
+        self._agents = agents
+        self._online = set(agents)
+        self._cut_at = {name: set[Link]() for name in agents}
+        self._dropped: dict[Link, int] = {}
+        self._dropped_before_outage: dict[Link, int] = {}
+        self._shaping = asyncio.Lock()
+        self._faults: dict[str, dict[Link, PacketFaults]] = {}
+        self._shaped_at = {name: dict[Link, PacketFaults]() for name in agents}
+        self._earlier_counts = defaultdict[Link, Counter[str]](Counter)
+
+    async def host_down(self, name: str) -> None:
+        """Stop calling a host that has lost power, and with it its rules. Its last known counts stay."""
+        async with self._changing, self._shaping:
+            self._online.discard(name)
+            self._dropped_before_outage |= {link: self._dropped.get(link, 0) for link in self._cut_at[name]}
+            self._cut_at[name], self._shaped_at[name] = set(), {}
+
+    async def host_up(self, name: str) -> None:
+        """Apply the current faults on a host that has booted again."""
+        self._online.add(name)
+        await run_to_completion(self._update())
+        await run_to_completion(self._reshape())
+
+    async def dropped(self) -> Mapping[Link, int]:
+        counts = {link: self._dropped_before_outage.get(link, 0) for link in sorted(self._links)}
+
+        async def count_at(name: str) -> None:
+            dropped = await self._agents[name].firewall.dropped()
+            for link in (link for link in counts if _owner(link) == name):
+                by_peer = dropped["to" if link[1] == CLIENTS else "from"]
+                counts[link] += sum(by_peer.get(peer, 0) for peer in self._peers(link))
+
+        await together(map(count_at, sorted(self._online.intersection(map(_owner, counts)))))
+        self._dropped |= counts
+        return counts
+
+    async def shape(self, key: str, links: Collection[Link], faults: PacketFaults) -> None:
+        self._faults[key] = dict.fromkeys(links, faults)
+        await run_to_completion(self._reshape())
+
+    async def unshape(self, key: str) -> None:
+        if self._faults.pop(key, None) is not None:
+            await run_to_completion(self._reshape())
+
+    async def shaped(self) -> Mapping[Link, PacketCounts]:
+        """Return the counts of each shaped link. netem does not count reordered packets; they count as delayed."""
+        async with self._shaping:
+            return {
+                link: _packet_counts(total, self._shaped_at[_owner(link)][link])
+                for totals in await together(map(self._totals, self._agents))
+                for link, total in totals.items()
+            }
+
+    async def _apply(self, links: frozenset[Link]) -> None:
+        async def apply_at(name: str) -> None:
+            own = {link for link in links if _owner(link) == name}
+            if own != self._cut_at[name]:
+                incoming = [peer for link in own if link[1] != CLIENTS for peer in self._peers(link)]
+                outgoing = [peer for link in own if link[1] == CLIENTS for peer in self._peers(link)]
+                await self._agents[name].firewall.cut(incoming, outgoing)
+                self._cut_at[name] = own
+
+        for counts in (self._dropped, self._dropped_before_outage):
+            for link in counts.keys() - links:
+                del counts[link]
+        await together(map(apply_at, sorted(self._online)))
+
+    async def _reshape(self) -> None:
+        async def reshape_at(name: str) -> None:
+            by_key = self._faults.values()
+            own = sorted({link for faults in by_key for link in faults if _owner(link) == name})
+            wanted = {link: combine([faults[link] for faults in by_key if link in faults]) for link in own}
+            if wanted != self._shaped_at[name]:
+                totals = await self._totals(name)
+                await self._agents[name].injectors.shape(self._describe(wanted))  # resets the host's counters
+                self._earlier_counts.update(totals)
+                self._shaped_at[name] = wanted
+
+        async with self._shaping:
+            await together(map(reshape_at, sorted(self._online)))
+
+    async def _totals(self, name: str) -> dict[Link, Counter[str]]:
+        links = self._shaped_at[name]
+        counts = await self._agents[name].injectors.packet_counts(self._describe(links)) if links else []
+        return {
+            link: self._earlier_counts[link] + Counter(new) for link, new in zip(links, counts, strict=True)
+        }
+
+    def _describe(self, links: Mapping[Link, PacketFaults]) -> list[ShapedLink]:
+        return [
+            (self._peers(link), link[1] != CLIENTS, qdisc(msgspec.structs.asdict(faults)))
+            for link, faults in links.items()
+        ]
+
+    def _peers(self, link: Link) -> list[str]:
+        """Return the addresses by which the owner of a link knows its other end."""
+        if CLIENTS in link:
+            return [self.addresses.clients[_owner(link)]]
+        return sorted(self.addresses.machines[link[0]])
+
+
+def _owner(link: Link) -> str:
+    """Return the machine that drops, shapes and counts the packets of a link."""
+    sender, receiver = link
+    return sender if receiver == CLIENTS else receiver
+
+
+def _packet_counts(counts: Counter[str], faults: PacketFaults) -> PacketCounts:
+    return PacketCounts(
+        delayed=counts["sent"] if faults.delay_ns or faults.jitter_ns or faults.reorder else 0,
+        lost=counts["lost"],
+        duplicated=max(0, counts["sent"] + counts["lost"] + counts["held"] - counts["arrived"]),
+        throttled=counts["sent"] if faults.bytes_per_s else 0,
+    )

@@ -1,0 +1,322 @@
+"""The entry point of the kind `vagrant`.
+
+Turns a wish for virtual machines into their settings: checks the host, tries KVM, and finds or builds a box.
+
+Tests whether this host's KVM is usable. Being able to open `/dev/kvm` does not prove that.
+
+A host that is itself a virtual machine may offer KVM without hardware support. Guests start there, but their
+kernels run a thousand times too slowly. So a guest of 512 bytes runs twice, emulated and with KVM. KVM is usable
+if it is faster.
+"""
+
+import asyncio
+import functools
+import os
+import shutil
+import struct
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from harness.api.backend import MachineKind
+from harness.api.contract import Mode
+from harness.api.machine import Cluster, ClusterConfig
+from harness.api.planning import DefaultMatrix
+from harness.errors import AckedError, MissingError, UsageError
+from harness.files import Scratch
+from nodes.agent.linux.programs import find, last_line, search_path
+from nodes.backends.vagrant import command, lifecycle, settings
+from nodes.backends.vagrant.lifecycle import VirtualMachines
+from nodes.backends.vagrant.settings import Provider, VagrantSettings
+from nodes.backends.vagrant.vagrant_cli import OnProgress
+
+_EMULATED_FAILURES = (
+    "probe",
+    "primary-restarts",
+    "all-lose-power",
+    "primary-lost",
+    "primary-cut-off",
+    "flush-fails",
+)
+_EMULATED_MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
+_TIME_LIMIT_S = 12.0
+_EMULATED_SERVER_TIMEOUT_S = 5.0
+"""A client logs in anew after each time-out, and an emulated server needs seconds for the logins of all."""
+_EMULATED_TIMER_S = 11.0
+_EMULATED_RATE = 60.0
+"""More operations would leave a machine's one processor no time for Acked's commands."""
+
+
+class VagrantMachines(MachineKind):
+    """Runs clusters on virtual machines."""
+
+    @property
+    def patience_s(self) -> float:
+        existing = settings.load(settings.cluster_folder())
+        return settings.PATIENCE_S if existing is None else existing.patience_s
+
+    def default_matrix(self) -> DefaultMatrix:
+        vms = lifecycle.existing()
+        if vms.settings.emulate if vms else not probe().usable:
+            why = "Without KVM, only these run by default. --mode and --failure choose others."
+            return DefaultMatrix(
+                failures=_EMULATED_FAILURES,
+                time_limit_s=_TIME_LIMIT_S,
+                modes=_EMULATED_MODES,
+                why=why,
+                saves_time=True,
+                server_timeout_s=_EMULATED_SERVER_TIMEOUT_S,
+                timer_s=_EMULATED_TIMER_S,
+                rate=_EMULATED_RATE,
+            )
+        return DefaultMatrix(time_limit_s=_TIME_LIMIT_S)
+
+    @contextmanager
+    def provision(self, nodes: int, say: OnProgress) -> Iterator[None]:
+        with lifecycle.reserved() as outermost:
+            vms = lifecycle.existing()
+            if outermost and (vms is None or vms.settings.temporary):
+                with _temporary(nodes, say):
+                    yield
+            else:
+                _require(nodes)
+                yield
+
+    def enter(self) -> None:
+        """Move this process into the machines' network, if that is private."""
+        if (vms := lifecycle.existing()) and vms.private:
+            vms.private.enter_network()
+
+    def cluster(self, config: ClusterConfig) -> Cluster:
+        from nodes.backends.vagrant.machine import VagrantCluster
+
+        return VagrantCluster(config, _require(len(config.names)))
+
+
+def _require(nodes: int) -> VirtualMachines:
+    vms = lifecycle.require()
+    if vms.settings.nodes < nodes:
+        raise UsageError(
+            f"{nodes} nodes need as many machines, and {vms.settings.nodes} are up: "
+            "run `acked cluster down --vagrant` first"
+        )
+    if not vms.complete():
+        raise UsageError("`acked cluster up --vagrant` has not finished: run it again, or run `down`")
+    return vms
+
+
+@contextmanager
+def _temporary(nodes: int, say: OnProgress) -> Iterator[None]:
+    """Bring machines up, and remove them at the end. A failure of that must not cost the caller its verdict."""
+    begun = time.monotonic()
+    wanted = replace(prepare(nodes, say), temporary=True)
+    lifecycle.remove(say)  # what a killed command has left
+    try:
+        say(f"Starting {nodes} virtual machines. Acked removes them when this command ends.")
+        asyncio.run(VirtualMachines(wanted, settings.cluster_folder()).up(lambda _: None))
+        say(f"The machines are up after {time.monotonic() - begun:.0f} s.")
+        yield
+    finally:
+        try:
+            lifecycle.remove(lambda _: None)
+        except AckedError as error:
+            say(f"The virtual machines were not removed: {error}. Run `acked cluster down --vagrant`.")
+
+
+QEMU = "qemu-system-x86_64"
+DEVICE = Path("/dev/kvm")
+
+_ROUNDS = 1 << 28
+"""This many iterations take an emulator a second, and a real processor a tenth of that."""
+_EXITS = 4096
+"""How often the guest exits to the host. That takes 0.2 s, even with nested virtualization."""
+_DONE = 0x10
+_EMULATION_LIMIT_S = 120.0
+_LEAST_LIMIT_S = 2.0
+"""The least time that KVM gets. A busy host may need that long to start a program."""
+
+
+class GuestRun(NamedTuple):
+    """How long the guest ran, and why it failed, if it did."""
+
+    seconds: float
+    failure: str = ""
+
+
+class Kvm(NamedTuple):
+    """Whether KVM is usable, with a one-line explanation."""
+
+    usable: bool
+    why: str
+
+
+@functools.cache
+def probe() -> Kvm:
+    """Run the test, which takes 1 to 3 s, once. Raises MissingError without QEMU."""
+    if not os.access(DEVICE, os.R_OK | os.W_OK):
+        return verdict(accessible=False)
+    qemu = find(QEMU)
+    with Scratch() as folder:
+        image = folder / "guest"
+        image.write_bytes(boot_sector(rounds=_ROUNDS, exits=_EXITS))
+        emulated = _run(qemu, image, "tcg", limit_s=_EMULATION_LIMIT_S)
+        limit_s = max(_LEAST_LIMIT_S, emulated.seconds)
+        return verdict(accessible=True, emulated=emulated, native=_run(qemu, image, "kvm", limit_s=limit_s))
+
+
+def verdict(*, accessible: bool, emulated: GuestRun | None = None, native: GuestRun | None = None) -> Kvm:
+    """Judge the two runs. They are required if the device is `accessible`."""
+    if not accessible:
+        problem = "can't be opened by this user" if DEVICE.exists() else "does not exist"
+        return Kvm(False, f"{DEVICE} {problem}: processors are emulated")
+    assert emulated is not None and native is not None, "a device that can be opened is tried"
+    if native.failure:
+        return Kvm(False, f"{DEVICE} can be opened, but {native.failure}: processors are emulated")
+    if not emulated.failure and native.seconds > max(_LEAST_LIMIT_S, emulated.seconds):
+        slower = (
+            f"a guest is slower with it ({native.seconds:.1f} s) than emulated ({emulated.seconds:.1f} s)"
+        )
+        return Kvm(False, f"{DEVICE} can be opened, but {slower}: processors are emulated")
+    return Kvm(True, f"{DEVICE} is usable: a guest took {native.seconds:.1f} s with it")
+
+
+def boot_sector(*, rounds: int, exits: int) -> bytes:
+    """Return a real-mode boot sector that loops `rounds` times, exits to the host `exits` times, and ends QEMU."""
+    assert 0 < rounds < 1 << 32 and 0 < exits < 1 << 32, "both are counted in a register, down to zero"
+    load_ecx, count_down = b"\x66\xb9", b"\x66\x49"  # mov ecx, …; dec ecx
+    code = b"".join(
+        [
+            b"\xfa",  # cli: disable interrupts
+            load_ecx + struct.pack("<I", rounds),
+            count_down + b"\x75\xfc",  # jnz back to dec
+            load_ecx + struct.pack("<I", exits),
+            b"\xe6\x80" + count_down + b"\x75\xfa",  # out 0x80, al: a port that nothing listens on
+            bytes([0xB0, _DONE]) + b"\xe6\xf4",  # mov al, …; out 0xf4, al: the device that ends QEMU
+            b"\xf4",  # hlt
+        ]
+    )
+    return code.ljust(510, b"\0") + b"\x55\xaa"
+
+
+def _run(qemu: str, image: Path, accelerator: str, *, limit_s: float) -> GuestRun:
+    argv = [qemu, "-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-m", "16"]
+    argv += ["-accel", accelerator, "-drive", f"file={image},format=raw,if=ide"]
+    argv += ["-device", "isa-debug-exit,iobase=0xf4,iosize=4"]
+    begun = time.monotonic()
+    try:
+        done = subprocess.run(
+            argv, capture_output=True, check=False, timeout=limit_s, stdin=subprocess.DEVNULL
+        )
+    except subprocess.TimeoutExpired:
+        return GuestRun(limit_s, f"a guest of 512 bytes did not end within {limit_s:.1f} s")
+    seconds = time.monotonic() - begun
+    if done.returncode != _DONE << 1 | 1:  # how isa-debug-exit encodes the byte
+        return GuestRun(seconds, f"QEMU failed ({last_line(done.stderr) or f'status {done.returncode}'})")
+    return GuestRun(seconds)
+
+
+_FOR_LIBVIRT = {"virsh": "libvirt-clients", "qemu-img": "qemu-utils", QEMU: "qemu-system-x86"}
+_FOR_PRIVATE = {"libvirtd": "libvirt-daemon-system", "dnsmasq": "dnsmasq-base", "iptables": "iptables"}
+"""Programs, with their Debian packages."""
+
+_NO_VAGRANT = (
+    "Vagrant is not installed. On Debian: apt-get install vagrant vagrant-libvirt. Elsewhere, Ubuntu 24.04 "
+    "included, get it from https://developer.hashicorp.com/vagrant/install"
+)
+_NO_PLUGIN = (
+    "Vagrant has no plug-in for libvirt. For Debian's Vagrant: apt-get install vagrant-libvirt. For its makers' "
+    "build: vagrant plugin install vagrant-libvirt, as the user who runs Acked"
+)
+_ANSWER_S = 120.0
+_BUILD_S = 3600.0
+
+
+def prepare(
+    nodes: int,
+    say: OnProgress,
+    *,
+    provider: Provider = Provider.LIBVIRT,
+    box: str = "",
+    packages: Sequence[str] = (),
+    memory_mib: int = settings.MEMORY_MIB,
+    data_disk: bool = True,
+) -> VagrantSettings:
+    """Return the settings of a cluster. Without `box`, build one with `packages`, which takes minutes once.
+
+    Root gets a private hypervisor for a built box. Other boxes need the host's network for their downloads.
+    Raises UsageError, or MissingError with the remedy.
+    """
+    libvirt = provider is Provider.LIBVIRT
+    if not box and not libvirt:
+        raise UsageError(
+            f"--provider {provider} needs --box: a file, a URL or a name. Acked's box is for libvirt"
+        )
+    if box and packages:
+        raise UsageError("--package adds to the box that Acked builds: leave out --box")
+    box = _located(box)
+    private = libvirt and os.geteuid() == 0 and (not box or bool(_host_key(box)))
+    _require_programs(
+        {"ssh": "openssh-client"} | (_FOR_LIBVIRT if libvirt else {}) | (_FOR_PRIVATE if private else {})
+    )
+    if libvirt:
+        _require_plugin()
+        say(probe().why)
+    box = box or _build(packages, say)
+    return VagrantSettings(
+        nodes=nodes,
+        provider=provider,
+        box=box,
+        host_key=_host_key(box),
+        emulate=libvirt and not probe().usable,
+        memory_mib=memory_mib,
+        data_disk=libvirt and data_disk,
+        private=private,
+    )
+
+
+def _located(box: str) -> str:
+    """Return the absolute path of a box file. A URL or a name stays as it is."""
+    if Path(box).is_file():
+        return str(Path(box).resolve())
+    if "://" not in box and (box.endswith(".box") or box.startswith(("/", "."))):
+        raise UsageError(f"--box {box}: there is no such file")
+    return box
+
+
+def _host_key(box: str) -> str:
+    """Return the file of the host key that `box/build` has put beside a box, or an empty string."""
+    stem = box.removesuffix(".box")
+    built = Path(box).is_file() and Path(f"{stem}.key").is_file() and Path(f"{stem}.host").is_file()
+    return f"{stem}.host" if built else ""
+
+
+def _require_programs(programs: dict[str, str]) -> None:
+    """Name all that is missing at once."""
+    path = search_path()
+    lines = [] if shutil.which("vagrant", path=path) else [_NO_VAGRANT]
+    if missing := [package for name, package in programs.items() if not shutil.which(name, path=path)]:
+        lines.append(f"virtual machines need more programs: apt-get install {' '.join(missing)}")
+    if lines:
+        raise MissingError("\n".join(lines))
+
+
+def _require_plugin() -> None:
+    argv, quiet = ["vagrant", "plugin", "list"], {"VAGRANT_CHECKPOINT_DISABLE": "1"}
+    listed = asyncio.run(command.check(argv, label=" ".join(argv), silence_s=_ANSWER_S, env=quiet))
+    if "vagrant-libvirt" not in listed:
+        raise MissingError(_NO_PLUGIN)
+
+
+def _build(packages: Sequence[str], say: OnProgress) -> str:
+    argv = ["bash", str(settings.PROJECT / "box" / "build"), str(settings.cache() / "boxes"), *packages]
+    status, stdout, stderr = asyncio.run(command.run(argv, silence_s=_BUILD_S, on_line=say))
+    if status != 0:
+        raise MissingError(
+            "\n".join(stderr.strip().splitlines()[-8:]) or f"the box's build ended with {status}"
+        )
+    return last_line(stdout.encode())

@@ -1,0 +1,144 @@
+"""A private libvirt daemon, which changes nothing on the host and needs no service manager.
+
+libvirt normally uses four global folders, a socket, bridges and firewall rules. This daemon runs in namespaces
+(`nodes.backends.local.namespaces`) with private versions of all these. When its first process ends, the kernel
+ends all virtual machines, networks and mounts. Programs reach the daemon and its machines by entering those
+namespaces.
+"""
+
+import fcntl
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from harness import interpreter
+from harness.errors import AckedError, MissingError, NodeError
+from nodes.agent.linux import kernel
+from nodes.agent.linux.programs import find, last_line, search_path
+from nodes.backends.local import namespaces
+
+URI = "qemu:///system"
+
+_LIBVIRTD = """
+auth_unix_rw = "none"
+auth_unix_ro = "none"
+unix_sock_rw_perms = "0700"
+"""
+
+# libvirt's own isolation (users, labels, cgroups) needs services that do not run here. The namespaces replace it.
+_QEMU = """
+user = "root"
+group = "root"
+dynamic_ownership = 0
+remember_owner = 0
+security_driver = "none"
+namespaces = []
+cgroup_controllers = []
+stdio_handler = "file"
+"""
+
+_WAIT_S = 60.0
+_POLL_S = 0.1
+
+
+class PrivateHypervisor:
+    """The daemon that keeps its disks and logs in `folder`. Only root can use it."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._lock = folder / "pid"
+        """Holds the id of the first process. The daemon's processes lock the file while they live."""
+
+    def start(self, *, outlive: bool) -> None:
+        """Start the daemon, and wait until it answers. Raises NodeError.
+
+        Unless it may `outlive` this process, the kernel ends it with this process, even after SIGKILL.
+        """
+        self._folder.mkdir()
+        log = self._folder / "libvirtd.log"
+        tie = ["setsid", "--fork"] if outlive else ["setpriv", "--pdeathsig", "KILL"]
+        argv = [find(tie[0]), *tie[1:], *interpreter.command("-m", __name__, str(self._folder))]
+        with log.open("wb") as output, self._lock.open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            files = [
+                (os.POSIX_SPAWN_DUP2, *fds) for fds in ((lock.fileno(), 0), (output.fileno(), 1), (1, 2))
+            ]
+            os.posix_spawn(argv[0], argv, os.environ, file_actions=files, setpgroup=0)
+        deadline = time.monotonic() + _WAIT_S
+        while not self._answers():
+            if not self.running() or time.monotonic() > deadline:
+                raise NodeError(f"the private libvirtd did not start: {last_line(log.read_bytes())}")
+            time.sleep(_POLL_S)
+
+    def running(self) -> bool:
+        """Return whether the daemon's processes live."""
+        try:
+            with self._lock.open() as lock:
+                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+        except FileNotFoundError:
+            pass
+        return False
+
+    def stop(self) -> None:
+        """End the daemon with all its machines, if it runs. Raises NodeError."""
+        deadline = time.monotonic() + _WAIT_S
+        while self.running():
+            if time.monotonic() > deadline:
+                raise NodeError(f"the private libvirtd (process {self._pid()}) survives SIGKILL")
+            if pid := self._pid():
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            time.sleep(_POLL_S)
+
+    def inside(self) -> Sequence[str]:
+        """Return the start of a command line that runs a program beside the daemon, and ends with it."""
+        own = f"/proc/{self._pid()}/ns"
+        return ["nsenter", f"--net={own}/net", f"--mount={own}/mnt", f"--pid={own}/pid_for_children", "--"]
+
+    def enter_network(self) -> None:
+        """Move this thread, and those that it starts, into the network of the machines."""
+        with kernel.opened(Path(f"/proc/{self._pid()}/ns/net")) as fd:
+            kernel.setns(fd, kernel.CLONE_NEWNET)
+
+    def _pid(self) -> int:
+        """Return the id of the first process, or 0 if it has not written that yet."""
+        return int(self._lock.read_text() or 0)
+
+    def _answers(self) -> bool:
+        # The folder exists only once the namespaces are complete. Earlier, the host's libvirtd might answer.
+        if not (self._folder / "log").exists():
+            return False
+        argv = [*self.inside(), find("virsh"), "--connect", URI, "version"]
+        return subprocess.run(argv, capture_output=True, check=False, timeout=_WAIT_S).returncode == 0
+
+
+def _serve(folder: Path) -> None:
+    """Make the namespaces, and run libvirtd in them. Standard input is the locked file for the process id."""
+    os.write(0, b"%d" % os.getpid())
+    os.environ["PATH"] = search_path()
+    if not Path("/var/lib/libvirt").is_dir():
+        raise MissingError("libvirt's folders are missing: apt-get install libvirt-daemon-system")
+    namespaces.enter()
+    kernel.mount("sysfs", "/sys", "sysfs")  # the host's shows the host's network devices
+    for host in ("/etc/libvirt", "/var/cache/libvirt"):
+        kernel.mount("tmpfs", host, "tmpfs", data="mode=755")
+    for host, own in (("/var/lib/libvirt", "lib"), ("/var/log/libvirt", "log")):
+        (folder / own).mkdir()
+        kernel.mount(str(folder / own), host, "", flags=kernel.MS_BIND)
+    Path("/etc/libvirt/libvirtd.conf").write_text(_LIBVIRTD)
+    Path("/etc/libvirt/qemu.conf").write_text(_QEMU)
+    subprocess.run([find("libvirtd")], stdin=subprocess.DEVNULL, check=False)
+
+
+if __name__ == "__main__":
+    try:
+        _serve(Path(sys.argv[1]))
+    except (AckedError, OSError) as error:
+        sys.exit(" ".join(str(error).split()))

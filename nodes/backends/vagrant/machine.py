@@ -1,0 +1,202 @@
+"""A Vagrant machine: an SSH machine whose host can lose power, and has a disk that can fail.
+
+A cluster of SSH machines whose hosts are virtual machines.
+"""
+
+import signal
+from collections import Counter
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from harness.api.capabilities import DiskFault, DiskProbe, FaultyDisk, HoldsFlushes
+from harness.api.machine import CLIENTS, ClusterConfig
+from harness.errors import NodeError, UsageError
+from nodes.agent.host import MachineFacts, MachineSpec
+from nodes.backends.ssh.cluster import SshCluster, SshMachine
+from nodes.backends.ssh.network import HostNetwork
+from nodes.backends.vagrant.lifecycle import VirtualMachines
+
+
+class VagrantMachine(SshMachine):
+    """A virtual machine with all capabilities of `harness.api.capabilities` except `CountsUse`.
+
+    The hypervisor cuts the power, which ends the agent and all faults of the disk and the clocks. Until the power
+    is back, this class answers in place of the agent.
+    """
+
+    seal = "a disk of the virtual machine, made for the cluster and blank when a run begins"
+    caching_s = 1.0
+
+    def __init__(self, *arguments: Any, vms: VirtualMachines, network: HostNetwork) -> None:
+        super().__init__(*arguments)
+        self._vms = vms
+        self._network = network
+        self._injectors = self.host.injectors
+        self._off = False
+        self._caching = False
+        self._pending_wipes = 0
+        self._earlier_bites = Counter[str]()
+
+    async def create(self, spec: MachineSpec, *, blank: bool = True) -> MachineFacts:
+        self._spec = spec
+        return await super().create(spec, blank=blank)
+
+    async def cut_power(self) -> None:
+        if self._off:
+            return
+        async with self._without_holds(outage=True):
+            await self._before_outage()
+            self._off = True
+        await self._vms.power.cut(self.name)
+        await self.channel.detach()
+        self.processes.abandon()
+        self._drifts.clear()
+        await self._network.host_down(self.name)
+
+    async def restore_power(self) -> None:
+        if not self._off:
+            return
+        await self._vms.power.restore(self.name)
+        await self._vms.wait_for_login(self.name)
+        await self.channel.open()
+        try:
+            await self.create(self._spec, blank=self._pending_wipes > 0)
+        except BaseException:
+            await self.channel.detach()  # the next attempt opens the channel again
+            raise
+        self._pending_wipes = 0
+        self._off = False
+        await self._network.host_up(self.name)
+
+    async def powered(self) -> bool:
+        return not self._off and await self._vms.power.powered(self.name)
+
+    async def alive(self) -> Collection[int]:
+        return frozenset() if self._off else await super().alive()
+
+    async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
+        if not self._off:
+            await super().terminate(name, by=by)
+
+    async def find_processes(self, name: str, *, kill: bool = False) -> Collection[int]:
+        return frozenset() if self._off else await super().find_processes(name, kill=kill)
+
+    async def kill(self) -> Collection[int]:
+        return frozenset() if self._off else await super().kill()
+
+    async def pause(self) -> None:
+        if not self._off:
+            await super().pause()
+
+    async def resume(self) -> None:
+        if not self._off:
+            await super().resume()
+
+    async def stopped(self) -> bool:
+        return not self._off and await super().stopped()
+
+    async def set_drift(self, key: str, ppm: int) -> None:
+        if not (self._off and ppm == 0):
+            await super().set_drift(key, ppm)
+
+    async def wipe(self) -> None:
+        if self._off:
+            self._pending_wipes += 1
+        else:
+            await super().wipe()
+
+    async def disk_identity(self) -> str:
+        return f"a blank disk, number {self._pending_wipes}" if self._off else await super().disk_identity()
+
+    async def rot(self, bits: int) -> int:
+        self._require_power()
+        return await super().rot(bits)
+
+    async def hold_flushes(self, key: str) -> None:
+        if not self._off:
+            await super().hold_flushes(key)
+
+    async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
+        self._caching |= fault is DiskFault.VOLATILE
+        async with self._without_holds():
+            await self._injectors.break_disk(key, fault, amount)
+
+    async def mend_disk(self, key: str) -> bool:
+        async with self._without_holds():
+            return self._off or await self._injectors.mend_disk(key)
+
+    async def disk_bites(self) -> Mapping[DiskFault, int]:
+        """Count unwritten sectors for a lying disk, flushes for a slow one, and failed calls for a full one."""
+        total = self._earlier_bites + await self._bites()
+        return {fault: total[fault.value] for fault in DiskFault}
+
+    async def probe_disk(self) -> DiskProbe:
+        async with self._without_holds():
+            return DiskProbe(**await self._injectors.probe_disk())
+
+    async def disk_needs_repair(self) -> bool:
+        """Suspect the disk of a node that has stopped, too, because a fault may have hit ext4's own blocks."""
+        return not await self.alive() or bool((await self.probe_disk()).error)
+
+    async def repair_disk(self) -> str:
+        self._require_power()
+        async with self._without_holds():
+            return await self._injectors.repair_disk()
+
+    async def _bites(self) -> Counter[str]:
+        return Counter({} if self._off else await self._injectors.disk_bites())
+
+    def _require_power(self) -> None:
+        if self._off:
+            raise NodeError(f"{self.name} has no power")
+
+    async def _before_outage(self) -> None:
+        """Save the counts that only the agent has, and let a write cache put its flushed part on the disk."""
+        with suppress(NodeError):  # the disk is too broken to report its counts
+            self._earlier_bites.update(await self._bites())
+        if self._caching:
+            await super().cut_power()
+            self._caching = False
+        await self.host.expect_outage()
+
+
+class VagrantCluster(SshCluster):
+    """A run's cluster on virtual machines that exist already.
+
+    A machine is reset first if the run before did not leave it clean, or if its agent does not start.
+    """
+
+    kind = "vagrant"
+
+    def __init__(self, config: ClusterConfig, vms: VirtualMachines) -> None:
+        if config.ip != 4:
+            raise UsageError("virtual machines have only IPv4 addresses: use ip: 4")
+        super().__init__(config, vms.hosts, partial(VagrantMachine, vms=vms, network=self))
+        self.patience_s = vms.settings.patience_s
+        self._vms = vms
+        for ability in (FaultyDisk, HoldsFlushes):
+            del self.missing[ability.__name__]
+
+    async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
+        if source != CLIENTS and not await self.machines[source].powered():
+            return False
+        return await super().reach(source, target, timeout_s=timeout_s)
+
+    async def _open(self, machine: SshMachine) -> None:
+        spoilt = self._vms.spoilt(machine.name)
+        if not spoilt.exists() and await self._vms.power.powered(machine.name):
+            spoilt.touch()
+            try:
+                return await super()._open(machine)
+            except NodeError:
+                await machine.channel.detach()
+        await self._vms.reset(machine.name)
+        spoilt.touch()
+        return await super()._open(machine)
+
+    async def _close(self, machine: SshMachine) -> None:
+        await super()._close(machine)
+        if machine.channel.left_clean:
+            self._vms.spoilt(machine.name).unlink(missing_ok=True)

@@ -1,5 +1,0 @@
-"""Machines of kind local: real processes, each machine a set of Linux namespaces joined by a bridge."""
-
-from nodes.local.cluster import LocalCluster, LocalMachines
-
-__all__ = ["LocalCluster", "LocalMachines"]

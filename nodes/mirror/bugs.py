@@ -1,0 +1,69 @@
+"""The planted bugs of the file mirror. They run only on real processes."""
+
+from collections.abc import Mapping
+
+from harness.api.contract import Mode
+from harness.api.planning import Bug, Edit, Where
+
+_ALONE = Where(modes=(Mode.SYNC,), settings={"alone_after_ms": 200})
+
+_BUGS = (
+    Bug(
+        name="flush-returns-before-the-other-disk",
+        summary="The secondary confirms a flush before it flushes, also in sync.",
+        edits=(
+            Edit(
+                "secondary.py",
+                "if node.settings.rules.mode is MirrorMode.SEMI_SYNC_MEMORY:",
+                "if node.settings.rules.mode is not MirrorMode.ASYNC:",
+            ),
+        ),
+        where=Where(modes=(Mode.SYNC,)),
+        needs=("slow-disk", "power-cut", "disk-loss"),
+    ),
+    Bug(
+        name="flush-of-a-folder-not-mirrored",
+        summary="The flush of a folder reaches only the primary's own disk.",
+        edits=(Edit("mount.py", "self.fsync(path, False, file)", "os.fsync(file)"),),
+        where=Where(modes=(Mode.SYNC,), settings={"journal": "delete"}),
+        needs=("partition", "kill", "power-cut"),
+    ),
+    Bug(
+        name="stale-side-is-the-source",
+        summary="A side takes over although its peer went on alone, and then overwrites that peer.",
+        edits=(Edit("side.py", "if record.primary != self.name and not record.in_sync:", "if False:"),),
+        where=_ALONE,
+        needs=("kill", "partition"),
+    ),
+    Bug(
+        name="inconsistent-side-promoted",
+        summary="A side takes over during its repairs, or after a failed flush.",
+        edits=(
+            Edit(
+                "side.py",
+                "if self.wanted.copy is not CopyState.WHOLE:",
+                "if self.wanted.copy not in (CopyState.WHOLE, CopyState.INCONSISTENT):",
+            ),
+        ),
+        where=Where(modes=(Mode.SEMI_SYNC_MEMORY,)),
+        needs=("flush-error", "kill"),
+    ),
+    Bug(
+        name="alone-without-the-witness",
+        summary="The primary goes on alone without recording that at the witness.",
+        edits=(
+            Edit(
+                "flush_rules.py",
+                "        if self.lasts(now_s) and (self.alone or",
+                "        if self.wants_to_be_alone(now_s):\n"
+                "            self.go_alone()\n"
+                "        if self.lasts(now_s) and (self.alone or",
+            ),
+        ),
+        where=_ALONE,
+        needs=("partition", "kill"),
+    ),
+)
+
+BUGS: Mapping[str, Bug] = {bug.name: bug for bug in _BUGS}
+"""Each bug by its name."""

@@ -1,0 +1,256 @@
+"""Way 1: acknowledged before durable.
+
+Way 2: acknowledged from the wrong copy: one in memory, one counted twice, or one that does not count.
+
+Way 3: the primary degrades, and clients or elections do not learn of it.
+
+Way 8: the store, its sessions or its client misread the outcome of an operation.
+"""
+
+from harness.api.contract import Mode
+from harness.api.planning import Bug, Edit, Where
+
+_THE_REST = "return min([own, *(confirmed.get(name, 0) for name in settings.sync_set if name != me)])"
+
+
+_SYNC = Where(modes=(Mode.SYNC,), settings={"degrade_after_ms": 100})
+
+
+_QUICK = {"lease_ms": 150, "election_ms": 200, "heartbeat_ms": 30}
+"""Failovers that finish while a client is still retrying."""
+
+
+BUGS = (
+    Bug(
+        name="ack-before-local-flush",
+        summary="The primary counts what it has only written to its page cache as its own durable copy.",
+        edits=(
+            Edit("replication.py", "settings, core.name, core.flushed", "settings, core.name, core.written"),
+        ),
+        needs=("power-cut",),
+    ),
+    Bug(
+        name="lose-last-group-commit-batch",
+        summary="The node takes a flush to cover entries that were written while the flush ran.",
+        edits=(
+            Edit(
+                "core.py",
+                "if upto > self.flushed:",
+                "if upto > self.flushed:\n            upto = self.written",
+            ),
+        ),
+        needs=("power-cut",),
+    ),
+    Bug(
+        name="own-log-not-counted",
+        summary="A replica's confirmation is enough to acknowledge: the primary's own flush is not awaited.",
+        edits=(Edit("rules.py", "return min(own, others[settings.k - 1])", "return others[settings.k - 1]"),),
+        where=Where(modes=(Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)),
+        needs=("power-cut",),
+    ),
+    Bug(
+        name="degraded-ack-before-local-flush",
+        summary="While degraded, the primary acknowledges what it has only written to its page cache.",
+        edits=(
+            Edit("replication.py", "in_sync, core.name, core.flushed", "in_sync, core.name, core.written"),
+        ),
+        where=Where(modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100}),
+        needs=("partition", "kill", "power-cut"),
+    ),
+    Bug(
+        name="ack-before-replica-flush",
+        summary="A replica confirms as flushed what it has only written to its page cache.",
+        edits=(Edit("replica.py", "acknowledge(core.flushed", "acknowledge(core.written"),),
+        where=Where(modes=(Mode.SEMI_SYNC, Mode.SYNC, Mode.QUORUM, Mode.HYBRID)),
+        needs=("power-cut",),
+    ),
+    Bug(
+        name="memory-counts-as-disk",
+        summary="The primary takes what a replica holds in memory for a copy on disk, whatever the mode.",
+        edits=(
+            Edit("replication.py", "feed.written if memory else feed.flushed", "feed.written"),
+            Edit("replica.py", "memory=self._lazy_flush", "memory=True"),
+        ),
+        where=Where(modes=(Mode.SEMI_SYNC, Mode.SYNC, Mode.QUORUM, Mode.HYBRID)),
+        needs=("power-cut",),
+    ),
+    Bug(
+        name="count-an-ack-of-an-old-epoch",
+        summary="The primary counts entries that a replica flushed in an old epoch as copies of new entries.",
+        edits=(Edit("replication.py", "self.flushed = min(common, flushed)", "self.flushed = flushed"),),
+        where=Where(modes=(Mode.SYNC,)),
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="count-one-replica-twice",
+        summary="The confirmation of one replica counts as those of two.",
+        edits=(Edit("rules.py", "], reverse=True)", "] * 2, reverse=True)"),),
+        where=Where(modes=(Mode.QUORUM,), nodes=5),
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="one-confirmation-too-few",
+        summary="The semi-sync modes wait for one replica fewer than k.",
+        edits=(Edit("rules.py", "others[settings.k - 1]", "others[max(0, settings.k - 2)]"),),
+        where=Where(modes=(Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY), settings={"k": 2}),
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="half-is-a-quorum",
+        summary="In a cluster with an even number of nodes, half of them count as a majority of copies.",
+        edits=(Edit("rules.py", "majority(len(settings.data))", "(len(settings.data) + 1) // 2"),),
+        where=Where(modes=(Mode.QUORUM,), nodes=4),
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="sync-set-is-any-one",
+        summary="One member of the sync set is enough for an acknowledgement, instead of all.",
+        edits=(
+            Edit(
+                "rules.py",
+                _THE_REST,
+                "return min(own, max([0, *(confirmed.get(name, 0) for name in settings.sync_set if name != me)]))",
+            ),
+        ),
+        where=Where(modes=(Mode.SYNC,)),
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="count-the-async-site",
+        summary="The asynchronous site of hybrid counts as the partner, and is sent what the pair may lack.",
+        edits=(
+            Edit("rules.py", _THE_REST, "return min(own, others[0])"),
+            Edit("replication.py", "core.settings.third_site(peer)", "False"),
+        ),
+        where=Where(modes=(Mode.HYBRID,)),
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="degrade-silently",
+        summary="The primary does not mark an acknowledgement with fewer copies as degraded.",
+        edits=(Edit("primary.py", "degraded=write.index > full", "degraded=False"),),
+        where=Where(modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100}),
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="degrade-though-never",
+        summary="The primary goes on with fewer copies though it is set never to do so.",
+        edits=(Edit("replication.py", "if not core.settings.degrade_after_ns:", "if False:"),),
+        where=Where(modes=(Mode.SYNC, Mode.SEMI_SYNC)),
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="never-leave-degraded",
+        summary="Once degraded, the primary never asks for all copies again, though all replicas are back.",
+        edits=(Edit("replication.py", "self._restore(now)", "pass"),),
+        where=_SYNC,
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="leave-degraded-too-early",
+        summary="The primary declares a returning replica in sync before the replica has caught up.",
+        edits=(
+            Edit("replication.py", "if full >= max(self._seen_end, self._start):", "if True:"),
+            Edit("replication.py", "elif full >= self._core.commit and self.stable:", "elif self.stable:"),
+        ),
+        where=Where(modes=(Mode.SYNC,), settings={"degrade_after_ms": 500, "failover": "witness"}),
+        needs=("kill",),
+    ),
+    Bug(
+        name="degraded-ack-before-it-is-on-record",
+        summary="The primary acknowledges as degraded before the other nodes have stored who is in sync.",
+        edits=(Edit("replication.py", ">= self.record.need", ">= 0"),),
+        where=_SYNC,
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="in-sync-list-not-awaited",
+        summary="While degraded, the primary does not wait for the replicas that it has on record as in sync.",
+        edits=(Edit("rules.py", "for name in in_sync if name != me", "for name in ()"),),
+        where=_SYNC,
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="absent-member-not-awaited",
+        summary="The primary does not wait for a member of the sync set that is disconnected.",
+        edits=(
+            Edit("rules.py", "settings.sync_set if name != me", "settings.sync_set if name in confirmed"),
+        ),
+        where=Where(modes=(Mode.SYNC, Mode.HYBRID)),
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="retry-applied-twice",
+        summary="The store applies a retried request again.",
+        edits=(Edit("state.py", "return known[1]", "pass"),),
+        where=Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM), settings=_QUICK),
+        needs=("kill", "partition"),
+    ),
+    Bug(
+        name="request-ids-forgotten-at-failover",
+        summary="A new primary does not know which requests its predecessor carried out.",
+        edits=(
+            Edit(
+                "core.py",
+                "if command is not None:",
+                "if command is None:\n"
+                "                    self.state._sessions.clear()\n"
+                "                else:",
+            ),
+            Edit("state.py", "if known is None and seq != 1:", "if False:"),
+        ),
+        where=Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM), settings=_QUICK),
+        needs=("kill", "partition"),
+    ),
+    Bug(
+        name="transaction-in-part",
+        summary="A transaction changes only the keys that existed before, and is acknowledged as a whole.",
+        edits=(
+            Edit(
+                "state.py",
+                "scratch.values.items()",
+                "[item for item in scratch.values.items() if item[0] in self.values]",
+            ),
+        ),
+        where=Where(workload="mixed"),
+    ),
+    Bug(
+        name="abandoned-write-is-acknowledged",
+        summary="A primary that steps down acknowledges its pending writes.",
+        edits=(
+            Edit(
+                "primary.py",
+                '{"ok": False, "sure": False, "error": f"no longer primary: {reason}"}',
+                '{"ok": True, "value": None, "epoch": self.epoch, "offset": write.index}',
+            ),
+        ),
+        where=Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM, Mode.SYNC)),
+        needs=("partition", "pause"),
+    ),
+    Bug(
+        name="client-takes-a-timeout-for-a-failure",
+        summary="The client says that an operation failed when its answer did not come in time.",
+        edits=(Edit("client.py", 'UnknownError(f"{name} did not', 'RefusedError(f"{name} did not'),),
+        where=Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM, Mode.SYNC)),
+        needs=("partition", "pause"),
+    ),
+    Bug(
+        name="client-takes-a-lost-connection-for-a-failure",
+        summary="The client says that an operation failed when its connection broke before the answer came.",
+        edits=(Edit("client.py", "set_exception(UnknownError(", "set_exception(RefusedError("),),
+        needs=("kill",),
+    ),
+    Bug(
+        name="client-forgets-its-doubt",
+        summary="The client says that an operation failed when its retry is refused, whatever the first try did.",
+        edits=(Edit("client.py", "\n        raise unknown or RefusedError", "\n        raise RefusedError"),),
+        needs=("kill", "partition"),
+    ),
+    Bug(
+        name="client-retries-without-a-session",
+        summary="The client retries operations of unknown outcome without a session to deduplicate them.",
+        edits=(Edit("client.py", "if not retry:\n                        raise\n", "pass\n"),),
+        where=Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM), settings={**_QUICK, "retries": False}),
+        needs=("kill", "partition"),
+    ),
+)

@@ -1,0 +1,205 @@
+"""Way 4: the write survives, but the wrong node is promoted.
+
+Way 5: a stale primary goes on acknowledging, or answering reads.
+"""
+
+from harness.api.contract import Mode
+from harness.api.planning import Bug, Edit, Where
+
+_PROTECTED = Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM))
+_COUNTED_UP = Edit("requests.py", "least=(core.wall_ns() - YEAR_2000_NS) // MS", "least=0")
+
+
+_ASYNC = Where(modes=(Mode.ASYNC,))
+
+
+BUGS = (
+    Bug(
+        name="promote-the-shortest-log",
+        summary="Voters refuse candidates with a more recent log than their own, not those with an older one.",
+        edits=(Edit("election.py", "< core.log.end:", "> core.log.end:"),),
+        where=_PROTECTED,
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="compare-logs-by-length",
+        summary="Voters compare logs by their length alone, not by the epoch of their last entry.",
+        edits=(Edit("election.py", "LogEnd(request.log_epoch,", "LogEnd(core.log.end.epoch,"),),
+        where=Where(
+            modes=(Mode.SEMI_SYNC, Mode.QUORUM),
+            # Clients that give up soon leave a long tail on a primary that is cut off.
+            settings={"retries": False, "timeout_ms": 100, "lease_ms": 700, "election_ms": 710},
+        ),
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="vote-forgotten-by-a-restart",
+        summary="A vote is not durable: after a restart the voter may vote again, or obey the old primary.",
+        edits=(
+            Edit(
+                "core.py",
+                "self.out.append(fx.SaveMeta(self.meta))",
+                "mine = self.settings.leads(self.name, self.meta.promised)\n"
+                "        self.out.append(fx.SaveMeta(self.meta if mine else replace(self.meta, promised=0)))",
+            ),
+        ),
+        where=Where(modes=(Mode.QUORUM, Mode.ASYNC), settings={"lease_ms": 250, "election_ms": 300}),
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="own-epoch-forgotten-by-a-restart",
+        summary="A primary's epoch is not durable: promoted after a restart, it begins the same epoch again.",
+        edits=(
+            _COUNTED_UP,
+            Edit(
+                "core.py",
+                "self.meta = replace(",
+                "if not self.settings.leads(self.name, self.meta.promised):\n"
+                "            self.older = self.meta.promised\n"
+                "        self.meta = replace(",
+            ),
+            Edit(
+                "core.py",
+                "self.out.append(fx.SaveMeta(self.meta))",
+                "mine = self.settings.leads(self.name, self.meta.promised)\n"
+                "        kept = getattr(self, 'older', 0) if mine else self.meta.promised\n"
+                "        self.out.append(fx.SaveMeta(replace(self.meta, promised=kept)))",
+            ),
+        ),
+        where=Where(modes=(Mode.ASYNC, Mode.SEMI_SYNC), settings={"failover": "manual"}),
+        needs=("partition", "promote", "kill"),
+    ),
+    Bug(
+        name="forgotten-epoch-begun-again",
+        summary="A promoted node counts up from the epochs that it knows, so it reuses one after a disk loss.",
+        edits=(_COUNTED_UP,),
+        where=Where(modes=(Mode.ASYNC, Mode.SEMI_SYNC), settings={"failover": "manual"}),
+        needs=("partition", "promote", "disk-loss"),
+    ),
+    Bug(
+        name="election-without-n-minus-k-logs",
+        summary="In semi-sync, any majority can elect, even one that lacks an acknowledged write.",
+        edits=(Edit("rules.py", "len(logs) < len(data) - settings.k:", "False:"),),
+        where=Where(modes=(Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY), nodes=5),
+        needs=("partition", "kill"),
+    ),
+    Bug(
+        name="wiped-member-votes-at-once",
+        summary="A node whose disk was lost votes before it has caught up.",
+        edits=(
+            Edit(
+                "rules.py", "record.members.get(name) == ballot.identity and name != record.joining", "True"
+            ),
+            Edit("election.py", 'return "has no vote: its disk is new"', "pass"),
+        ),
+        where=Where(modes=(Mode.QUORUM, Mode.SEMI_SYNC)),
+        needs=("partition", "disk-loss", "kill"),
+    ),
+    Bug(
+        name="half-of-the-members-elects",
+        summary="In a cluster with an even number of nodes, half of them are enough to elect a primary.",
+        edits=(Edit("rules.py", "return count // 2 + 1", "return (count + 1) // 2"),),
+        where=Where(modes=(Mode.QUORUM,), nodes=4),
+        needs=("partition",),
+    ),
+    Bug(
+        name="election-without-the-pair",
+        summary="The sites of hybrid outside of the pair elect one of themselves.",
+        edits=(
+            Edit("rules.py", "pair and not logs & pair:", "False:"),
+            Edit("election.py", "if settings.third_site(core.name):", "if False:"),
+        ),
+        where=Where(modes=(Mode.HYBRID,), nodes=5),
+        needs=("partition",),
+    ),
+    Bug(
+        name="election-without-those-in-sync",
+        summary="An election after degraded acknowledgements does not need a node that was in sync.",
+        edits=(Edit("rules.py", "not logs.intersection(record.in_sync):", "False:"),),
+        where=Where(
+            modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100, "failover": "witness"}
+        ),
+        needs=("kill",),
+    ),
+    Bug(
+        name="record-of-those-in-sync-forgotten",
+        summary="Replicas do not store who is in sync, so an election after their restart ignores it.",
+        edits=(
+            Edit("replica.py", "import deque\n", "import deque\nfrom dataclasses import replace\n"),
+            Edit(
+                "replica.py",
+                "core.save(record=record)",
+                "core.save(record=replace(record, in_sync=None))\n"
+                "            core.meta = replace(core.meta, record=record)",
+            ),
+        ),
+        where=Where(
+            modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100, "failover": "witness"}
+        ),
+        needs=("kill",),
+    ),
+    Bug(
+        name="waits-in-silence",
+        summary="A candidate that lacks logs gives up without reporting what the cluster waits for.",
+        edits=(Edit("node.py", "waits_for=waits_for", 'waits_for=""'),),
+        where=Where(modes=(Mode.SEMI_SYNC, Mode.ASYNC), nodes=2),
+        needs=("disk-loss",),
+    ),
+    Bug(
+        name="old-primary-not-fenced",
+        summary="Replicas follow whichever primary spoke last, and primaries ignore newer epochs.",
+        edits=(
+            Edit("node.py", "if epoch < core.meta.promised:", "if isinstance(self.role, Primary):"),
+            Edit("node.py", "if epoch > core.meta.promised:", "if epoch != core.meta.promised:"),
+            Edit("node.py", "Primary) and self.role.holds_lease(now)", "Primary)"),
+            Edit("primary.py", "if message.promised > self.epoch:", "if False:"),
+        ),
+        where=Where(modes=(Mode.QUORUM, Mode.SEMI_SYNC, Mode.ASYNC)),
+        needs=("pause",),
+    ),
+    Bug(
+        name="acks-without-lease",
+        summary="The primary acknowledges though its lease has ended.",
+        edits=(Edit("primary.py", "if waits and held:", "until = 0\n        if waits:"),),
+        where=_ASYNC,
+        needs=("partition", "pause"),
+    ),
+    Bug(
+        name="lease-by-one-answer",
+        summary="The answer of one member is enough for the primary's lease.",
+        edits=(Edit("primary.py", "needed = self.protection.record.need", "needed = 1"),),
+        where=_ASYNC,
+        needs=("partition",),
+    ),
+    Bug(
+        name="heartbeats-keep-a-paused-primary-alive",
+        summary="The lease counts from the arrival of an answer to a heartbeat, not from when it was sent.",
+        edits=(Edit("primary.py", "feed.lease_ns = max(feed.lease_ns, message.at)", "feed.lease_ns = now"),),
+        where=Where(modes=(Mode.ASYNC,), settings={"lease_ms": 250, "election_ms": 300}),
+        needs=("flaky", "pause", "partition"),
+    ),
+    Bug(
+        name="wall-clock-lease",
+        summary="The lease is measured by the wall clock, which may be set back.",
+        edits=(
+            Edit("server.py", "now >= reply.until_ns", "self._host.wall_ns() >= reply.until_ns"),
+            Edit("primary.py", "at=now", "at=self._core.wall_ns()"),
+            Edit("primary.py", "heard.append(now)", "heard.append(core.wall_ns())"),
+            Edit("primary.py", "lease_ns=term.asked_ns", "lease_ns=core.wall_ns()"),
+            Edit("primary.py", "now < self.lease_until(now)", "self._core.wall_ns() < self.lease_until(now)"),
+            Edit("primary.py", "now < until", "core.wall_ns() < until"),
+        ),
+        where=_ASYNC,
+        needs=("clock-jump", "partition"),
+    ),
+    Bug(
+        name="stale-read-without-lease",
+        summary="The primary answers reads though its lease has ended.",
+        edits=(
+            Edit("requests.py", "if not role.is_current(now)", "if core.commit < role.start"),
+            Edit("requests.py", "role.lease_until(now)", "0"),
+        ),
+        where=Where(modes=(Mode.QUORUM, Mode.SEMI_SYNC), settings={"lease_ms": 1400, "election_ms": 1500}),
+        needs=("partition",),
+    ),
+)

@@ -1,0 +1,286 @@
+"""The primary's side of replication: how far each replica is, and which entries or snapshot it gets next.
+
+How the primary maintains the protection record: who is a member, who is in sync, and when to degrade.
+
+The primary proposes each change to all members, and each member stores it durably. The record is *stable* once
+`Record.need` members hold it, because every election then hears one of them. The primary acknowledges nothing that
+relies on a change before the change is stable.
+"""
+
+from collections import deque
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from nodes.reference import effects as fx
+from nodes.reference import messages as ms
+from nodes.reference.core import BecomePrimary, NodeCore
+from nodes.reference.rules import majority, protected, protected_degraded
+from nodes.reference.settings import Mode
+
+LONG_AGO_NS = -1 << 62
+
+
+@dataclass(slots=True)
+class Feed:
+    """The primary's view of one other member. While `stream` is 0, the member gets no entries.
+
+    `common` is the last entry that both logs shared when the member last asked for a stream. `flushed` and
+    `written` are what the member has acknowledged in this stream. `lease_ns` is when the primary sent the newest
+    heartbeat that the member answered. `clock` is the member's own time in its last message. `record` is the
+    version of the member's protection record.
+    """
+
+    identity: str = ""
+    stream: int = 0
+    common: int = 0
+    sent: int = 0
+    flushed: int = 0
+    written: int = 0
+    lease_ns: int = LONG_AGO_NS
+    clock: int = 0
+    record: tuple[int, int] = (0, 0)
+    in_flight: deque[tuple[int, int]] = field(default_factory=deque)
+    in_flight_bytes: int = 0
+
+    def start(self, stream: int, common: int, flushed: int) -> None:
+        """Start a stream after `common`. The replica has flushed its own log up to `flushed`."""
+        self.stream = stream
+        self.sent = self.written = common
+        self.flushed = min(common, flushed)
+        self.in_flight.clear()
+        self.in_flight_bytes = 0
+
+    def stop(self) -> None:
+        """End the stream. The replica's progress is unknown until the replica asks again."""
+        self.start(0, 0, 0)
+
+    def identify(self, identity: str) -> None:
+        """Note the identity of the member's disk. A new disk voids the stream and the lease."""
+        if self.identity != identity:
+            self.identity, self.lease_ns = identity, LONG_AGO_NS
+            self.stop()
+
+    def sending(self, upto: int, size_bytes: int) -> None:
+        """Note that the entries up to `upto` are being sent."""
+        self.sent = upto
+        self.in_flight.append((upto, size_bytes))
+        self.in_flight_bytes += size_bytes
+
+    def acknowledged(self, flushed: int, written: int) -> None:
+        """Note the replica's acknowledgement."""
+        self.flushed = max(self.flushed, min(flushed, self.sent))
+        self.written = max(self.written, min(written, self.sent))
+        while self.in_flight and self.in_flight[0][0] <= self.written:
+            self.in_flight_bytes -= self.in_flight.popleft()[1]
+
+
+@dataclass(frozen=True, slots=True)
+class LogSender:
+    """Sends the log and snapshots to the replicas of one epoch."""
+
+    core: NodeCore
+    epoch: int
+    feeds: Mapping[str, Feed]
+
+    def open_stream(self, peer: str, message: ms.Follow) -> None:
+        """Start a stream where the two logs diverge. If that point is compacted away, offer the snapshot."""
+        core, feed = self.core, self.feeds[peer]
+        feed.identify(message.identity)
+        feed.stop()
+        common = feed.common = core.log.common(ms.ranges_of(message.ranges))
+        if common >= message.base and common >= core.log.base:
+            feed.start(message.stream, common, message.flushed)
+            core.send(peer, ms.Accept(epoch=self.epoch, stream=message.stream, common=common))
+        elif index := core.snapshots.current:
+            core.send(peer, ms.Install(epoch=self.epoch, stream=message.stream, index=index, common=common))
+        else:
+            core.snapshots.wanted = True  # the replica asks again soon
+
+    def send_entries(self, peer: str, upto: int, *, current: bool) -> None:
+        """Send the entries up to `upto`, as far as the window allows. For `current`, see `Primary.is_current`."""
+        core, feed = self.core, self.feeds[peer]
+        limit = min(upto, core.commit) if core.settings.third_site(peer) else upto
+        if feed.sent < core.log.base:  # the next entry is compacted away, so the replica needs the snapshot
+            feed.stop()
+        while feed.stream and feed.in_flight_bytes < core.settings.window_bytes and feed.sent < limit:
+            frames = core.log.slice(feed.sent + 1, limit, core.settings.batch_bytes)
+            prev, epoch = feed.sent, core.log.epoch_at(feed.sent)
+            assert epoch is not None, "the log knows the epoch of every entry"
+            blob, echo = b"".join(frames), feed.clock if current else 0
+            feed.sending(prev + len(frames), len(blob))
+            append = ms.Append(
+                epoch=self.epoch,
+                stream=feed.stream,
+                prev=prev,
+                prev_epoch=epoch,
+                commit=core.commit,
+                echo=echo,
+            )
+            core.send(peer, append, blob)
+
+    def send_part(self, asked: fx.ReadPart, data: bytes, end: bool) -> None:
+        """Send a part of the snapshot. After the last part, send the later entries that both logs share."""
+        core, peer, index = self.core, asked.to, asked.index
+        if core.log.base > index:
+            return  # a newer snapshot has replaced this one, and the entries between them are gone
+        part = ms.Part(epoch=self.epoch, stream=asked.stream, index=index, offset=asked.offset, end=end)
+        core.send(peer, part, data)
+        sent, common = index, self.feeds[peer].common
+        while end and sent < common:
+            frames = core.log.slice(sent + 1, common, core.settings.batch_bytes)
+            sent += len(frames)
+            core.send(peer, ms.Rest(epoch=self.epoch, stream=asked.stream, index=index), b"".join(frames))
+
+
+CATCH_UP_NS = 1_000_000_000
+"""How long writes may wait for all their copies while the primary tries to end a degraded period."""
+
+
+class Protection:
+    """The protection record of one epoch, and the acknowledgements that it allows.
+
+    `start` is the index of the epoch's first entry. `electorate` maps the voting members to their identities.
+    """
+
+    def __init__(
+        self, core: NodeCore, feeds: Mapping[str, Feed], term: BecomePrimary, start: int, now: int
+    ) -> None:
+        self._core = core
+        self._feeds = feeds
+        self._start = start
+        self._holders: set[str] = set()
+        self._epoch_recorded = False
+        """Whether every election will see that this epoch has begun."""
+        self._degraded: tuple[str, ...] | None = None
+        self._catch_up_until = 0
+        self._next_catch_up_ns = now
+        self._seen_end = 0
+        # An inherited record may have reached only a minority, so the new primary proposes it again.
+        self.record = replace(term.record, epoch=term.epoch, seq=0)
+        self.propose(now)
+
+    # The record
+
+    @property
+    def stable(self) -> bool:
+        """Whether every election will see the current record."""
+        if not self._core.settings.leased:
+            return True
+        return len(self._holders - {self.record.joining}) >= self.record.need
+
+    def propose(self, now: int, **changes: Any) -> None:
+        """Store the next version of the record, and ask the other members to store it."""
+        core = self._core
+        self.record = record = replace(self.record, seq=self.record.seq + 1, **changes)
+        self.electorate = {name: disk for name, disk in record.members.items() if name != record.joining}
+        core.save(record=record)
+        self._holders = {core.name} if core.may_vote else set()
+        for peer in self._feeds:
+            self.send_record(peer)
+        self._act_if_stable(now)
+
+    def send_record(self, peer: str) -> None:
+        """Send the record to `peer` unless the peer already holds it."""
+        record = self.record
+        if self._feeds[peer].record < record.version:
+            self._core.send(peer, ms.Propose(epoch=record.epoch, record=ms.record_to_json(record) or {}))
+
+    def recorded(self, peer: str, message: ms.Recorded | ms.HeartbeatReply, now: int) -> None:
+        """Note which version of the record `peer` has on its disk."""
+        version = self._feeds[peer].record = (message.record_epoch, message.record_seq)
+        if version == self.record.version and self.record.members.get(peer) == message.identity:
+            self._holders.add(peer)
+            self._act_if_stable(now)
+
+    def _act_if_stable(self, now: int) -> None:
+        if not self.stable:
+            return
+        self._epoch_recorded = True
+        core, in_sync = self._core, self.record.in_sync
+        if in_sync is not None and core.name in in_sync and self._degraded != in_sync:
+            self._degraded = in_sync
+            core.report("degraded", now, epoch=self.record.epoch, in_sync=list(in_sync))
+        elif in_sync is None and self._degraded is not None:
+            self._degraded, self._catch_up_until = None, 0
+            core.report("restored", now, epoch=self.record.epoch)
+        if self.record.joining in self._holders:  # without the record, the new member could not vote
+            self.propose(now, joining=None, need=majority(len(self.record.members)))
+
+    def admit(self, now: int) -> None:
+        """Let one node with a new disk join, once it has caught up.
+
+        A node that loses its disk again while it joins may join with its next disk.
+        """
+        if not self.stable:
+            return
+        core, record = self._core, self.record
+        for peer, feed in self._feeds.items():
+            if record.joining not in (None, peer) or feed.identity in ("", record.members.get(peer)):
+                continue
+            caught_up = feed.stream != 0 and feed.flushed >= max(core.commit, self._start)
+            if caught_up or peer not in core.settings.data:
+                self.propose(now, members={**record.members, peer: feed.identity}, joining=peer)
+                return
+
+    # Copies
+
+    def confirmed(self) -> dict[str, int]:
+        """Return how far each replica has acknowledged, on the mode's medium. Only disks on record count."""
+        record, memory = self.record, self._core.settings.mode is Mode.SEMI_SYNC_MEMORY
+        return {
+            peer: feed.written if memory else feed.flushed
+            for peer, feed in self._feeds.items()
+            if feed.stream
+            and record.members.get(peer) == feed.identity
+            and (record.joining != peer or self.stable)
+        }
+
+    def fully_copied(self, confirmed: Mapping[str, int]) -> int:
+        """Return the last index that has every copy that the mode requires."""
+        core = self._core
+        return protected(core.settings, core.name, core.flushed, confirmed)
+
+    def acknowledgeable(self, full: int, confirmed: Mapping[str, int]) -> int:
+        """Return the last index that may be acknowledged, degraded or not. `full` is from `fully_copied`."""
+        if not self._epoch_recorded:
+            return 0
+        core, in_sync = self._core, self._degraded
+        if in_sync is None or in_sync != self.record.in_sync or not self.stable or self._catch_up_until:
+            return full
+        return max(full, protected_degraded(in_sync, core.name, core.flushed, confirmed))
+
+    def degrade_or_restore(self, overdue: int | None, now: int) -> None:
+        """Degrade if an entry is `overdue`. End a degraded period if the replicas are back."""
+        core = self._core
+        if not core.settings.degrade_after_ns:
+            return
+        if overdue is not None and overdue <= core.flushed:
+            self._degrade(overdue, now)
+        elif self.record.in_sync is not None and now >= self._next_catch_up_ns:
+            self._restore(now)
+        self._seen_end = core.log.last
+
+    def _degrade(self, overdue: int, now: int) -> None:
+        in_sync = (
+            self._core.name,
+            *sorted(peer for peer, upto in self.confirmed().items() if upto >= overdue),
+        )
+        if self._catch_up_until and self.record.in_sync is not None:
+            self._postpone_catch_up(now)
+        elif self.record.in_sync != in_sync:
+            self._postpone_catch_up(now)
+            self.propose(now, in_sync=in_sync)
+
+    def _restore(self, now: int) -> None:
+        full = self.fully_copied(self.confirmed())
+        if not self._catch_up_until:
+            if full >= max(self._seen_end, self._start):
+                self._catch_up_until = now + CATCH_UP_NS
+        elif full >= self._core.commit and self.stable:
+            self.propose(now, in_sync=None)
+        elif now >= self._catch_up_until:
+            self._postpone_catch_up(now)
+
+    def _postpone_catch_up(self, now: int) -> None:
+        self._catch_up_until, self._next_catch_up_ns = 0, now + CATCH_UP_NS

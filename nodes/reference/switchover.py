@@ -1,0 +1,77 @@
+"""How a node leaves without losing a write: a switchover, and a clean shutdown.
+
+In both, the primary first refuses new writes. It steps down once it has answered the earlier ones, and replicas
+hold its whole log. A successor then stands for election at once, as in Raft's leadership transfer (Ongaro 2014,
+section 3.10). If the replicas take too long, a switchover is called off, and a shutdown goes on without them.
+"""
+
+from nodes.reference import effects as fx
+from nodes.reference import messages as ms
+from nodes.reference.core import BecomeReplica, NodeCore, NodeRole
+from nodes.reference.rules import Ballot, obstacle
+
+SHUTS_DOWN = BecomeReplica(reason="it shuts down")
+
+
+class Handover:
+    """A primary's wait before it steps down. A switchover has a `successor`, and an operator's `request`."""
+
+    def __init__(self, core: NodeCore, now: int, successor: str | None = None, request: int = 0) -> None:
+        self._core = core
+        self._successor = successor
+        self._request = request
+        self.deadline_ns = now + core.settings.lease_ns + core.settings.election_ns
+
+    def obstacle(self, confirmed: dict[str, int]) -> str | None:
+        """Return why the primary can't step down yet, or None.
+
+        The successor, or else each connected replica, must have `confirmed` the whole log. And the connected nodes
+        must be enough to elect a successor, because an election may need more nodes than a write does.
+        """
+        core = self._core
+        peers = [self._successor] if self._successor else core.connected.keys() & core.settings.data
+        copied = min([core.commit, *(confirmed.get(peer, 0) for peer in peers)]) >= core.log.last
+        if not copied:
+            return "the log was not copied in time"
+        disks = {peer: hello.identity for peer, hello in core.connected.items()}
+        disks[core.name] = core.meta.identity
+        votes = {name: Ballot(identity=disks[name], vouches=True, record=core.record) for name in disks}
+        lacks = obstacle(core.settings, votes) if self._successor else None
+        return lacks and f"an election {lacks}"
+
+    def finish(self, epoch: int) -> BecomeReplica:
+        """Tell the successor to take over. The primary of `epoch` must step down in the same batch."""
+        if self._successor is None:
+            return SHUTS_DOWN
+        self._core.send(self._successor, ms.TakeOver(epoch=epoch))
+        self._core.reply(self._request, {"ok": True, "successor": self._successor})
+        return BecomeReplica(reason=f"it hands over to {self._successor}")
+
+    def give_up(self, reason: str) -> BecomeReplica | None:
+        """Call a switchover off, or go on with a shutdown."""
+        if self._successor:
+            self._core.reply(self._request, {"ok": False, "sure": True, "error": f"called off: {reason}"})
+        return SHUTS_DOWN if self._core.stopping else None
+
+
+class Stopping(NodeRole):
+    """The last `NodeRole` of a process. It takes no messages, flushes the log, and exits."""
+
+    def __init__(self, core: NodeCore, now: int) -> None:
+        self._core = core
+        self.tick(now)
+
+    def end_batch(self, now: int) -> None:
+        core = self._core
+        if not core.reloading:
+            core.write()
+            core.flush()
+            if not core.flushing:
+                core.out.append(fx.Stop())
+
+    def tick(self, now: int) -> None:
+        """Do nothing but wait for the disk."""
+        self._wake_ns = now + self._core.settings.election_ns
+
+    def wake_at(self) -> int:
+        return self._wake_ns

@@ -1,0 +1,112 @@
+"""Loads a second copy of the store's code into this process.
+
+Simulated nodes and all clients run in the harness's process. If they are to run changed code, such as a planted
+bug, that code needs module names that differ from those of the original.
+
+Packs source code for a machine that can't see the harness's files.
+
+The package includes bytecode, because on a slow machine compiling takes most of a node's start-up time. A
+different version of Python ignores the bytecode.
+"""
+
+import hashlib
+import importlib
+import importlib.util
+import io
+import py_compile
+import sys
+import zipfile
+from collections.abc import Iterable, Iterator, Mapping
+from importlib.machinery import SOURCE_SUFFIXES, FileFinder, ModuleSpec, SourceFileLoader
+from importlib.util import module_from_spec
+from pathlib import Path
+from types import CodeType, ModuleType
+from typing import Any, NamedTuple
+
+from harness.files import Scratch
+
+STORE = "nodes.reference"
+OWN_CODE = str(Path(__file__).parents[1])
+"""The folder that contains the unchanged store."""
+
+
+class _Renaming(SourceFileLoader):
+    """Loads the store's modules under another package name, and rewrites their imports to match."""
+
+    def get_code(self, fullname: str) -> CodeType:
+        package = fullname.partition(".")[0]
+        source = self.get_data(self.path).decode().replace(STORE, package)
+        return compile(source, self.path, "exec", dont_inherit=True)
+
+
+def load(code: str, module: str) -> ModuleType:
+    """Return a module from `nodes/reference` below the folder `code`.
+
+    The module is cached for the life of the process, even if the folder changes.
+    """
+    if code == OWN_CODE:
+        return importlib.import_module(f"{STORE}.{module}")
+    package = f"store_{hashlib.sha256(code.encode()).hexdigest()[:16]}"
+    if package not in sys.modules:
+        _make_package(package, Path(code, *STORE.split(".")))
+    return importlib.import_module(f"{package}.{module}")
+
+
+def _make_package(name: str, folder: Path) -> None:
+    details: Any = (_Renaming, SOURCE_SUFFIXES)
+    sys.path_importer_cache[str(folder)] = FileFinder(str(folder), details)
+    spec = ModuleSpec(name, _Renaming(name, str(folder / "__init__.py")), is_package=True)
+    spec.submodule_search_locations = [str(folder)]
+    sys.modules[name] = module_from_spec(spec)
+
+
+class Package(NamedTuple):
+    """A zip file of source code. `name` is a hash of the sources and of the bytecode version."""
+
+    name: str
+    data: bytes
+
+
+def pack(root: Path, wanted: Iterable[str], more: Mapping[str, bytes] | None = None) -> Package:
+    """Pack the Python files and folders `wanted` below `root`, plus the files in `more`."""
+    sources = {str(path.relative_to(root)): path.read_bytes() for path in sorted(_files(root, wanted))}
+    sources.update(more or {})
+    digest = hashlib.sha256(importlib.util.MAGIC_NUMBER)
+    buffer = io.BytesIO()
+    with Scratch() as folder, zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, content in sources.items():
+            digest.update(b"%d %s %d " % (len(name), name.encode(), len(content)) + content)
+            archive.writestr(_entry(name), content)
+            archive.writestr(_entry(importlib.util.cache_from_source(name)), _compiled(folder, name, content))
+    return Package(digest.hexdigest()[:16], buffer.getvalue())
+
+
+def _compiled(folder: Path, name: str, source: bytes) -> bytes:
+    """Return the bytecode of a module. Python loads it without checking the source."""
+    file, kept = folder / "source.py", folder / "kept.pyc"
+    file.write_bytes(source)
+    py_compile.compile(
+        str(file),
+        cfile=str(kept),
+        dfile=name,
+        doraise=True,
+        invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH,
+    )
+    return kept.read_bytes()
+
+
+def _entry(name: str) -> zipfile.ZipInfo:
+    # A fixed date: the package's name must depend on nothing but the content.
+    entry = zipfile.ZipInfo(name, date_time=(1980, 1, 1, 0, 0, 0))
+    entry.compress_type = zipfile.ZIP_DEFLATED
+    entry.external_attr = 0o644 << 16
+    return entry
+
+
+def _files(root: Path, wanted: Iterable[str]) -> Iterator[Path]:
+    for name in wanted:
+        path = root / name
+        if path.is_dir():
+            yield from path.glob("*.py")
+        else:
+            yield path

@@ -1,0 +1,440 @@
+"""A NATS cluster with one stream that has a replica on every server.
+
+A JetStream client. Each list is one subject of one stream, and each element is a message.
+
+NATS JetStream as a system under test (docs/reference/systems.md).
+"""
+
+import asyncio
+import contextlib
+import json
+import re
+import secrets
+import signal
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from typing import Annotated, Any
+
+import aiohttp
+from msgspec import Meta
+from msgspec.structs import replace
+from nats.aio.client import Client as Connection
+from nats.errors import Error as NatsError
+from nats.errors import NoRespondersError
+
+from harness.api import (
+    Cluster,
+    Contract,
+    DoesNotExist,
+    Draws,
+    Effect,
+    Machine,
+    Mode,
+    NodeError,
+    NodeStatus,
+    OperationFailed,
+    Reply,
+    Role,
+    ServerSetting,
+    SettingError,
+    SystemConfig,
+    Timer,
+    contract_for,
+    derive,
+)
+from harness.api.servers import (
+    asking,
+    cannot_connect,
+    describe_given,
+    endpoint,
+    output_of,
+    server_parameters,
+    until,
+    write_file,
+)
+from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
+
+STREAM = "acked"
+DIRECT_GET = f"$JS.API.DIRECT.GET.{STREAM}"
+
+_STREAM_NOT_FOUND = 10059
+_BATCH = 500
+_NO_TIMEOUT_S = 3600.0
+"""The driver demands a time-out, but the caller's own time-out should decide."""
+
+
+class NatsClient:
+    """A client of one server. The driver never reconnects, so no message is buffered or sent twice.
+
+    A batched read during a write can deadlock NATS 2.12.1. So without `batch_reads` the client uses batches only
+    to read several lists, which a run does after the writes have ended.
+    """
+
+    def __init__(
+        self,
+        machine: Machine,
+        *,
+        port: int,
+        batch_reads: bool = False,
+        user: str | None = None,
+        password: str | None = None,
+    ) -> None:
+        self._machine = machine
+        self._port = port
+        self._batch_reads = batch_reads
+        self._user = user
+        self._password = password
+        self._connection: Connection | None = None
+        self._error: Exception | None = None
+
+    async def append(self, key: str, element: int) -> Reply:
+        """Publish a message and wait for the acknowledgement, which does not name the server that sent it."""
+        try:
+            answer = await self.request(_subject(key), element)
+        except NoRespondersError as error:
+            raise await self._failure("the stream has no leader") from error
+        if not answer.get("seq"):
+            raise NodeError(f"{self._machine.name}: not an acknowledgement: {answer}")
+        return Reply()
+
+    async def get(self, key: str) -> Reply:
+        """Read a list from this server's replica."""
+        return Reply(value=await self._read(key, batched=self._batch_reads), node=self._machine.name)
+
+    async def peek(self, keys: Sequence[str]) -> Reply:
+        """Read several lists from this server's replica."""
+        batched = self._batch_reads or len(keys) > 1
+        return Reply(value=[await self._read(key, batched=batched) for key in keys], node=self._machine.name)
+
+    async def close(self) -> None:
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            with contextlib.suppress(NatsError, OSError, RuntimeError):
+                await connection.close()
+
+    async def request(self, subject: str, body: object) -> dict[str, Any]:
+        """Send one JSON request. An error in the answer is no definite failure, unless the stream is unknown."""
+        connection = await self._connected()
+        message = await connection.request(subject, json.dumps(body).encode(), timeout=_NO_TIMEOUT_S)
+        answer: dict[str, Any] = json.loads(message.data)
+        if error := answer.get("error"):
+            kind = DoesNotExist if error.get("err_code") == _STREAM_NOT_FOUND else NodeError
+            raise kind(f"{self._machine.name}: {error.get('description')}")
+        return answer
+
+    async def _connected(self) -> Connection:
+        if self._connection is None or not self._connection.is_connected:
+            await self.close()
+            self._connection, self._error = Connection(), None
+            try:
+                await self._connection.connect(
+                    f"nats://{endpoint(self._machine, self._port)}",
+                    user=self._user,
+                    password=self._password,
+                    allow_reconnect=False,
+                    max_reconnect_attempts=1,
+                    reconnect_time_wait=0,
+                    error_cb=self._note,
+                )
+            except (NatsError, OSError) as error:
+                raise cannot_connect(self._machine.name, self._error or error) from error
+        return self._connection
+
+    async def _note(self, error: Exception) -> None:
+        """Keep the driver's error instead of logging it. After a failed connect it raises only "no servers"."""
+        self._error = error
+
+    async def _read(self, key: str, *, batched: bool) -> list[int]:
+        """Read a subject by direct gets. A server before 2.11 ignores `batch`, and sends one message."""
+        connection = await self._connected()
+        inbox = await connection.subscribe(connection.new_inbox())
+        elements: list[int] = []
+        sequence, ask = 1, True
+        try:
+            while True:
+                if ask:
+                    request = {
+                        "seq": sequence,
+                        "next_by_subj": _subject(key),
+                        "batch": _BATCH if batched else 0,
+                    }
+                    await connection.publish(DIRECT_GET, json.dumps(request).encode(), reply=inbox.subject)
+                message = await inbox.next_msg(timeout=None)
+                headers = message.headers or {}
+                match headers.get("Status"):
+                    case None:
+                        elements.append(int(message.data))
+                        sequence, ask = int(headers["Nats-Sequence"]) + 1, "Nats-Num-Pending" not in headers
+                    case "204":  # the end of a batch
+                        ask = True
+                    case "404":  # no further message
+                        return elements
+                    case "503":
+                        raise await self._failure("its replica does not serve reads")
+                    case _:
+                        raise NodeError(f"{self._machine.name} answered a read with {headers}")
+        finally:
+            with contextlib.suppress(NatsError):
+                await inbox.unsubscribe()
+
+    async def _failure(self, reason: str) -> OperationFailed:
+        """Return the error for a request that had no recipient: DoesNotExist if the stream is gone."""
+        with contextlib.suppress(NatsError, NodeError, OperationFailed, TimeoutError):
+            try:
+                await asyncio.wait_for(self.request(f"$JS.API.STREAM.INFO.{STREAM}", {}), 0.5)
+            except DoesNotExist as error:
+                return error
+        return OperationFailed(f"{self._machine.name}: {reason}")
+
+
+def _subject(key: str) -> str:
+    """Return the subject of a list. Dots, spaces and wildcards have a meaning in subjects, so keys are in hex."""
+    return f"{STREAM}.{key.encode().hex()}"
+
+
+_OPERATOR = "operator"
+_RESERVED = (
+    *("server_name", "listen", "port", "http", "http_port", "jetstream", "jetstream.store_dir"),
+    *("cluster", "cluster.listen", "cluster.port"),
+)
+
+
+class _Options(ReleaseOptions, frozen=True):
+    sync_interval: Annotated[
+        str, Meta(description="how often a server flushes: a time such as 10s, or always")
+    ] = ""
+    batch_reads: Annotated[
+        bool, Meta(description="read in batches during the run, which can deadlock 2.12.1")
+    ] = False
+
+
+class NatsSystem(SystemWithBuild):
+    """JetStream with one to five servers. The leader of the stream is the primary."""
+
+    name = "nats"
+    client_class = NatsClient
+    # No effect describes `remove_server`. It is not listed, so checkers treat its effects as unknown.
+    operations: Mapping[str, Collection[Effect]] = {
+        "add_consumer": (),
+        "flip_bit": (Effect.BIT_FLIPPED,),
+        "lead_metadata": (),
+    }
+    switchover_by = "the stream's leader step-down"
+    modes = (Mode.ASYNC, Mode.QUORUM)
+
+    def __init__(self, config: SystemConfig) -> None:
+        super().__init__(config)
+        options = _Options.read(config.settings)
+        count = len(config.nodes)
+        if count > 5:
+            raise SettingError("nodes", f"a stream has at most 5 replicas, not {count}")
+        self._build = Build(self.name, config.settings)
+        self._parameters = server_parameters(options, _RESERVED)
+        if interval := options.sync_interval:
+            if not re.fullmatch(r"always|([0-9]+(ms|s|m|h))+", interval):
+                raise SettingError("sync_interval", f"{interval!r} is neither always nor a time such as 2m")
+            self._parameters["jetstream.sync_interval"] = interval
+        self.ports = options.chosen_ports(client=4222, monitor=8222, cluster=6222)
+        self.timers = (Timer("the longest drawn election time-out", 9.0),) if count > 1 else ()
+        self._connect = partial(NatsClient, port=self.ports["client"], batch_reads=options.batch_reads)
+        self._draws = Draws(derive(config.seed, "bits"))
+
+    def contract(self) -> Contract:
+        """Promise the disks of a majority. Direct gets may be stale."""
+        mode = Mode.QUORUM if len(self.config.nodes) > 1 else Mode.ASYNC
+        return replace(contract_for(mode, self.config.nodes, any_majority=True), stale_reads=True)
+
+    async def settings(self, node: str) -> Sequence[ServerSetting]:
+        """Return the settings of `nats.conf`, and of the stream."""
+        stream = {"num_replicas": len(self.config.nodes)}
+        return describe_given(self._parameters, presets=stream, defaults={"jetstream.sync_interval": "2m"})
+
+    async def setup(self, cluster: Cluster) -> None:
+        self._admin = _Admin(cluster.machines, self.ports)
+        await super().setup(cluster)
+
+    async def start(self, machine: Machine) -> None:
+        """Start a server. After a lost disk it has its old name, and fetches the stream from its peers."""
+        path = f"{machine.directory}/nats.conf"
+        if not await machine.exists(path):
+            await write_file(machine, path, json.dumps(self._configuration(machine), indent=2))
+        await machine.start("nats", [self._build.current(machine, "nats-server"), "--config", path])
+
+    async def form(self) -> None:
+        """Create the stream and wait for its replicas. Then flush the disks, as if the stream were old."""
+        nodes = self.config.nodes
+        stream = {
+            "name": STREAM,
+            "subjects": [f"{STREAM}.*"],
+            "num_replicas": len(nodes),
+            "allow_direct": True,
+        }
+        create = partial(self._admin.request, nodes[0], f"STREAM.CREATE.{STREAM}", stream)
+        await until("the stream", create, timeout_s=None)
+        for node, machine in self.machines.items():
+            await until(f"the replica on {node}", partial(self._admin.stream_leader, node), timeout_s=None)
+            await machine.flush(machine.directory, file_system=True)
+
+    async def status(self, node: str) -> NodeStatus:
+        """Return the role of the server's replica, and its last sequence number.
+
+        If the stream is gone, the metadata leader is the primary: it is the server that tells clients so.
+        """
+        report = await self._admin.monitor(node, "jsz?streams=true")
+        stream = _stream_in(report)
+        if not stream:
+            leads = len(self.machines) == 1 or report.get("meta_cluster", {}).get("leader") == node
+            return NodeStatus(role=Role.PRIMARY if leads else Role.UNKNOWN, note="has no stream")
+        group, last = stream["cluster"], stream["state"]["last_seq"]
+        if len(self.machines) > 1 and group.get("leader") == node and not group.get("replicas"):
+            return NodeStatus(role=Role.UNKNOWN, applied=last, note="its replica belongs to no Raft group")
+        if group.get("leader") != node:
+            return NodeStatus(
+                role=Role.REPLICA if group.get("leader") else Role.UNKNOWN, epoch=1, applied=last
+            )
+        peers = (peer for peer in group.get("replicas", ()) if peer["name"] in self.machines)
+        replicas = {peer["name"]: max(0, last - peer.get("lag", 0)) for peer in peers}
+        return NodeStatus(role=Role.PRIMARY, epoch=1, applied=last, replicas=replicas)
+
+    async def version(self, node: str) -> str:
+        return str((await self._admin.monitor(node, "varz"))["version"])
+
+    def client(self, node: str) -> NatsClient:
+        return self._connect(self.machines[node])
+
+    async def route(self, turn: int, current: str | None) -> str:
+        """Spread the clients over all nodes."""
+        return self.config.nodes[turn % len(self.machines)]
+
+    async def promote(self, node: str, *, force: bool = False) -> None:
+        """Ask the leader of the stream to step down in favour of `node`. NATS can't be forced."""
+
+        async def step_down() -> bool:
+            if await self._admin.stream_leader(node) == node:
+                return True
+            await self._admin.request(
+                node, f"STREAM.LEADER.STEPDOWN.{STREAM}", {"placement": {"preferred": node}}
+            )
+            return False
+
+        await until(f"{node} to lead the stream", step_down)
+
+    switch_over = promote
+
+    async def stop(self, node: str) -> None:
+        """Send SIGINT, as Debian's service unit does."""
+        await self.machines[node].terminate(by=signal.SIGINT)
+
+    async def add_consumer(self, node: str) -> str:
+        """Create a durable consumer, which adds an entry to the metadata log."""
+        name = secrets.token_hex(4)
+        consumer = {"stream_name": STREAM, "config": {"durable_name": name, "ack_policy": "explicit"}}
+        await until(
+            "a consumer", partial(self._admin.request, node, f"CONSUMER.CREATE.{STREAM}.{name}", consumer)
+        )
+        return f"confirmed the consumer {name}"
+
+    async def lead_metadata(self, node: str) -> str:
+        """Make `node` the leader of the Raft group that manages streams and servers."""
+
+        async def step_down() -> bool:
+            if (await self._admin.metadata(node)).get("leader") == node:
+                return True
+            await self._admin.request(node, "META.LEADER.STEPDOWN", {"placement": {"preferred": node}})
+            return False
+
+        await until(f"{node} to lead the metadata", step_down)
+        return "says that it is the metadata leader"
+
+    async def remove_server(self, node: str, *, server: str) -> str:
+        """Ask `node` to remove `server` from the cluster, as `nats server cluster peer-remove` does."""
+        before = (await self._admin.metadata(node)).get("cluster_size")
+        try:
+            await self._admin.request(node, "SERVER.REMOVE", {"peer": server})
+            answer = "confirmed"
+        except NodeError as error:
+            answer = f"did not confirm ({error})"
+        after = (await self._admin.metadata(node)).get("cluster_size")
+        return f"{answer} the removal of {server}; it counted {before} servers before, and {after} after"
+
+    async def flip_bit(self, node: str, *, files: str) -> str:
+        """Flip one bit in the largest file whose path ends with the pattern `files`. The seed draws the bit."""
+        machine = self.machines[node]
+        find = ("find", machine.directory, "-type", "f", "-size", "+0", "-path", f"*{files}")
+        lines = (await output_of(machine, *find, "-printf", r"%s %P\n")).decode().splitlines()
+        if not lines:
+            raise OperationFailed(f"no file matches {files}")
+        size, name = max((line.split(" ", 1) for line in lines), key=lambda found: int(found[0]))
+        path, (offset, bit) = f"{machine.directory}/{name}", divmod(self._draws.below(8 * int(size)), 8)
+        dd = partial(output_of, machine, "dd", "bs=1", "count=1")
+        old = await dd(f"if={path}", f"skip={offset}")
+        await dd(f"of={path}", f"seek={offset}", "conv=notrunc,fsync", stdin=bytes([old[0] ^ 1 << bit]))
+        if (new := await dd(f"if={path}", f"skip={offset}")) == old:
+            raise NodeError(f"{node}: {name} does not show the flipped bit")
+        return f"byte {offset} of {size} in {name} was 0x{old.hex()}, and is 0x{new.hex()}"
+
+    def _configuration(self, machine: Machine) -> dict[str, Any]:
+        tree: dict[str, Any] = {
+            "server_name": machine.name,
+            "listen": endpoint(machine, self.ports["client"]),
+            "http": endpoint(machine, self.ports["monitor"]),
+            "jetstream": {"store_dir": machine.directory},
+            "accounts": {"$SYS": {"users": [{"user": _OPERATOR, "password": self._admin.password}]}},
+        }
+        if len(self.machines) > 1:
+            tree["cluster"] = {
+                "name": "acked",
+                "listen": endpoint(machine, self.ports["cluster"]),
+                "routes": [
+                    f"nats://{endpoint(each, self.ports['cluster'])}" for each in self.machines.values()
+                ],
+                # Any replica may answer a direct get. Kept off the routes, it reads this server's own replica.
+                "permissions": {"import": {"deny": [DIRECT_GET]}, "export": {"deny": [DIRECT_GET]}},
+            }
+        for path, value in self._parameters.items():
+            *blocks, name = path.split(".")
+            branch = tree
+            for block in blocks:
+                branch = branch.setdefault(block, {})
+            branch[name] = value
+        return tree
+
+
+class _Admin:
+    """The operator's access to the servers: their monitoring pages and the JetStream API. Raises NodeError."""
+
+    def __init__(self, machines: Mapping[str, Machine], ports: Mapping[str, int]) -> None:
+        self._machines = machines
+        self._ports = ports
+        self.password = secrets.token_hex(16)
+
+    async def stream_leader(self, node: str) -> Any:
+        return _stream_in(await self.monitor(node, "jsz?streams=true")).get("cluster", {}).get("leader")
+
+    async def metadata(self, node: str) -> Any:
+        return (await self.monitor(node, "jsz")).get("meta_cluster", {})
+
+    async def monitor(self, node: str, page: str) -> Any:
+        url = f"http://{endpoint(self._machines[node], self._ports['monitor'])}/{page}"
+        async with (
+            asking(node, aiohttp.ClientError),
+            aiohttp.ClientSession() as http,
+            http.get(url) as response,
+        ):
+            return await response.json()
+
+    async def request(self, node: str, method: str, body: object) -> dict[str, Any]:
+        """Call the JetStream API. Only the system account may manage servers."""
+        manages = method.startswith(("META", "SERVER"))
+        user, password = (_OPERATOR, self.password) if manages else (None, None)
+        client = NatsClient(self._machines[node], port=self._ports["client"], user=user, password=password)
+        try:
+            async with asking(node, NatsError, OperationFailed):
+                return await client.request(f"$JS.API.{method}", body)
+        finally:
+            await client.close()
+
+
+def _stream_in(report: Mapping[str, Any]) -> dict[str, Any]:
+    accounts = report.get("account_details", ())
+    return next((stream for account in accounts for stream in account.get("stream_detail", ())), {})

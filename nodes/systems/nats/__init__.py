@@ -1,1 +1,0 @@
-"""NATS JetStream as a system under test (docs/reference/systems.md)."""

@@ -1,0 +1,54 @@
+"""Makes a copy of the source of the store or the mirror with a planted bug in it."""
+
+import shutil
+from functools import cache
+from multiprocessing.util import Finalize
+from pathlib import Path
+
+from harness.api.planning import Bug, Edit
+from harness.files import Scratch
+from nodes.mirror import bugs
+from nodes.reference.bugs import BUGS
+
+_NODES = Path(__file__).parents[1]
+
+
+class EditError(Exception):
+    """An edit no longer fits the source. Update the planted bug."""
+
+
+def changed(text: str, edit: Edit) -> str:
+    """Apply an edit to a module's text. Raises EditError unless `before` occurs exactly once."""
+    found = text.count(edit.before)
+    if found != 1:
+        raise EditError(f"{edit.module} has {found} times, instead of once: {edit.before!r}")
+    return text.replace(edit.before, edit.after)
+
+
+def source_tree(bug: Bug) -> Path:
+    """Return a folder with an edited copy of `nodes`, which is removed at exit. Raises EditError."""
+    scratch = Scratch()
+    # The workers of a process pool skip `atexit` handlers.
+    Finalize(None, scratch.close, exitpriority=0)
+    folder = scratch.path
+    packages = ("mirror", "reference", "systems/sqlite") if bug.name in bugs.BUGS else ("reference",)
+    for name in packages:
+        copy = shutil.copytree(
+            _NODES / name, folder / "nodes" / name, ignore=shutil.ignore_patterns("__pycache__", "bugs")
+        )
+        shutil.copy((_NODES / name).parent / "__init__.py", copy.parent)
+    for edit in bug.edits:
+        path = folder / "nodes" / packages[0] / edit.module
+        if not path.is_file():
+            raise EditError(f"{bug.name}: nodes/{packages[0]} has no {edit.module}")
+        try:
+            path.write_text(changed(path.read_text(), edit))
+        except EditError as error:
+            raise EditError(f"{bug.name}: {error}") from error
+    return folder
+
+
+@cache
+def code_of(name: str) -> str:
+    """Return the folder for the bug called `name`. The first call creates the folder."""
+    return str(source_tree(bugs.BUGS.get(name) or BUGS[name]))

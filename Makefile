@@ -69,15 +69,15 @@ test-newest: install-test
 # Injectors, planted bugs and the cluster's life on virtual machines (as root).
 test-vm: install-test
 	@.ci/host run
-	@ACKED_VM=1 .ci/vm $(RUN) pytest --verbose --durations=10 tests/vm $(PYTEST_ARGS)
+	@ACKED_VM=1 .ci/vm $(RUN) pytest --verbose --durations=10 tests/system/vm $(PYTEST_ARGS)
 
 # Searches for each planted bug, and checks that the correct store passes: ARGS="--bug NAME".
 test-planted-bugs: install
-	$(RUN) tests.detection.planted_bugs $(ARGS)
+	$(RUN) tests.support.campaigns.planted_bugs $(ARGS)
 
 # Checks that each fault scenario fails with its known-bad configurations: ARGS="--system redis --repeat 3".
 test-controls: install-databases
-	$(RUN) tests.detection.controls $(ARGS)
+	$(RUN) tests.support.campaigns.known_bad $(ARGS)
 
 docs: install-docs
 	$(RUN) sphinx --quiet --fail-on-warning docs build/docs
@@ -86,37 +86,37 @@ docs: install-docs
 # Installs the real databases and runs each case of the track record once (as root). A second call resumes.
 databases: install-databases
 	@.ci/host databases
-	$(RUN) tests.databases.track_record --install --third-party --resume runs/databases $(ARGS)
+	$(RUN) tests.support.campaigns.track_record --install --third-party --resume runs/databases $(ARGS)
 
 # Writes the table of docs/explanation/track-record.md from the last `make databases`.
 track-record: install
-	$(RUN) tests.support.track_record_page docs/explanation/track-record.md < runs/databases/batch.json
+	$(RUN) tests.support.pages.track_record docs/explanation/track-record.md < runs/databases/batch.json
 
 # How well the findings of each planted bug fall into one group: ARGS="BUG BUG".
 grouping: install-test
-	@$(RUN) tests.detection.grouping runs/grouping $(ARGS)
+	@$(RUN) tests.support.campaigns.grouping runs/grouping $(ARGS)
 
 # Searches for the planted bugs, and writes their table into docs/explanation/planted-bugs.md: ARGS="--machines local".
 planted-bugs: install
-	set -o pipefail; $(RUN) tests.detection.planted_bugs --json $(ARGS) | $(RUN) tests.support.planted_bugs_page docs/explanation/planted-bugs.md
+	set -o pipefail; $(RUN) tests.support.campaigns.planted_bugs --json $(ARGS) | $(RUN) tests.support.pages.planted_bugs docs/explanation/planted-bugs.md
 
 # Measures the controls of the failures, and writes their table into docs/explanation/planted-bugs.md (as root).
 # A second call resumes. ARGS="quiet reference" measures only that host and that system.
 controls: install-databases
 	@.ci/host test-system
-	$(RUN) tests.support.controls_page docs/explanation/planted-bugs.md runs/controls $(ARGS)
+	$(RUN) tests.support.pages.known_bad docs/explanation/planted-bugs.md runs/controls $(ARGS)
 
 # Judges simulated runs with and without the nodes' reports, and prints the tables of docs/explanation/verdicts.md: ARGS="RUNS FIRST".
 blind: install-test
-	@$(RUN) tests.detection.blind $(or $(ARGS),5000)
+	@$(RUN) tests.support.campaigns.black_box $(or $(ARGS),5000)
 
 # Probes every shipped system as root, and writes the table of docs/explanation/probe.md. It resumes: ARGS="FOLDER NAME...".
 measured: install-databases
-	@$(RUN) tests.detection.measured_table $(or $(ARGS),results/measured)
+	@$(RUN) tests.support.pages.probe $(or $(ARGS),results/measured)
 
 # Writes the generated parts of docs/reference again, after a change of commands, faults, workloads or settings.
 reference: install-databases
-	$(VENV)/bin/python tests/support/reference_pages.py
+	$(RUN) tests.support.pages.reference
 
 # Writes the published JSON schemas again, after a change of the records.
 schemas: install

@@ -6,10 +6,11 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from effort import LONG, size
-from host_abilities import ABILITIES, lacks
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
+
+from tests.support.effort import LONG, size
+from tests.support.host_capabilities import ABILITIES, lacks
 
 ACKED = settings(
     max_examples=size(30, 150),
@@ -28,8 +29,7 @@ if not LONG:
     providers.is_local_module_file = lambda path: False
 
 SYSTEM_ONLY = tuple(
-    Path(__file__).parent / each
-    for each in ("browser", "databases", "examples", "harness/batch/test_dask.py")
+    Path(__file__).parent / "system" / each for each in ("browser", "databases", "examples", "test_dask.py")
 )
 """`make test` does not even import these, because it lacks their packages."""
 

@@ -30,7 +30,7 @@ def test_expected_to_fail():
 SWEEP = """
 import importlib
 import pytest
-from effort import sample
+from tests.support.effort import sample
 from hypothesis import given, strategies as st
 
 @pytest.mark.parametrize("case", sample([1, 2, 3], [2]))
@@ -54,7 +54,7 @@ def _our_conftest(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.delenv("ACKED_LONG", raising=False)
     monkeypatch.delenv("CI", raising=False)
     pytester.makeconftest(CONFTEST)
-    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).with_name("support")))
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[1]))
     pytester.makeini("[pytest]\nmarkers=\n long\n slow\n needs\n main_job")
 
 
@@ -97,7 +97,8 @@ def test_each_test_is_in_one_target(pytester: pytest.Pytester) -> None:
         Path(f"test_{name}.py").write_text(
             f"from pytest import mark\npytestmark = [{given}]\ndef test(): pass"
         )
-    (pytester.mkdir("browser") / "test_e.py").write_text("def test(): pass")
+    pytester.mkdir("system")
+    (pytester.mkdir("system/browser") / "test_e.py").write_text("def test(): pass")
     for target, names in (("test", "ad"), ("test-system", "bce")):
         assert pytester.runpytest_subprocess(f"--target={target}", f"--list-in={target}").ret == 0
         assert sorted(re.findall(r"test_(.)", Path(target).read_text())) == list(names)

@@ -170,7 +170,7 @@ jobs:
         run: .venv/bin/acked fuzz --budget 1h --seed "${GITHUB_RUN_NUMBER}000000"
       - name: Find every planted bug, and accuse no correct store
         if: ${{ !cancelled() }}
-        run: .venv/bin/python -m tests.detection.planted_bugs
+        run: .venv/bin/python -m tests.support.campaigns.planted_bugs
       - uses: actions/upload-artifact@v7
         if: always()
         with:
@@ -197,7 +197,7 @@ jobs:
           persist-credentials: false
       - run: .ci/host test-system && make install-databases
       - name: Catch each control three times
-        run: .venv/bin/python -m tests.detection.controls --machines local --system ${{ matrix.system }} --repeat 3
+        run: .venv/bin/python -m tests.support.campaigns.known_bad --machines local --system ${{ matrix.system }} --repeat 3
       - uses: actions/upload-artifact@v7
         if: always()
         with:
@@ -243,10 +243,10 @@ jobs:
           persist-credentials: false
       - run: .ci/host databases && make install-databases
       - name: Run each case ten times # not through make, which turns every exit code into 2
-        run: .venv/bin/python -m tests.databases.track_record --install --third-party ${{ matrix.system }} --repeat 10
+        run: .venv/bin/python -m tests.support.campaigns.track_record --install --third-party ${{ matrix.system }} --repeat 10
       - name: Run each safe configuration for 20 minutes
         if: ${{ !cancelled() }}
-        run: .venv/bin/python -m tests.databases.track_record --install --third-party ${{ matrix.system }} --soak 1200
+        run: .venv/bin/python -m tests.support.campaigns.track_record --install --third-party ${{ matrix.system }} --soak 1200
       - uses: actions/upload-artifact@v7
         if: always()
         with:

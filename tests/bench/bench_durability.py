@@ -1,6 +1,6 @@
 """How fast a history is judged: appends and reads on three nodes, with a failover that loses a thousand writes.
 
-    python tests/bench/bench_durability.py [OPERATIONS]
+    python -m tests.bench.bench_durability [OPERATIONS]
 
 Prints operations a second and the peak memory of each checker, each in a process of its own. "Blind" is
 `Durability` without reports, after a hundred faults.

@@ -1,6 +1,6 @@
 """How fast a history is read, and in how much memory.
 
-python tests/bench/bench_history.py [OPERATIONS]
+python -m tests.bench.bench_history [OPERATIONS]
 """
 
 import resource

@@ -1,6 +1,6 @@
 """The memory that judging and reporting take for each acknowledged write.
 
-    python tests/bench/bench_length.py SHORT_RUN LONG_RUN
+    python -m tests.bench.bench_length SHORT_RUN LONG_RUN
 
 Takes the folders of two runs of one scenario, for example with `--set time_limit_s=30` and `=300`. Judges each
 run and renders its page in a new process, as `acked run` does at its end. Prints the peak memory and the CPU time,

@@ -1,6 +1,6 @@
 """Measures the CPU time of the linearizability search on one key, and of shrinking a violation.
 
-python tests/bench/bench_linearizability.py
+python -m tests.bench.bench_linearizability
 """
 
 import random

@@ -1,6 +1,6 @@
 """How exactly the relay of local machines delays packets, and how much it carries.
 
-    python tests/bench/bench_local_links.py
+    python -m tests.bench.bench_local_links
 
 Prints the round trips of UDP echoes between two machines, and the speed of one TCP stream.
 """

@@ -1,6 +1,6 @@
 """How long machines of kind local take to come up, to run a command, to be broken, and to go down.
 
-    python tests/bench/bench_local_up.py [MACHINES] [ROUNDS]
+    python -m tests.bench.bench_local_up [MACHINES] [ROUNDS]
 
 Prints the median of each in milliseconds. As root with ext4 disks and power cuts, otherwise without.
 """

@@ -1,6 +1,6 @@
 """What the file mirror costs: bytes, memory, commits a second, latency, and the time to resynchronise.
 
-    sudo PYTHONPATH=tests/support python tests/bench/bench_mirror.py
+    sudo python -m tests.bench.bench_mirror
 
 The sides talk over loopback, and share one disk. Latency is measured on local machines, whose links are delayed.
 """
@@ -18,8 +18,9 @@ from functools import partial
 from pathlib import Path
 
 import psycopg
-from mirror_pair import A, B, Pair, running
-from waiting import wait_until
+
+from tests.support.mirror_pair import A, B, Pair, running
+from tests.support.waiting import wait_until
 
 COMMITS = 1000
 MB, GB = 1 << 20, 1 << 30

@@ -1,6 +1,6 @@
 """How large and how fast the page of a million operations is for a violated run.
 
-    python tests/bench/bench_report.py [OPERATIONS [FOLDER]]
+    python -m tests.bench.bench_report [OPERATIONS [FOLDER]]
 
 The goals are 5 MB, 20 s to make the page and 3 s to open it. The run is a simulated run with a planted bug, whose
 history, reports and faults are repeated with new times. A FOLDER keeps the inputs and the pages.

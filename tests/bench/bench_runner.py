@@ -1,6 +1,6 @@
 """The CPU that one write costs the harness, beside bare loops that send the same write.
 
-    python tests/bench/bench_runner.py nothing|redis|postgresql [CLIENTS] [asyncio|uvloop]
+    python -m tests.bench.bench_runner nothing|redis|postgresql [CLIENTS] [asyncio|uvloop]
 
 The rows: a loop on the driver's usual interface, a loop on Acked's client, and that client in the harness, which
 also generates, times and records each write. The rows take turns, so that a busy host slows all of them alike.

@@ -1,6 +1,6 @@
 """What the simulated disk costs: appends of 200 bytes to a preallocated segment, each flushed.
 
-    python tests/bench/bench_simulated_disk.py [WRITES]
+    python -m tests.bench.bench_simulated_disk [WRITES]
 
 Prints microseconds a write and flush: alone, with the steps of a flush apart, and with a hook and a watcher;
 and what a power cut, a copy and a look at each crash state cost.
@@ -11,12 +11,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "nodes" / "simulated"))
-
-from disk_choices import Seeded
-from disk_crash import crash_states
-
 from nodes.backends.sim.disk import DiskView, SimulatedDisk
+from tests.support.sim.disk_choices import Seeded
+from tests.support.sim.disk_crash import crash_states
 
 SEGMENT_BYTES = 256 << 10
 RECORD = bytes(range(200))

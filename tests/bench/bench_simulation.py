@@ -1,6 +1,6 @@
 """How fast seeds are: three nodes, five clients, ten seconds of 300 to 500 operations, on all cores.
 
-    python tests/bench/bench_simulation.py [SEEDS] [--profile]
+    python -m tests.bench.bench_simulation [SEEDS] [--profile]
 
 Prints seeds an hour, simulated seconds a real one, and the CPU seconds of a seed, which other work on the same
 host changes least. Clients work for ten seconds of a seed; with its start, recovery and final reads it lasts

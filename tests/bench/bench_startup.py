@@ -1,4 +1,4 @@
-"""Prints how much CPU it takes to start: `python tests/bench/bench_startup.py [TIMES]`."""
+"""Prints how much CPU it takes to start: `python -m tests.bench.bench_startup [TIMES]`."""
 
 import resource
 import subprocess

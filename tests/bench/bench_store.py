@@ -1,6 +1,6 @@
 """Acknowledged writes a second of the reference store: 50 clients, three local machines.
 
-    python tests/bench/bench_store.py [--mode MODE]… [--clients N] [--seconds S]
+    python -m tests.bench.bench_store [--mode MODE]… [--clients N] [--seconds S]
 
 Prints, for each mode, writes/s, latency quantiles, each node's memory, and the processor time by process, which
 shows what limits it.

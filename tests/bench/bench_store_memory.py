@@ -1,6 +1,6 @@
 """Memory of a node of the reference store while its log grows far beyond its data.
 
-    python tests/bench/bench_store_memory.py [--seconds S] [--keys N] [--value-bytes N]
+    python -m tests.bench.bench_store_memory [--seconds S] [--keys N] [--value-bytes N]
 
 Overwrites the same keys as fast as 50 clients can and prints, every second, how much was written and how much
 memory each node has. It should stay below the data plus 64 MB.
@@ -12,13 +12,12 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench_store import NODES, used
-
 from harness.api.contract import Mode
 from harness.api.machine import ClusterConfig
 from harness.api.system import SystemConfig, set_up
 from nodes.backends.local import LocalCluster, LocalMachines
 from nodes.systems.reference import ReferenceSystem
+from tests.bench.bench_store import NODES, used
 
 
 async def measure(seconds: float, keys: int, value_bytes: int) -> None:

@@ -1,15 +1,14 @@
 """Measures the checker `transactions` on simulated databases of each isolation level.
 
-PYTHONPATH=tests/checkers python tests/bench/bench_transactions.py [TRANSACTIONS]
+python -m tests.bench.bench_transactions [TRANSACTIONS]
 """
 
 import resource
 import sys
 import time
 
-from small_transactions import run_of, simulate_database
-
 from checkers.consistency.transactions import RunTransactions
+from tests.support.checkers.small_transactions import run_of, simulate_database
 
 LEVELS = ("read-committed", "snapshot-isolation", "serializable", "strict-serializable")
 

@@ -2,7 +2,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 import pytest
-from fake_world import FakeWorld
 
 from faults.disk import DiskLoss
 from faults.power import PowerCut
@@ -11,6 +10,7 @@ from harness.api.fault import Fault
 from harness.api.injection import idle
 from harness.errors import NodeError
 from harness.tasks import together
+from tests.support.fakes.cluster import FakeWorld
 
 N1 = ("n1",)
 FAULTS = [Kill, PowerCut, DiskLoss]

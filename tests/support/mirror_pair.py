@@ -9,9 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from waiting import wait_until
-
 from nodes.mirror.network import Connection
+from tests.support.waiting import wait_until
 
 A, B, WITNESS = "127.0.0.1", "127.0.0.2", "127.0.0.3"
 SECRET = "0123456789abcdef"  # noqa: S105

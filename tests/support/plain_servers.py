@@ -19,10 +19,10 @@ from pathlib import Path
 import psycopg
 import pymysql
 import yaml
-from waiting import wait_until
 
 from nodes.agent.linux.programs import search_path
 from nodes.systems import releases
+from tests.support.waiting import wait_until
 
 PASSWORD = secrets.token_hex(8)
 PORT, API_PORT, ETCD_PORT, PEER_PORT = range(21001, 21005)

@@ -2,7 +2,6 @@
 
 import pytest
 from msgspec.structs import replace
-from recorded_runs import NODES, Script, ms
 
 from checkers.evidence.failovers import failovers
 from harness.api.contract import Mode
@@ -11,6 +10,7 @@ from harness.api.injection import Proof
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.history.history import Outcome
+from tests.support.checkers.recorded_runs import NODES, Script, ms
 
 
 def failover_pairs(run):

@@ -1,10 +1,10 @@
 import numpy as np
 import pytest
-from recorded_runs import STOPPED, Script, mixed_script
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import read_ledger
 from harness.history.history import Outcome
+from tests.support.checkers.recorded_runs import STOPPED, Script, mixed_script
 
 
 def test_ledger_rows_carry_the_known_facts_of_each_write():

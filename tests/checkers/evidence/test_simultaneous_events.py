@@ -1,13 +1,13 @@
 """Boundary cases: events that happen at the same instant."""
 
 import pytest
-from recorded_runs import NODES, Script, ms
 
 from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.copy_lifetimes import Copy
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.surviving_writes import SurvivingWrites
 from harness.api.contract import Mode
+from tests.support.checkers.recorded_runs import NODES, Script, ms
 
 
 @pytest.mark.parametrize(("lost_ns", "gone"), [(4, True), (5, True), (6, False), (None, False)])

@@ -2,7 +2,6 @@ import subprocess
 import sys
 
 import pytest
-from recorded_runs import NODES, Script, result_text
 
 from checkers.consistency.dirty_reads import DirtyReads
 from checkers.durability.lost_writes import Durability
@@ -13,6 +12,7 @@ from harness.errors import SettingError
 from harness.history.history import Outcome
 from harness.scenario import assembly
 from harness.verdict import Verdict
+from tests.support.checkers.recorded_runs import NODES, Script, result_text
 
 HOLDS, VIOLATED, INCONCLUSIVE = Verdict.HOLDS, Verdict.VIOLATED, Verdict.INCONCLUSIVE
 

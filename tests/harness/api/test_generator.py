@@ -1,11 +1,11 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from workers_in_virtual_time import drive
 
 from harness.api.generator import BLOCKED, EMPTY, Context, Step, lift, stateful
 from harness.history.history import Invocation
 from harness.randomness import Draws
+from tests.support.workers_in_virtual_time import drive
 
 A, B, C = (Invocation(f=name) for name in "abc")
 

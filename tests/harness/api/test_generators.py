@@ -3,7 +3,6 @@ from itertools import pairwise
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from workers_in_virtual_time import Done, drive
 
 from harness.api.generator import (
     BLOCKED,
@@ -18,6 +17,7 @@ from harness.api.generator import (
 )
 from harness.history.history import Invocation
 from harness.randomness import Draws
+from tests.support.workers_in_virtual_time import Done, drive
 
 A, B, C = (Invocation(f=name) for name in "abc")
 SECOND = 1_000_000_000

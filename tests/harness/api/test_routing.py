@@ -4,10 +4,10 @@ import asyncio
 from unittest.mock import AsyncMock, patch
 
 import pytest
-from fakes import StubSystem
 
 from harness.api import NodeError, NodeStatus, OperationFailed, Reply, Role, UsageError, status_of
 from nodes.backends.sim.loop import VirtualLoop
+from tests.support.fakes.store import StubSystem
 
 
 class Told(StubSystem):

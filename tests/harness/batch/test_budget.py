@@ -3,9 +3,9 @@
 import math
 
 import pytest
-from fake_batch import record
 
 from harness.batch.suite import Budget
+from tests.support.fakes.batch import record
 
 
 @pytest.mark.parametrize(

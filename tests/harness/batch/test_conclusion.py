@@ -1,13 +1,13 @@
 """How the verdicts of runs combine into the verdict of a batch."""
 
 import pytest
-from fake_batch import batch, entry, planned
 from msgspec.structs import replace
 
 from harness.batch.records import JournalEntry
 from harness.batch.suite import ListedRuns
 from harness.errors import UsageError
 from harness.verdict import ExitCode, Verdict
+from tests.support.fakes.batch import batch, entry, planned
 
 HOLDS, VIOLATED = entry("holds"), entry("violated", Verdict.VIOLATED)
 ERROR, DOUBTFUL = entry("error", Verdict.ERROR), entry("doubtful", Verdict.INCONCLUSIVE)

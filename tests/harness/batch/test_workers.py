@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from waiting import alive, wait_until
 
 from harness import interpreter
 from harness.api import Mode, Verdict
@@ -26,6 +25,7 @@ from harness.files import in_memory
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Scenario
+from tests.support.waiting import alive, wait_until
 
 pytestmark = pytest.mark.slow
 

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from waiting import wait_until
 
 from harness.files import Manifest
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 

@@ -5,13 +5,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fake_batch import entry, planned, record
 from msgspec.structs import replace
 
 from harness.cli.display import Display, LiveView
 from harness.cli.progress import BatchProgress
 from harness.history.record.result import FaultTally
 from harness.verdict import Verdict
+from tests.support.fakes.batch import entry, planned, record
 
 
 def progress(total: int, jobs: int = 1, **fields: Any) -> BatchProgress:

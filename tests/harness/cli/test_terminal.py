@@ -14,11 +14,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from waiting import wait_until
 
 from harness.batch import retention
 from harness.history.record import run_directory, run_state
 from harness.history.record.recording import Recording
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 

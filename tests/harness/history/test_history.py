@@ -10,7 +10,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from test_spool import SmallDisk, wait_for
 
 from harness.errors import DamagedError, FolderError, HarnessError
 from harness.history.history import (
@@ -27,6 +26,7 @@ from harness.history.history import (
 )
 from harness.history.reader import read_recorded
 from harness.history.recorder import LineFile, Recorder, Spool
+from tests.support.fakes.small_disk import SmallDisk, wait_for
 
 ORIGIN = Origin(utc="2026-01-02T03:04:05.678Z", monotonic_ns=123)
 

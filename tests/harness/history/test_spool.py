@@ -1,37 +1,11 @@
-import errno
 import threading
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from harness.errors import FolderError
 from harness.history.recorder import MOST_PENDING, LineFile, Spool
-
-
-class SmallDisk:
-    """An unbuffered file on a disk with room for so many bytes; takes at most `chunk` bytes a write."""
-
-    def __init__(self, room: int, chunk: int = 7) -> None:
-        self.room, self.chunk, self.data, self.closed = room, chunk, bytearray(), False
-
-    def write(self, data: bytes | memoryview, /) -> int:
-        taken = min(len(data), self.chunk, self.room - len(self.data))
-        if taken == 0:
-            raise OSError(errno.ENOSPC, "No space left on device")
-        self.data += data[:taken]
-        return taken
-
-    def close(self) -> None:
-        self.closed = True
-
-
-def wait_for(condition: Callable[[], bool], reason: str, deadline_s: float = 10.0) -> None:
-    end = time.monotonic() + deadline_s
-    while not condition():
-        assert time.monotonic() < end, f"waited {deadline_s} s for: {reason}"
-        time.sleep(0.005)
+from tests.support.fakes.small_disk import SmallDisk, wait_for
 
 
 def test_a_spool_without_a_thread_holds_only_so_many_lines(tmp_path: Path) -> None:

@@ -6,10 +6,8 @@ from html.parser import HTMLParser
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
-import fake_batch
 import pytest
 from msgspec.structs import replace
-from timelines import timeline_of
 
 from harness import files
 from harness.analysis.grouping import fold
@@ -39,6 +37,8 @@ from harness.report.run_page import RunPage
 from harness.report.sequence import Chart, Gap, Row
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
+from tests.support.fakes import batch
+from tests.support.timelines import timeline_of
 
 pytestmark = pytest.mark.slow
 
@@ -153,7 +153,7 @@ def verification(text: str = "plain") -> BatchResult:
     )  # fmt: skip
     sections = (Section(text, (text,)), Section(text, columns=(text, text), rows=((text, text),)))
     return replace(
-        fake_batch.EMPTY, verdict=Verdict.VIOLATED, command=text, headline=text, about=text, cells=tuple(cells),
+        batch.EMPTY, verdict=Verdict.VIOLATED, command=text, headline=text, about=text, cells=tuple(cells),
         findings=(finding,), gaps=(text, text), warnings=(text,), sections=sections, failed=text, folder=text,
         answer=LossesByMode(modes={text: text}, failures={text: (text, text)}),
     )  # fmt: skip

@@ -4,13 +4,13 @@ import asyncio
 from collections.abc import Callable
 
 import pytest
-from fakes import StubSystem
 from msgspec.structs import replace
 
 from harness.api import Contract, Mode, NodeError, NodeStatus, Role, contract_for
 from harness.run import readiness
 from harness.run.readiness import NodeProgress
 from nodes.backends.sim.loop import VirtualLoop
+from tests.support.fakes.store import StubSystem
 
 NODES = ("n1", "n2", "n3")
 HEAD = 1000

@@ -2,17 +2,16 @@
 
 import asyncio
 import os
-import subprocess
 import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
-from fakes import FakeSystem
-from test_lifecycle import FakeRun
 
 from harness import masking
 from harness.api import ClientProgram, NodeError, NodeStatus, Verdict
+from tests.support.fakes.run import FakeRun
+from tests.support.fakes.store import FakeSystem
 
 pytestmark = pytest.mark.slow
 
@@ -54,15 +53,6 @@ def test_a_client_program_gets_only_what_it_is_given(monkeypatch: pytest.MonkeyP
     assert sorted(variables) == ["GIVEN", "HOME", "LANG", "PATH"]
     assert home == [f".{Path(variables['HOME']).name}"], "only the marker of a temporary folder"
     assert not Path(variables["HOME"]).exists()
-
-
-@pytest.mark.needs("power cuts", "PostgreSQL")
-def test_the_variables_of_libpq_change_nothing(tmp_path: Path) -> None:
-    (tmp_path / "s.yaml").write_text("{name: s, system: postgresql, mode: async, nodes: 1, time_limit_s: 1}")
-    hostile = {"PGOPTIONS": "-c default_transaction_read_only=on", "PGSERVICE": "none"}
-    command = [sys.executable, "-m", "harness", "run", "s.yaml"]
-    done = subprocess.run(command, cwd=tmp_path, env=os.environ | hostile, capture_output=True, check=False)
-    assert done.returncode == 0, done
 
 
 class Unreachable(FakeSystem):

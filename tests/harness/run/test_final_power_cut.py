@@ -15,7 +15,7 @@ from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.run import final_reads, lifecycle
 from harness.scenario.scenario import FaultStep, Scenario
-from tests.detection import blind
+from tests.support.campaigns import black_box
 
 CUT = Scenario(
     name="cut", mode=Mode.QUORUM, machines="sim", rate=30, time_limit_s=1, recovery_s=10, final_power_cut=True
@@ -92,7 +92,7 @@ def test_a_fault_excuses_no_write_that_outlived_it(
     outlived: bool, verdict: Verdict, failover: str, more: tuple[FaultStep, ...]
 ) -> None:
     faults = (FaultStep(fault="disk-loss", target="primary", at_s=0.5), *more)
-    run = blind.simulate(replace(CUT, mode=Mode.ASYNC, faults=faults, settings={"failover": failover}))
+    run = black_box.simulate(replace(CUT, mode=Mode.ASYNC, faults=faults, settings={"failover": failover}))
     old = {each for op in run.history.until(run.episodes[0].from_ns) for each in run.workload.writes(op)}
     history = History.of(
         replace(
@@ -106,7 +106,7 @@ def test_a_fault_excuses_no_write_that_outlived_it(
         else op
         for op in run.history
     )
-    result = Durability().check(blind.blinded(replace(run, history=history), named=True))
+    result = Durability().check(black_box.blinded(replace(run, history=history), named=True))
     assert result.figures["lost"] and result.verdict is verdict
 
 

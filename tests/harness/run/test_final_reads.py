@@ -5,9 +5,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from effort import sample
-from fakes import FakeClient, FakeSystem
-from test_lifecycle import KILL, FakeRun
 
 from harness.api.workload import RESERVED
 from harness.errors import DoesNotExist, OperationFailed
@@ -19,6 +16,9 @@ from harness.report import summary_text
 from harness.run import final_reads
 from harness.run.session import SURE
 from harness.verdict import Verdict
+from tests.support.effort import sample
+from tests.support.fakes.run import KILL, FakeRun
+from tests.support.fakes.store import FakeClient, FakeSystem
 
 pytestmark = pytest.mark.slow
 

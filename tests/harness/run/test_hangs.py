@@ -6,13 +6,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fakes import FakeClient, FakeSystem
-from test_lifecycle import FakeRun
 
 from harness.api import NodeError, NodeStatus
 from harness.history.record import run_state
 from harness.run import clients, final_reads, hangs, recovery
 from harness.verdict import Verdict
+from tests.support.fakes.run import FakeRun
+from tests.support.fakes.store import FakeClient, FakeSystem
 
 pytestmark = pytest.mark.slow
 

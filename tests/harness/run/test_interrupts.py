@@ -4,10 +4,10 @@ import signal
 from collections.abc import Callable
 
 import pytest
-from own_signals import received_by
 
 from harness.run import signals
 from harness.run.interrupts import Interrupted, Interrupts, unless
+from tests.support.own_signals import received_by
 
 
 def asyncio_loop() -> asyncio.AbstractEventLoop:

@@ -9,15 +9,11 @@ from typing import Any
 
 import msgspec
 import pytest
-from fakes import Appends, FakeClient, FakeCluster, FakeSystem, KillFault, ReportingSystem
-from own_signals import received_by
-from test_spool import SmallDisk
 
 from harness import files
 from harness.analysis import run_analysis
 from harness.api.capabilities import Killable, PowerControl
-from harness.api.contract import Contract, Failover, Mode, contract_for
-from harness.api.machine import ClusterConfig
+from harness.api.contract import Contract, Failover, contract_for
 from harness.api.observer import Observer
 from harness.api.system import NodeStatus, Role
 from harness.api.workload import RESERVED
@@ -29,74 +25,14 @@ from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.history.recorder import LineFile, Spool
 from harness.run import final_reads, lifecycle, phases, progress, recovery, signals
-from harness.run.context import RunContext
-from harness.run.interrupts import Interrupts
 from harness.run.nemesis import FaultSchedule
-from harness.scenario.scenario import FaultStep, Scenario
+from harness.scenario.scenario import FaultStep
 from harness.verdict import Verdict
+from tests.support.fakes.run import KILL, FakeRun
+from tests.support.fakes.small_disk import SmallDisk
+from tests.support.fakes.store import Appends, FakeClient, FakeCluster, FakeSystem, KillFault, ReportingSystem
 
 pytestmark = pytest.mark.slow
-
-KILL = FaultStep(fault="kill", target="n2", at_s=0.05, for_s=0.05)
-
-
-class FakeRun:
-    """One run of the lifecycle on fakes; change the parts, then `execute`."""
-
-    def __init__(self, folder: Path, *steps: FaultStep, **changes: Any) -> None:
-        self.folder = folder
-        plan = {
-            "name": "play",
-            "mode": Mode.SYNC,
-            "clients": 3,
-            "rate": 200.0,
-            "time_limit_s": 0.2,
-            "ready_s": 1.0,
-            "recovery_s": 1.0,
-            "faults": steps,
-        }
-        self.scenario = Scenario(**(plan | changes))
-        self.system = FakeSystem()
-        self.workload = Appends()
-        self.faults = [KillFault() for _ in steps]
-        self.clusters: list[FakeCluster] = []
-        self.observer = Observer()
-        self.prepare: Callable[[FakeCluster], None] = lambda cluster: None
-        self.beside: Callable[[asyncio.Task[RunResult]], Any] | None = None
-
-    @property
-    def cluster(self) -> FakeCluster:
-        (cluster,) = self.clusters
-        return cluster
-
-    def execute(self) -> RunResult:
-        def machines(config: ClusterConfig) -> FakeCluster:
-            cluster = FakeCluster(config)
-            self.prepare(cluster)
-            self.clusters.append(cluster)
-            return cluster
-
-        async def main() -> RunResult:
-            interrupts = Interrupts()
-            with received_by(interrupts.notice):
-                return await within_a_minute(interrupts)
-
-        async def within_a_minute(interrupts: Interrupts) -> RunResult:
-            async with asyncio.timeout(60):
-                recording = Recording(self.folder, self.scenario, self.system, self.workload)
-                context = RunContext(recording, machines, self.faults, interrupts, self.observer)
-                run = asyncio.create_task(lifecycle.execute(context))
-                if self.beside is not None:
-                    await self.beside(run)
-                return await run
-
-        return asyncio.run(main())
-
-    def kept(self) -> RunResult:
-        return msgspec.json.decode((self.folder / "results.json").read_bytes(), type=RunResult)
-
-    def found(self, result: RunResult) -> str:
-        return "\n".join(finding.title for check in result.checks for finding in check.findings)
 
 
 class PhaseHook(Observer):
@@ -466,7 +402,7 @@ def test_a_checker_that_fails_is_an_error_of_its_own(tmp_path: Path) -> None:
     result = fake.execute()
     assert result.verdict is Verdict.ERROR
     assert "ZeroDivisionError: of the checker" in fake.found(result)
-    assert "fakes.py" in str(result.checks[1].findings[0].lines)
+    assert "fakes/store.py" in str(result.checks[1].findings[0].lines)
     assert result.checks[2].verdict is Verdict.HOLDS
 
 

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Mapping
 
 import pytest
-from fakes import StubSystem
 
 from harness.api.contract import Contract, Mode, contract_for
 from harness.api.system import NodeStatus, Role
@@ -12,6 +11,7 @@ from harness.errors import NodeError
 from harness.randomness import Draws
 from harness.run import targets as targets_module
 from harness.run.targets import Targets
+from tests.support.fakes.store import StubSystem
 
 NODES = ("n1", "n2", "n3", "n4")
 

@@ -3,7 +3,6 @@ from collections import deque
 from pathlib import Path
 
 import pytest
-from fakes import Appends, FakeClient, FakeCluster, FakeSystem, open_run
 
 from harness.api.contract import Failover, Mode, contract_for
 from harness.api.generator import lift, stateful
@@ -16,6 +15,7 @@ from harness.history.reader import read_recorded
 from harness.history.recorder import Spool
 from harness.run import readiness
 from harness.run.session import own_session
+from tests.support.fakes.store import Appends, FakeClient, FakeCluster, FakeSystem, open_run
 
 pytestmark = pytest.mark.slow
 

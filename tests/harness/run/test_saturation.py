@@ -4,13 +4,13 @@ import itertools
 from pathlib import Path
 
 import pytest
-from test_lifecycle import FakeRun
 
 from harness.history.record.recording import Recording
 from harness.history.record.summary import summarise
 from harness.report import markdown, run_page, summary_text
 from harness.run import clients
 from harness.run.clients import Usage
+from tests.support.fakes.run import FakeRun
 
 SENTENCE = "Acked, not the system, limited the rate to 500 operations/s"
 

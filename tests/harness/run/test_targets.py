@@ -2,7 +2,6 @@ import asyncio
 from collections.abc import Collection, Mapping
 
 import pytest
-from fakes import StubSystem
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -12,6 +11,7 @@ from harness.errors import NodeError
 from harness.randomness import Draws
 from harness.run import targets as targets_module
 from harness.run.targets import ResolvedTargets, Targets
+from tests.support.fakes.store import StubSystem
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 

@@ -5,7 +5,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fakes import Appends, KillFault, StubSystem
 from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec import Struct
@@ -20,6 +19,7 @@ from harness.scenario import overrides, scenario_file
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.scenario.yaml_document import ScenarioError
 from nodes.backends.local import LocalMachines
+from tests.support.fakes.store import Appends, KillFault, StubSystem
 
 MODES = "async, semi_sync, semi_sync_memory, sync, quorum, hybrid"
 FAULTS = "kill, partition, pause, promote"

@@ -13,7 +13,7 @@ from harness.scenario.scenario import Scenario
 THEIRS = """\
 from pathlib import Path
 from harness.api import Bug, Setup
-from fakes import StubSystem as Plain
+from tests.support.fakes.store import StubSystem as Plain
 
 class Rich(Plain):
     simulated_program = "theirs"

@@ -7,7 +7,7 @@ import pytest
 
 from harness.cli import command_line
 
-ADAPTERS = Path(__file__).with_name("wrong_adapters.py")
+ADAPTERS = Path(__file__).parents[2] / "support/fakes/wrong_adapters.py"
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,6 @@ import math
 import re
 
 import pytest
-from fake_batch import batch, entry
 from msgspec.structs import replace
 
 from harness.api import ConfigLine, Configuration, Mode, ServerSetting
@@ -17,6 +16,7 @@ from harness.scenario import overrides
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
 from harness.verify.verification import Verification
+from tests.support.fakes.batch import batch, entry
 
 CONFIG = Configuration(
     files=("<b>.conf",),

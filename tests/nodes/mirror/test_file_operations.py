@@ -7,11 +7,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from effort import size
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
-from mirror_pair import A, B, running, tree
+
+from tests.support.effort import size
+from tests.support.mirror_pair import A, B, running, tree
 
 pytestmark = pytest.mark.needs("FUSE")
 

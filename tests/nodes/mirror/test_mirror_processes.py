@@ -16,12 +16,12 @@ from pathlib import Path
 from types import SimpleNamespace as Fake
 
 import pytest
-from mirror_pair import SECRET, WITNESS, A, B, Pair, running, tree
-from waiting import wait_until
 
 from nodes.mirror.network import Connection, frame
 from nodes.mirror.server import keep_running
 from nodes.systems.sql.account import ServiceAccount
+from tests.support.mirror_pair import SECRET, WITNESS, A, B, Pair, running, tree
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.needs("FUSE")
 

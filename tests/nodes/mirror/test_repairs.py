@@ -8,13 +8,13 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
-from effort import size
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from mirror_pair import tree
 
 from nodes.mirror.files import BLOCK, Change, MirroredFolder, block_hash
 from nodes.mirror.primary import Repairs
+from tests.support.effort import size
+from tests.support.mirror_pair import tree
 
 PATHS = st.sampled_from(["/f", "/g", "/d", "/d/f", "/e", "/e/f"])
 PLACES = st.sampled_from([0, 5, BLOCK - 1, BLOCK, 17 * BLOCK])

@@ -5,13 +5,13 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Any
 
-from effort import size
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 from nodes.mirror.flush_rules import MirrorMode, PrimaryTerm, Rules
 from nodes.mirror.side import CopyState, Saved, Side, Stream, Witness, WitnessRequest
+from tests.support.effort import size
 
 GARBAGE = -1
 """In a file whose repairs are half done."""

@@ -5,9 +5,9 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
-from fake_node import Answer, FakeNode, drop
 
 from nodes.reference.client import RefusedError, StoreClient, UnknownError
+from tests.support.reference.fake_node import Answer, FakeNode, drop
 
 
 def on(

@@ -5,10 +5,10 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
-from fake_node import Answer, FakeNode, drop
 
 from nodes.reference.client import Address, UnknownError
 from nodes.systems.own_code import KeptConnections
+from tests.support.reference.fake_node import Answer, FakeNode, drop
 
 QUESTION = {"op": "status"}
 Ask = Callable[[], Awaitable[dict[str, Any]]]

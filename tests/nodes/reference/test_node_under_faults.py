@@ -3,10 +3,10 @@
 import random
 
 import pytest
-from effort import size
-from little_world import MS, S, World
 
 from nodes.reference.settings import Failover, Mode, Visibility
+from tests.support.effort import size
+from tests.support.reference.little_world import MS, S, World
 
 pytestmark = pytest.mark.slow
 

@@ -3,13 +3,13 @@
 from typing import Any
 
 import pytest
-from lone_node import Lone, S, beat_reply, entries
 
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
 from nodes.reference.primary import Primary
 from nodes.reference.replication import Feed
 from nodes.reference.settings import MS, Failover, Mode
+from tests.support.reference.lone_node import Lone, S, beat_reply, entries
 
 NOW = 10 * S
 

@@ -3,13 +3,13 @@
 from typing import Any
 
 import pytest
-from lone_node import Lone, S, beat, entries, record_of
 
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
 from nodes.reference.requests import status
 from nodes.reference.settings import MS, Failover, Mode
 from nodes.reference.state import KeyValueState
+from tests.support.reference.lone_node import Lone, S, beat, entries, record_of
 
 NOW = 10 * S
 

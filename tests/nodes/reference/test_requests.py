@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from lone_node import Lone, S
 
 from nodes.reference import wire
 from nodes.reference.requests import YEAR_2000_NS
 from nodes.reference.settings import MS, Failover, Mode
+from tests.support.reference.lone_node import Lone, S
 
 OPERATIONS = [
     "get",

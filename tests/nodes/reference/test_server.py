@@ -9,8 +9,7 @@ import socket
 import struct
 import subprocess
 import sys
-import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -19,18 +18,11 @@ import pytest
 from nodes.reference.client import NodeConnection, RefusedError, StoreClient, UnknownError
 from nodes.reference.log import FRAME
 from nodes.reference.wire import MAX_FRAME, pack_json
+from tests.support.reference.loopback import eventually, free_ports
 
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[3]
-
-
-def free_ports(count: int) -> list[int]:
-    held = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports: list[int] = [one.getsockname()[1] for one in held]
-    for one in held:
-        one.close()
-    return ports
 
 
 class Nodes:
@@ -83,13 +75,6 @@ class Nodes:
                 await client.close()
 
         await eventually(bootstrapped, "the cluster was founded")
-
-
-async def eventually(check: Callable[[], Awaitable[bool]], what: str, *, within_s: float = 20.0) -> None:
-    deadline = time.monotonic() + within_s
-    while not await check():
-        assert time.monotonic() < deadline, f"never happened: {what}"
-        await asyncio.sleep(0.05)
 
 
 @pytest.fixture

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from test_server import eventually, free_ports
 
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
@@ -17,6 +16,7 @@ from nodes.reference.host import ThreadedHost
 from nodes.reference.server import Server
 from nodes.reference.settings import Member, Mode, NodeSettings
 from nodes.reference.storage import FatalError, Storage
+from tests.support.reference.loopback import eventually, free_ports
 
 
 class Made:

@@ -2,10 +2,9 @@
 
 from typing import Any
 
-from lone_node import Lone, S
-
 from nodes.reference import effects as fx
 from nodes.reference.core import RETRY_NS
+from tests.support.reference.lone_node import Lone, S
 
 NOW = 10 * S
 

@@ -5,11 +5,8 @@ import socket
 from types import SimpleNamespace
 
 import pytest
-from local_cluster import on_cluster, until
 
-from harness import plugins
-from harness.api import Mode, OperationFailed, System, SystemConfig
-from harness.api.system import set_up
+from harness.api import OperationFailed
 from nodes.backends.process_output import reason_among
 from nodes.systems.etcd import EtcdClient
 from nodes.systems.mysql.client import MySQLClient
@@ -43,22 +40,6 @@ def test_the_log_line_that_explains_a_failed_start_is_found(log):
     lines = log.splitlines()
     (marked,) = (line for line in lines if line.startswith("*") and not line.startswith("**"))
     assert reason_among([line[1:] if line is marked else line for line in lines]) == marked[1:]
-
-
-async def redis_at_a_foreign_address(cluster, deaths):
-    config = SystemConfig(mode=Mode.ASYNC, nodes=("n1",), settings={}, seed=0)
-    system, machine = plugins.load(System, "redis")(config), cluster.machines["n1"]
-    machine.address = "192.0.2.1"
-    await set_up(system, cluster)
-    await system.start(machine)
-    await until(lambda: bool(deaths), "the server's death")
-    await system.disconnect()
-    assert "Cannot assign requested address" in deaths[0].last_line
-
-
-@pytest.mark.needs("machines", "redis-server")
-def test_the_reason_may_be_on_standard_output(tmp_path):
-    on_cluster(redis_at_a_foreign_address, tmp_path, machines=1)
 
 
 def mariadb_client(machine, *, port):

@@ -22,7 +22,7 @@ from harness.cli.command_line import main
 from harness.errors import FolderError, MissingError, SettingError
 from nodes.systems import releases
 from nodes.systems.releases import SOURCES, Build
-from tests.databases import track_record
+from tests.support.campaigns import track_record
 
 pytestmark = pytest.mark.slow
 

@@ -1,9 +1,6 @@
 """Transactions on the SQL systems: honest outcomes, the models of the levels, and whole runs."""
 
 import asyncio
-import json
-import subprocess
-import sys
 
 import pytest
 
@@ -76,35 +73,3 @@ def test_a_workload_that_the_client_lacks_is_refused_with_the_scenario(system, w
         UsageError, match=f"{system} can't run the workload {workload}: its client lacks {lacking}$"
     ):
         scenario_file.parse(f"{{name: a, system: {system}, mode: async, workload: {workload}}}", "a.yaml")
-
-
-@pytest.mark.needs("power cuts", "PostgreSQL", "mariadbd")
-@pytest.mark.parametrize(
-    ("system", "workload"),
-    [
-        ("postgresql", "bank"),
-        *(
-            pytest.param(*case, marks=pytest.mark.long)
-            for case in (("postgresql", "list-append"), ("mariadb", "bank"), ("mariadb", "list-append"))
-        ),
-    ],
-)
-def test_an_asynchronous_failover_loses_whole_transactions_and_shows_no_anomaly(system, workload, tmp_path):
-    (tmp_path / "run.yaml").write_text(f"""
-name: failover
-system: {system}
-mode: async
-nodes: 2
-workload: {{name: {workload}, clients: 3, rate: 40}}
-time_limit_s: 7
-faults:
-  - {{partition: {{shape: primary-isolated}}, at_s: 1, as: old}}
-  - {{kill: {{}}, target: $old, at_s: 4}}
-  - {{promote: {{}}, target: most-advanced, at_s: 4.5}}
-""")
-    command = [sys.executable, "-m", "harness", "run", "run.yaml", "--json"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, check=False)
-    result = json.loads(done.stdout)
-    checks = {check["checker"]: check for check in result["checks"]}
-    assert result["verdict"] == "holds" and result["lost"] == result["permitted"] > 0, result
-    assert checks["transfers" if workload == "bank" else "transactions"]["applies"]

@@ -7,7 +7,6 @@ import zlib
 import numpy as np
 import pytest
 from msgspec.structs import replace
-from timelines import timeline_of
 
 from faults.network import Shape, cut_links
 from harness.api.events import Applied, Cause, Elected, Medium, Started, Stored, Truncated, Waiting
@@ -20,6 +19,7 @@ from harness.history.record.result import RootCause
 from harness.report import pages
 from harness.report.timeline import build, lanes, operations
 from harness.verdict import Verdict
+from tests.support.timelines import timeline_of
 
 S, MS = 10**9, 10**6
 NODES = ("n1", "n2", "n3")

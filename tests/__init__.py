@@ -1,0 +1,1 @@
+"""The tests of Acked. `tests.support` contains their helpers."""

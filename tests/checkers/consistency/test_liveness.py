@@ -1,0 +1,371 @@
+"""A cluster that can recover must; one that can't, or need not, is not blamed."""
+
+from itertools import combinations
+
+import pytest
+from msgspec.structs import replace
+
+from checkers.consistency.liveness import Liveness
+from harness.api.contract import Failover, Mode
+from harness.api.events import Cause, Damaged, Elected, Started, SteppedDown, Waiting
+from harness.api.injection import Episode
+from harness.api.machine import Death
+from harness.verdict import Verdict
+from tests.support.checkers.recorded_runs import SHOWN, STOPPED, Script, effects
+
+FIVE = ("n1", "n2", "n3", "n4", "n5")
+
+
+WAITS = Waiting(node="n3", at_ns=10, epoch=1, reason="waits for a majority")
+DAMAGED = Damaged(node="n3", at_ns=10, reason="entries are missing")
+
+
+def episode(number: int, fault: str, *targets: str, healed: bool = True) -> Episode:
+    return Episode(
+        id=number,
+        fault=fault,
+        effects=effects(fault),
+        targets=targets,
+        from_ns=number,
+        injected_ns=number,
+        healing_ns=number + 1,
+        until_ns=number + 1,
+        injected=SHOWN,
+        healed=SHOWN if healed else (),
+    )
+
+
+def judge(script, *, recovered, settled=False, survivor=None, expected=True, **fields):
+    run = replace(
+        script.run(survivor), recovered=recovered, settled=settled, recovery_expected=expected, **fields
+    )
+    return Liveness().check(run)
+
+
+def after(*episodes, mode=Mode.QUORUM, nodes=("n1", "n2", "n3"), **settings):
+    script = Script(mode, nodes, **settings)
+    script.episodes.extend(episodes)
+    return script
+
+
+def test_a_cluster_that_recovers_holds():
+    result = judge(after(episode(0, "kill", "n1")), recovered=True, settled=True, survivor="n2")
+    assert result.verdict is Verdict.HOLDS
+
+
+@pytest.mark.parametrize("mode", list(Mode))
+def test_a_cluster_that_stays_down_after_a_kill_is_a_violation(mode):
+    result = judge(after(episode(0, "kill", "n1", "n2", "n3"), mode=mode), recovered=False)
+    assert result.verdict is Verdict.VIOLATED
+    assert result.summary == "no write was acknowledged within 20 s after the faults were healed"
+    assert result.findings[0].lines == ("kill of n1, n2, n3: healed",)
+
+
+def test_nodes_must_agree_in_the_end():
+    script = after(episode(0, "partition", "n1"))
+    assert judge(script, recovered=True, survivor="n1").verdict is Verdict.VIOLATED
+
+
+def test_liveness_is_inconclusive_if_the_clients_table_is_gone():
+    result = judge(after(episode(0, "power-cut", "n1")), recovered=False, survivor="n1")
+    assert result.verdict is Verdict.INCONCLUSIVE
+    assert "the table or key that clients write to is gone" in result.summary
+
+
+def test_liveness_is_inconclusive_if_writes_recovered_but_no_survivor_is_known():
+    script = after(episode(0, "partition", "n1"))
+    assert judge(script, recovered=True).verdict is Verdict.INCONCLUSIVE
+
+
+@pytest.mark.parametrize("fault", ["bit-rot", "lying-flush"])
+def test_a_node_may_refuse_a_damaged_disk_and_stay_behind(fault):
+    script = after(episode(0, fault, "n2"))
+    assert judge(script, recovered=True, survivor="n1").verdict is Verdict.HOLDS
+    assert judge(script, recovered=False).verdict is Verdict.VIOLATED, "two of three are enough"
+
+
+@pytest.mark.parametrize("mode", [Mode.SYNC, Mode.HYBRID])
+def test_without_a_member_of_the_sync_set_nothing_is_acknowledged(mode):
+    struck = after(episode(0, "lying-flush", "n1"), mode=mode, nodes=FIVE)
+    assert judge(struck, recovered=False).verdict is Verdict.HOLDS
+    struck = after(episode(0, "kill", "n1"), mode=mode, nodes=FIVE)
+    assert judge(struck, recovered=False).verdict is Verdict.VIOLATED
+
+
+def test_a_process_that_somebody_else_may_have_killed_is_inconclusive():
+    run = replace(
+        after().run(None),
+        recovered=False,
+        settled=False,
+        deaths=(Death(node="n2", process="store", at_ns=5, status=-9),),
+    )
+    result = Liveness().check(run)
+    assert result.verdict is Verdict.INCONCLUSIVE
+    assert result.summary == "not all nodes recovered: store on n2 was killed by SIGKILL"
+
+
+@pytest.mark.parametrize(
+    ("status", "faults", "verdict"),
+    [
+        (1, (), Verdict.VIOLATED),
+        (1, ("kill",), Verdict.VIOLATED),
+        (-9, (), Verdict.INCONCLUSIVE),
+        (74, ("flush-error",), Verdict.INCONCLUSIVE),
+        (74, ("disk-full",), Verdict.INCONCLUSIVE),
+    ],
+)
+def test_in_a_simulation_a_process_that_exits_is_blamed_unless_a_fault_explains_it(status, faults, verdict):
+    script = after(*(episode(number, fault, "n2") for number, fault in enumerate(faults)))
+    death = Death(node="n2", process="store", at_ns=5, status=status, last_line="AssertionError")
+    result = judge(script, recovered=True, survivor="n1", deaths=(death,), strangers=False)
+    assert result.verdict is verdict
+    assert "not all nodes recovered: store on n2" in result.summary
+    assert judge(script, recovered=True, survivor="n1", deaths=(death,)).verdict is Verdict.INCONCLUSIVE
+
+
+def test_a_process_that_exits_is_blamed_even_if_the_cluster_could_not_recover():
+    death = Death(node="n2", process="store", at_ns=5, status=1, last_line="AssertionError")
+    script = after(episode(0, "kill", "n2"), failover=Failover.MANUAL)
+    assert judge(script, recovered=False, deaths=(death,), strangers=False).verdict is Verdict.VIOLATED
+    excused = judge(script, recovered=False, deaths=(death,))
+    assert excused.summary == "not expected to recover: only an operator makes a primary"
+
+
+def test_liveness_is_inconclusive_if_recovery_was_not_tried():
+    assert judge(after(), recovered=None).verdict is Verdict.INCONCLUSIVE
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        after(failover=Failover.MANUAL),
+        after(episode(0, "kill", "n1", healed=False)),
+        after(episode(0, "disk-loss", "n1"), episode(1, "disk-loss", "n2")),
+        after(episode(0, "disk-loss", "n1"), mode=Mode.SYNC, degrades=True),
+        after(episode(0, "disk-loss", "n1", "n2"), mode=Mode.HYBRID, nodes=FIVE),
+        after(episode(0, "disk-loss", "n1", "n2"), mode=Mode.SEMI_SYNC, nodes=FIVE),
+    ],
+)
+def test_a_cluster_that_may_stay_down_is_excused(script):
+    script.events.append(WAITS)
+    result = judge(script, recovered=False)
+    assert result.verdict is Verdict.HOLDS
+    assert result.summary.startswith("not expected to recover: ")
+
+
+def test_a_cluster_may_stay_down_if_the_scenario_expects_no_recovery():
+    assert judge(after(episode(0, "kill", "n1")), recovered=False, expected=False).verdict is Verdict.HOLDS
+
+
+@pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.QUORUM])
+def test_any_two_of_five_disks_may_be_lost_and_no_third(mode):
+    for lost in combinations(FIVE, 2):
+        script = after(episode(0, "disk-loss", *lost), mode=mode, nodes=FIVE)
+        assert judge(script, recovered=False).verdict is Verdict.VIOLATED
+    for lost in combinations(FIVE, 3):
+        script = after(episode(0, "disk-loss", *lost), mode=mode, nodes=FIVE)
+        script.events.append(WAITS)
+        assert judge(script, recovered=False).verdict is Verdict.HOLDS
+
+
+def test_semi_sync_may_lose_as_many_disks_as_replicas_confirm():
+    script = after(episode(0, "disk-loss", "n1", "n2"), mode=Mode.SEMI_SYNC, nodes=FIVE, k=2)
+    assert judge(script, recovered=False).verdict is Verdict.VIOLATED
+
+
+@pytest.mark.parametrize(
+    ("wiped", "powerless", "verdict"),
+    [
+        ((), ("n1", "n2", "n3"), Verdict.VIOLATED),
+        (("n3",), ("n1", "n2"), Verdict.VIOLATED),
+        (("n1",), (), Verdict.VIOLATED),
+        (("n1",), ("n2",), Verdict.HOLDS),
+        (("n1",), ("n1",), Verdict.VIOLATED),
+    ],
+)
+def test_after_power_cuts_a_cluster_may_wait_for_a_last_primary_whose_disk_is_lost(wiped, powerless, verdict):
+    script = after(mode=Mode.SEMI_SYNC_MEMORY)
+    script.bootstrap("n1")
+    script.stored("n1", (1, 1), at=0)
+    for number, (fault, targets) in enumerate([("disk-loss", wiped), ("power-cut", powerless)]):
+        if targets:
+            script.episodes.append(episode(number, fault, *targets))
+    script.events.append(WAITS)
+    assert judge(script, recovered=False).verdict is verdict
+    # Nobody need know of a primary that crashed before its first entry.
+    script.elected("n3" if wiped == ("n1",) else "n1", 2, at=0)
+    assert judge(script, recovered=False).verdict is verdict
+
+
+def test_a_cluster_must_end_its_degrading():
+    script = after(episode(0, "kill", "n2"), mode=Mode.SYNC, degrades=True)
+    came_back = {"recovered": True, "settled": True, "survivor": "n1"}
+    assert judge(script, **came_back, protected=True).verdict is Verdict.HOLDS
+    assert judge(script, **came_back, protected=None).verdict is Verdict.HOLDS
+    result = judge(script, **came_back, protected=False, recovery_s=7)
+    assert result.verdict is Verdict.VIOLATED
+    assert (
+        result.summary
+        == "the primary did not return to full protection within 7 s after the faults were healed"
+    )
+
+
+@pytest.mark.parametrize("fault", ["disk-loss", "bit-rot"])
+def test_a_cluster_with_a_lost_or_faulty_disk_may_stay_degraded(fault):
+    script = after(episode(0, fault, "n2"), mode=Mode.SYNC, degrades=True)
+    result = judge(script, recovered=True, settled=True, survivor="n1", protected=False)
+    assert result.verdict is Verdict.HOLDS
+
+
+def with_rescue(*episodes, compared=("n1", "n2", "n3"), **settings):
+    """A run in which an operator had to promote n3 after these faults."""
+    script = after(*episodes, **settings)
+    script.events.append(WAITS)
+    script.rescue("n3", compared)
+    script.elected("n3", 9, at=STOPPED + 11, cause=Cause.OPERATOR)
+    return script
+
+
+TWO_DISKS = (episode(0, "disk-loss", "n1"), episode(1, "disk-loss", "n2"))
+
+
+@pytest.mark.parametrize("mode", list(Mode))
+def test_an_operator_may_recover_a_cluster_that_cannot_elect_a_primary(mode):
+    result = judge(with_rescue(*TWO_DISKS, mode=mode), recovered=True, settled=True, survivor="n3")
+    assert result.verdict is Verdict.HOLDS
+    assert result.summary == (
+        "too few members are sure to have kept their disks: faults struck those of n1, n2; "
+        "so an operator promoted n3, and all nodes agreed again"
+    )
+
+
+def test_under_manual_failover_an_operator_may_always_help():
+    script = with_rescue(episode(0, "kill", "n1"), failover=Failover.MANUAL)
+    result = judge(script, recovered=True, settled=True, survivor="n3")
+    assert result.verdict is Verdict.HOLDS
+    assert result.summary.startswith("only an operator makes a primary; so an operator promoted n3")
+
+
+@pytest.mark.parametrize(("fault", "verdict"), [("kill", Verdict.INCONCLUSIVE), ("disk-loss", Verdict.HOLDS)])
+def test_no_run_holds_whose_operator_passed_over_a_silent_node_with_a_sound_disk(fault, verdict):
+    script = with_rescue(episode(0, fault, "n1"), compared=("n2", "n3"), failover=Failover.MANUAL)
+    assert judge(script, recovered=True, settled=True, survivor="n3").verdict is verdict
+
+
+def test_an_operator_does_not_hide_that_nobody_was_elected():
+    result = judge(with_rescue(episode(0, "kill", "n1")), recovered=True, settled=True, survivor="n3")
+    assert result.verdict is Verdict.VIOLATED
+    assert "no write was acknowledged within 20 s" in result.summary
+
+
+def test_an_operator_does_not_hide_that_no_node_reported_waiting():
+    script = with_rescue(*TWO_DISKS)
+    script.events.remove(WAITS)
+    result = judge(script, recovered=True, settled=True, survivor="n3")
+    assert result.verdict is Verdict.VIOLATED
+    assert result.summary.startswith("no node says that it waits")
+
+
+def test_a_cluster_that_an_operator_fails_to_recover_is_inconclusive():
+    assert judge(with_rescue(*TWO_DISKS), recovered=False).verdict is Verdict.INCONCLUSIVE
+    assert judge(with_rescue(*TWO_DISKS), recovered=True, survivor="n3").verdict is Verdict.INCONCLUSIVE
+
+
+def test_a_node_with_a_new_disk_counts_again_once_it_reports_catching_up():
+    script = after(*TWO_DISKS)
+    script.events.append(WAITS)
+    assert judge(script, recovered=False, counted=("n3",)).verdict is Verdict.HOLDS
+    result = judge(script, recovered=False, counted=("n1", "n3"))
+    assert result.verdict is Verdict.VIOLATED
+    assert "no write was acknowledged" in result.summary
+
+
+def too_few_disks(*events):
+    script = after(episode(0, "disk-loss", "n1"), episode(8, "disk-loss", "n2"))
+    script.events.extend(events)
+    return script
+
+
+def test_a_cluster_that_cannot_have_a_primary_must_say_so():
+    result = judge(too_few_disks(), recovered=False)
+    assert result.verdict is Verdict.VIOLATED
+    assert result.summary == (
+        "no node says that it waits, though too few members are sure to have kept their disks: "
+        "faults struck those of n1, n2"
+    )
+    early = replace(WAITS, at_ns=8)
+    assert judge(too_few_disks(early), recovered=False).verdict is Verdict.VIOLATED, "before the last heal"
+
+
+@pytest.mark.parametrize("event", [WAITS, DAMAGED])
+def test_a_cluster_that_reports_waiting_for_a_primary_is_not_blamed(event):
+    assert judge(too_few_disks(event), recovered=False).verdict is Verdict.HOLDS
+
+
+def test_a_missing_waiting_report_is_blamed_only_if_a_node_could_have_made_it():
+    assert judge(too_few_disks(), recovered=True).verdict is Verdict.HOLDS
+    assert judge(too_few_disks(), recovered=None).verdict is Verdict.HOLDS
+    assert judge(too_few_disks(), recovered=False, recovery_s=2).verdict is Verdict.HOLDS
+    assert judge(too_few_disks(), recovered=False, reports=False).verdict is Verdict.HOLDS
+    nobody = after(episode(0, "disk-loss", "n1", "n2", "n3"))
+    assert judge(nobody, recovered=False).verdict is Verdict.HOLDS
+
+
+def test_a_cluster_with_a_primary_need_not_say_that_it_waits_for_one():
+    elected = Elected(
+        node="n3", at_ns=2, epoch=3, cause=Cause.ELECTION, heard=("n3",), log_epoch=1, log_offset=1
+    )
+    gone = SteppedDown(node="n3", at_ns=9, epoch=3, reason="a majority is out of reach")
+    anew = Started(node="n3", at_ns=9, identity="n3", log_epoch=1, log_offset=1, applied=0)
+    assert judge(too_few_disks(elected), recovered=False).verdict is Verdict.HOLDS
+    assert judge(too_few_disks(elected, gone), recovered=False).verdict is Verdict.VIOLATED
+    assert judge(too_few_disks(elected, anew), recovered=False).verdict is Verdict.VIOLATED
+
+
+def script_with_timers(failover, *, reconnect_s=5.0, cut_ms=(0, 1), fault="partition"):
+    """A run whose servers have timers, with one fault."""
+    script = after(mode=Mode.SEMI_SYNC, failover=failover)
+    script.contract = replace(script.contract, reconnect_s=reconnect_s)
+    script.episode(fault, "n1", at=cut_ms[0], until=cut_ms[1])
+    return script
+
+
+STANDSTILLS = ({"recovered": False, "stalled_primary": "n1"}, {"recovered": True, "survivor": "n1"})
+
+
+@pytest.mark.parametrize("standstill", STANDSTILLS)
+@pytest.mark.parametrize("failover", [Failover.MANUAL, Failover.AUTOMATIC])
+def test_a_standstill_under_a_living_primary_is_a_violation_once_the_timers_have_passed(failover, standstill):
+    assert judge(script_with_timers(failover), **standstill).verdict is Verdict.VIOLATED
+    waiting = judge(script_with_timers(failover, reconnect_s=60), **standstill, stopped_ns=0)
+    assert waiting.verdict is Verdict.INCONCLUSIVE
+    assert waiting.summary.startswith("the servers may need 63 s to reconnect")
+    long_ago = judge(script_with_timers(failover, reconnect_s=60), **standstill, stopped_ns=50 * 10**9)
+    assert long_ago.verdict is Verdict.VIOLATED
+
+
+@pytest.mark.parametrize(
+    ("fault", "verdict"), [("partition", Verdict.INCONCLUSIVE), ("kill", Verdict.VIOLATED)]
+)
+def test_tcp_may_pause_for_as_long_as_a_partition_lasted(fault, verdict):
+    script = script_with_timers(Failover.MANUAL, cut_ms=(0, 30_000), fault=fault)
+    assert judge(script, **STANDSTILLS[0], stopped_ns=0).verdict is verdict
+
+
+def test_a_primary_whose_timers_are_unknown_is_not_accused():
+    assert (
+        judge(script_with_timers(Failover.MANUAL, reconnect_s=None), **STANDSTILLS[0]).verdict
+        is Verdict.HOLDS
+    )
+
+
+@pytest.mark.parametrize("standstill", STANDSTILLS)
+@pytest.mark.parametrize("failover", [Failover.MANUAL, Failover.AUTOMATIC])
+def test_replicas_that_still_catch_up_are_inconclusive(failover, standstill):
+    result = judge(script_with_timers(failover), **standstill, settled=None, catching_up={"n2": 5})
+    assert result.verdict is Verdict.INCONCLUSIVE
+    assert result.summary.startswith("n2 had not yet caught up")
+
+
+def test_a_system_without_offsets_is_not_accused_of_lag():
+    assert judge(after(), recovered=True, survivor="n1", settled=None).verdict is Verdict.HOLDS

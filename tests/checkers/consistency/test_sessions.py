@@ -1,0 +1,329 @@
+"""What clients may expect to see from one read to the next."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from checkers.consistency.sessions import STORIES, Sessions
+from harness.api.contract import Failover, Mode, Visibility
+from harness.api.events import Cause
+from harness.history.history import Operation, Outcome
+from harness.verdict import Verdict
+from tests.support.checkers.recorded_runs import Script, result_text
+
+
+class Clients(Script):
+    """A script in which operations are of several clients."""
+
+    def client(self, process, f, *args, at, **fields):
+        operation = self.op(f, *args, at=at, **fields)
+        self.operations[-1] = Operation(
+            **{name: getattr(operation, name) for name in operation.__struct_fields__ if name != "process"},
+            process=process,
+        )
+
+    def wrote(self, process, value, *, at, key="list-0", **fields):
+        self.client(process, "append", key, value, at=at, node="n1", **fields)
+
+    def got(self, process, *shown, at, key="list-0", node="n1"):
+        self.client(process, "get", key, at=at, value=list(shown), node=node)
+
+    def peeked(self, process, node, shown, *, at):
+        self.client(process, "peek", tuple(shown), at=at, value=list(shown.values()), node=node)
+
+
+def clients(mode=Mode.QUORUM, **settings):
+    return Clients(mode, **settings)
+
+
+def judge(script, survivor="n1", **fields):
+    return Sessions().check(script.run(survivor, **fields))
+
+
+def figure(script, name):
+    return judge(script).figures.get(name, 0)
+
+
+def test_a_client_finds_its_own_write_on_the_primary():
+    script = clients()
+    script.wrote(1, 1, at=1)
+    script.got(1, 1, at=3)
+    script.got(2, at=1.5)
+    script.final("n1", {"list-0": [1]})
+    assert judge(script).verdict is Verdict.HOLDS
+
+
+def test_a_client_that_misses_its_own_write_on_the_primary_is_a_violation():
+    script = clients()
+    script.wrote(1, 1, at=1)
+    script.got(1, at=3)
+    script.final("n1", {"list-0": [1]})
+    result = judge(script)
+    assert result.verdict is Verdict.VIOLATED
+    assert result.figures["primary_read_your_writes"] == 1
+    assert "a read of the primary missed its client's own write: list-0=1" in result_text(result)
+
+
+def test_only_five_violations_of_one_guarantee_get_a_story():
+    script = clients()
+    script.wrote(1, 1, at=1)
+    for at in range(3, 10):
+        script.got(1, at=at)
+    script.final("n1", {"list-0": [1]})
+    result = judge(script)
+    assert result.figures["primary_read_your_writes"] == 7
+    assert len(result.findings) == STORIES == 5
+
+
+def test_a_story_names_the_operation_that_had_shown_or_written_the_missed_value():
+    script = clients()
+    script.wrote(1, 1, at=1)
+    script.got(2, 1, at=3)  # operation 1
+    script.got(2, at=5)
+    script.got(1, at=7)
+    script.final("n1", {"list-0": [1]})
+    again, own = judge(script).findings
+    assert "missed a value that its client had read before: list-0=1" in again.title
+    assert "operation 1 had shown list-0=1" in again.lines
+    assert "missed its client's own write: list-0=1" in own.title
+    assert not any("had shown it" in line for line in own.lines)
+    assert any("list-0=1 was acknowledged to process 1" in line for line in own.lines)
+
+
+def test_missing_an_own_write_on_a_replica_is_counted_but_no_violation():
+    script = clients()
+    script.wrote(1, 1, at=1)
+    script.peeked(1, "n2", {"list-0": []}, at=3)
+    script.final("n1", {"list-0": [1]})
+    result = judge(script)
+    assert result.verdict is Verdict.HOLDS
+    assert result.figures["replica_read_your_writes"] == 1
+
+
+@pytest.mark.parametrize("again,verdict", [((1,), Verdict.HOLDS), ((), Verdict.VIOLATED)])
+def test_a_client_may_not_lose_sight_of_a_value_that_it_read_on_the_primary(again, verdict):
+    script = clients()
+    script.wrote(1, 1, at=1, outcome=Outcome.INFO)
+    script.got(2, 1, at=3)
+    script.got(2, *again, at=5)
+    script.final("n1", {"list-0": [1]})
+    assert judge(script).verdict is verdict
+    assert figure(script, "primary_monotonic_reads") == (verdict is Verdict.VIOLATED)
+
+
+def test_reads_that_overlap_have_no_order():
+    script = clients()
+    script.wrote(1, 1, at=1, outcome=Outcome.INFO)
+    script.got(2, 1, at=3)
+    script.got(2, at=3.5)
+    script.final("n1", {"list-0": [1]})
+    assert judge(script).verdict is Verdict.HOLDS
+
+
+def test_monotonic_reads_on_replicas_are_counted():
+    script = clients()
+    script.wrote(1, 1, at=1)
+    script.peeked(2, "n2", {"list-0": [1]}, at=3)
+    script.peeked(2, "n3", {"list-0": []}, at=5)
+    script.final("n1", {"list-0": [1]})
+    assert figure(script, "replica_monotonic_reads") == 1
+
+
+def prefix(shown, second="list-1", by=2):
+    """One client writes to list-0, then one to another list; a replica shows the second write."""
+    script = clients()
+    script.wrote(1, 1, at=1)
+    script.wrote(by, 2, at=3, key=second)
+    script.peeked(3, "n2", {"list-0": shown, second: [2]}, at=5)
+    script.final("n1", {"list-0": [1], second: [2]})
+    return script
+
+
+def test_no_node_shows_a_write_without_those_before_it():
+    assert judge(prefix([1])).verdict is Verdict.HOLDS
+    result = judge(prefix([]))
+    assert result.verdict is Verdict.VIOLATED
+    assert result.figures["replica_prefix"] == 1
+    assert "replica_monotonic_writes" not in result.figures
+    assert "process 2 wrote list-1=2" in result_text(result)
+
+
+def test_showing_a_clients_second_write_without_its_first_is_counted():
+    assert figure(prefix([], by=1), "replica_monotonic_writes") == 1
+
+
+def test_writes_that_overlap_have_no_order():
+    script = clients()
+    script.wrote(1, 1, at=1, returned=4)
+    script.wrote(2, 2, at=3, key="list-1")
+    script.peeked(3, "n2", {"list-0": [], "list-1": [2]}, at=5)
+    script.final("n1", {"list-0": [1], "list-1": [2]})
+    assert judge(script).verdict is Verdict.HOLDS
+
+
+def test_a_write_is_ordered_after_the_values_that_its_client_had_read():
+    script = clients()
+    script.wrote(1, 1, at=1, outcome=Outcome.INFO)
+    script.got(2, 1, at=3)
+    script.wrote(2, 2, at=5, key="list-1")
+    script.peeked(3, "n2", {"list-0": [], "list-1": [2]}, at=7)
+    script.final("n1", {"list-0": [1], "list-1": [2]})
+    assert figure(script, "replica_writes_follow_reads") == 1
+    assert judge(script).verdict is Verdict.VIOLATED
+
+
+def test_a_lost_write_does_not_count_as_missed_by_reads():
+    script = clients()
+    script.wrote(1, 1, at=1)
+    script.got(1, at=3)
+    script.final("n1", {"list-0": []})
+    assert judge(script).verdict is Verdict.HOLDS
+
+
+def missed_own_write(mode=Mode.QUORUM, **settings):
+    script = clients(mode, **settings)
+    script.wrote(1, 1, at=1)
+    script.got(1, at=3)
+    script.final("n1", {"list-0": [1]})
+    return script
+
+
+@pytest.mark.parametrize("mode", [mode for mode in Mode if mode is not Mode.ASYNC])
+def test_session_guarantees_are_enforced_in_all_modes_but_async(mode):
+    assert judge(missed_own_write(mode)).verdict is Verdict.VIOLATED
+
+
+@pytest.mark.parametrize(
+    "settings", [{"mode": Mode.ASYNC}, {"visibility": Visibility.ON_APPLY}, {"failover": Failover.MANUAL}]
+)
+def test_session_guarantees_that_are_not_promised_are_measured_but_not_judged(settings):
+    result = judge(missed_own_write(**settings))
+    assert result.verdict is Verdict.HOLDS
+    assert "not judged" in result.summary
+    assert result.figures["primary_read_your_writes"] == 1
+
+
+@pytest.mark.parametrize("fault", ["disk-loss", "bit-rot", "promote"])
+def test_faults_that_excuse_losses_excuse_session_violations(fault):
+    script = missed_own_write()
+    script.episode(fault, "n2", at=0.5, until=2)
+    assert judge(script).verdict is Verdict.HOLDS
+
+
+@pytest.mark.parametrize("mode", [Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY])
+def test_a_power_cut_excuses_nothing_as_long_as_no_election_gives_up_on_a_primary(mode):
+    for gave_up_on, verdict in ((None, Verdict.VIOLATED), ("n1", Verdict.HOLDS)):
+        script = missed_own_write(mode)
+        script.episode("power-cut", "n2", at=0.5, until=2)
+        script.elected("n2", 9, at=3, gave_up_on=gave_up_on)
+        assert judge(script).verdict is verdict
+
+
+def test_degraded_acknowledgements_excuse_session_violations():
+    script = missed_own_write(degrades=True)
+    script.wrote(1, 2, at=5, key="list-1", degraded=True)
+    assert judge(script).verdict is Verdict.HOLDS
+
+
+def test_a_promotion_by_an_operator_excuses_session_violations():
+    script = missed_own_write()
+    script.elected("n2", 2, at=2, cause=Cause.OPERATOR)
+    assert judge(script).verdict is Verdict.HOLDS
+
+
+def test_the_lag_of_each_replica_is_measured():
+    script = clients()
+    for value in range(4):
+        script.wrote(1, value, at=10 * value, returned=10 * value + 1)
+    script.peeked(2, "n2", {"list-0": [0, 1]}, at=51)
+    script.peeked(2, "n2", {"list-0": [0, 1, 2, 3]}, at=60)
+    script.peeked(2, "n3", {"list-0": [0, 1, 2, 3]}, at=60)
+    script.final("n1", {"list-0": [0, 1, 2, 3]})
+    figures = judge(script).figures
+    assert (figures["n2_reads"], figures["n2_stale"]) == (2, 1)
+    assert figures["n2_lag_max_s"] == pytest.approx(0.03)
+    assert figures["n2_lag_p50_s"] == pytest.approx(0.015)
+    assert (figures["n3_reads"], figures["n3_stale"], figures["n3_lag_max_s"]) == (1, 0, 0)
+    assert "replicas up to 0.030 s behind" in judge(script).summary
+
+
+def epochs(*, called, answered=None, final=(2,), **fields):
+    """A write of epoch 1, and one of epoch 2 that is acknowledged at 11 ms."""
+    script = clients()
+    script.wrote(2, 2, at=10, epoch=2, offset=5)
+    script.wrote(1, 1, at=called, returned=answered, epoch=1, offset=5, **fields)
+    script.final("n2", {"list-0": list(final)})
+    return judge(script, "n2")
+
+
+def test_an_acknowledgement_by_an_old_epoch_after_a_newer_one_is_a_violation():
+    result = epochs(called=12)
+    assert result.verdict is Verdict.VIOLATED
+    assert result.figures["late_acknowledgements"] == 1
+    assert "epoch 1 acknowledged list-0=1 after epoch 2 had taken over" in result_text(result)
+
+
+def test_an_old_epoch_may_acknowledge_a_write_that_the_newer_one_holds():
+    assert epochs(called=12, final=(1, 2)).verdict is Verdict.HOLDS
+
+
+def test_an_old_epoch_may_answer_late_a_write_that_was_called_in_time():
+    result = epochs(called=10.5, answered=30)
+    assert result.verdict is Verdict.HOLDS
+    assert result.figures["epoch_window_s"] == pytest.approx(0.019)
+
+
+def test_a_late_degraded_acknowledgement_is_no_violation():
+    assert epochs(called=12, degraded=True).verdict is Verdict.HOLDS
+
+
+def test_sessions_are_inconclusive_without_a_survivor():
+    assert judge(missed_own_write(), survivor=None).verdict is Verdict.INCONCLUSIVE
+
+
+def test_a_system_that_is_not_to_recover_is_not_judged():
+    result = judge(missed_own_write(), recovered=False, recovery_expected=False)
+    assert result.verdict is Verdict.HOLDS
+
+
+@given(st.data())
+def test_clients_of_one_log_that_all_nodes_apply_in_order_are_satisfied(data):
+    """Whatever clients do: reads of the primary show the log, those of replicas any former state."""
+    script, log, lists = clients(), [], {}
+    applied = {"n2": 0, "n3": 0}
+    for step in range(data.draw(st.integers(1, 25))):
+        at, process = 10 * step, data.draw(st.integers(1, 3))
+        match data.draw(st.sampled_from(("write", "get", "peek"))):
+            case "write":
+                key = f"list-{data.draw(st.integers(0, 1))}"
+                outcome = data.draw(st.sampled_from((Outcome.OK, Outcome.OK, Outcome.INFO)))
+                script.wrote(process, step, at=at, key=key, outcome=outcome)
+                log.append((key, step))
+                lists.setdefault(key, []).append(step)
+            case "get":
+                script.got(process, *lists.get("list-0", ()), at=at)
+            case _:
+                node = data.draw(st.sampled_from(("n2", "n3")))
+                applied[node] = data.draw(st.integers(applied[node], len(log)))
+                state = {
+                    key: [v for k, v in log[: applied[node]] if k == key] for key in ("list-0", "list-1")
+                }
+                script.peeked(process, node, state, at=at)
+    script.final("n1", {key: lists.get(key, []) for key in ("list-0", "list-1")})
+    result = judge(script)
+    assert result.verdict is Verdict.HOLDS, result_text(result)
+    assert not {name for name in result.figures if name.startswith("primary_") and name != "primary_reads"}
+    assert not result.figures.get("replica_prefix")
+
+
+@pytest.mark.parametrize(("eager", "verdict"), [(True, Verdict.HOLDS), (False, Verdict.VIOLATED)])
+@pytest.mark.parametrize("field", ["eager_replicas", "eager_peek"])
+def test_an_eager_replica_may_show_a_write_before_the_primary_does(field, eager, verdict):
+    script = clients()
+    script.contract = replace(script.contract, **{field: eager})
+    script.wrote(0, 1, at=100, returned=400)
+    script.peeked(1, "n2", {"list-0": [1]}, at=200)
+    script.got(1, at=300)
+    script.final("n1", {"list-0": [1]})
+    assert judge(script).verdict is verdict

@@ -1,0 +1,60 @@
+"""The judge of systems that report nothing agrees with the simulator's truth."""
+
+from pathlib import Path
+
+import pytest
+
+from checkers.durability.classification import Breach, LossStatus
+from harness.scenario import scenario_file
+from tests.support.campaigns import black_box
+
+pytestmark = pytest.mark.slow
+
+ONCE_ACCUSED = sorted(Path(__file__).with_name("false_positives").iterdir())
+
+INVISIBLE = {
+    Breach.TOO_FEW_COPIES,
+    Breach.VOTER_HELD,
+    Breach.WINNER_HELD,
+    Breach.HOLDER_UNHEARD,
+    Breach.STALE_PRIMARY,
+    Breach.NOT_IN_STATE,
+}
+"""The breaches that can hide behind a real excuse. docs/explanation/verdicts.md says how."""
+
+
+@pytest.fixture(scope="module")
+def compared() -> list[black_box.Comparison]:
+    return [each for seed in range(260) for each in black_box.compare(black_box.scenario(seed))]
+
+
+def test_the_judge_without_node_reports_never_forbids_a_permitted_loss(compared):
+    assert [(each.seed, each.accusations) for each in compared if each.accusations] == []
+
+
+@pytest.mark.parametrize("path", ONCE_ACCUSED, ids=lambda path: path.stem)
+def test_the_judge_without_node_reports_does_not_repeat_its_past_false_accusations(path):
+    assert [each.accusations for each in black_box.compare(scenario_file.load(path))] == [(), ()]
+
+
+def test_the_judge_without_node_reports_decides_nine_of_ten_lossy_runs_if_replies_name_a_node(compared):
+    lossy = [each for each in compared if each.named and each.losses]
+    assert len(lossy) > 40
+    undecided = [each.seed for each in lossy if each.undecided]
+    assert len(undecided) <= len(lossy) / 10, undecided
+
+
+def test_the_judge_without_node_reports_misses_only_losses_that_it_cannot_observe(compared):
+    assert set().union(*(each.missed for each in compared)) <= INVISIBLE
+
+
+@pytest.mark.parametrize(
+    ("named", "forbidden"), [(True, [57, 107, 119, 163, 189, 195]), (False, [57, 107, 119, 163, 189])]
+)
+def test_the_judge_without_node_reports_finds_what_it_found_before(compared, named, forbidden):
+    """A change of the store, its bugs or the search gives other runs. Then renew the seeds."""
+    runs = [each for each in compared if each.named == named and each.seed < 200]
+    agreed = (LossStatus.FORBIDDEN, LossStatus.FORBIDDEN)
+    assert [each.seed for each in runs if any(loss[:2] == agreed for loss in each.losses)] == forbidden
+    assert [each.seed for each in runs if each.missed] == [5, 199]
+    assert [each.seed for each in runs if each.found] == [9, 23, 27, 37, 53, 175]

@@ -1,0 +1,252 @@
+"""The self-test passes only if it finds each planted bug and the correct store holds."""
+
+import math
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from harness.batch import conclusion
+from harness.batch.suite import PlannedRun
+from harness.history.record.batch_result import CellState
+from harness.scenario.generated import scenarios, target
+from harness.scenario.generated.scenarios import Aim
+from harness.verdict import Verdict
+from nodes.backends.local.backend import ELSEWHERE
+from nodes.reference.bugs import BUGS
+from tests.support.campaigns.planted_bugs import (
+    CANARY,
+    CORRECT,
+    HOPELESS,
+    SelfTest,
+    SelfTesting,
+    SelfTestPlan,
+)
+from tests.support.fakes.fuzz_runs import FAILED, LOST, UNDECIDED, RuledRuns, run_suite
+from tests.support.pages import planted_bugs
+from tests.support.pages.marked_parts import replace_part
+
+pytestmark = pytest.mark.slow
+
+ONE, TWO, WAITING = "ack-before-local-flush", "half-is-a-quorum", "wall-clock-lease"
+PLAN = SelfTestPlan(aim=Aim(), bugs=(ONE, TWO), time_s=600, bug_seeds=10, canary=6, silence=5)
+LOCAL = Aim(machines="local", lacking=tuple(ELSEWHERE))
+
+ByBug = Callable[[str | None, int], dict[str, Any]]
+
+
+def stores(rule: ByBug, stop_after: int | None = None) -> RuledRuns:
+    def by_bug(planned: PlannedRun) -> dict[str, Any]:
+        return rule(planned.scenario.settings.get("bug"), planned.scenario.seed)
+
+    return RuledRuns(by_bug, stop_after)
+
+
+def selftest(folder: Path, maker: RuledRuns, *, jobs: int = 1, shrink: float = 0.0, **plan: Any) -> SelfTest:
+    return run_suite(SelfTesting(replace(PLAN, **plan)), folder, maker, jobs=jobs, shrink=shrink)
+
+
+def both_bugs_show(bug: str | None, seed: int) -> dict[str, Any]:
+    """Each bug shows from its third seed on, and the correct store in none."""
+    return LOST if bug and seed >= 3 else {}
+
+
+def one_bug_shows(bug: str | None, seed: int) -> dict[str, Any]:
+    return both_bugs_show(bug, seed) if bug == ONE else {}
+
+
+@pytest.mark.parametrize("jobs", [1, 4])
+def test_the_selftest_passes_if_all_bugs_are_found_and_the_correct_store_holds(
+    tmp_path: Path, jobs: int
+) -> None:
+    result = selftest(tmp_path, stores(both_bugs_show), jobs=jobs, shrink=math.inf)
+    assert (result.verdict, result.found, result.accused, result.findings) == (Verdict.HOLDS, 2, 0, ())
+    assert [(each.name, each.seeds, each.checker, each.faults) for each in result.bugs] == [
+        (ONE, 3, "durability", 0),
+        (TWO, 3, "durability", 0),
+    ]
+    assert [(each.name, each.runs) for each in result.cells[2:]] == [(CANARY, 6), (CORRECT, 5)]
+
+
+def test_a_missed_bug_saves_no_failed_scenario(tmp_path: Path) -> None:
+    result = selftest(tmp_path, stores(one_bug_shows))
+    missed = result.bugs[1]
+    assert missed.state is CellState.FAILING and missed.example
+    (tmp_path / "cells").mkdir(exist_ok=True)
+    (tmp_path / "cells" / f"{missed.example.name}.yaml").touch()
+    assert conclusion.save(result) is None
+
+
+def test_the_selftest_is_inconclusive_if_the_correct_store_ran_too_few_seeds(tmp_path: Path) -> None:
+    cut = stores(
+        lambda bug, seed: (
+            {**UNDECIDED, "interrupted": True} if not bug and seed == 9 else both_bugs_show(bug, seed)
+        )
+    )
+    result = selftest(tmp_path, cut, silence=9)
+    assert (result.verdict, result.cells[-1].state) == (Verdict.INCONCLUSIVE, CellState.NOT_REACHED)
+
+
+@pytest.mark.parametrize(
+    "rule,found,verdict",
+    [
+        pytest.param(one_bug_shows, 1, Verdict.VIOLATED, id="a bug is not found"),
+        pytest.param(lambda bug, seed: LOST, 2, Verdict.VIOLATED, id="all is found, the canary too"),
+        pytest.param(
+            lambda bug, seed: both_bugs_show(bug, seed) if bug or seed != 4 else LOST,
+            2,
+            Verdict.VIOLATED,
+            id="an accusation",
+        ),
+        pytest.param(
+            lambda bug, seed: both_bugs_show(bug, seed) if bug or seed != 4 else FAILED,
+            2,
+            Verdict.ERROR,
+            id="an error with the correct store",
+        ),
+        pytest.param(
+            lambda bug, seed: both_bugs_show(bug, seed) if bug else UNDECIDED,
+            2,
+            Verdict.INCONCLUSIVE,
+            id="nothing is shown of the correct store",
+        ),
+        pytest.param(
+            lambda bug, seed: FAILED if bug == TWO else both_bugs_show(bug, seed),
+            1,
+            Verdict.ERROR,
+            id="an error is no find",
+        ),
+    ],
+)
+def test_the_selftest_fails_on_a_missed_bug_or_a_false_accusation(
+    tmp_path: Path, rule: ByBug, found: int, verdict: Verdict
+) -> None:
+    result = selftest(tmp_path, stores(rule))
+    assert (result.verdict, result.found) == (verdict, found)
+
+
+def test_a_bug_search_is_abandoned_if_all_its_runs_are_errors(tmp_path: Path) -> None:
+    result = selftest(tmp_path, stores(lambda bug, seed: FAILED if bug else {}), bug_seeds=None)
+    hunt = result.bugs[0]
+    assert (hunt.checker, hunt.seeds, hunt.errors, hunt.headline) == (None, HOPELESS, HOPELESS, "odd")
+    assert result.verdict is Verdict.ERROR
+
+
+def test_the_selftest_fails_with_a_checker_disabled(tmp_path: Path) -> None:
+    result = selftest(tmp_path, stores(both_bugs_show), blind=("durability",))
+    assert (result.verdict, result.found) == (Verdict.VIOLATED, 0)
+
+
+@pytest.mark.parametrize(
+    "stop_after,states,verdict",
+    [
+        (5, [CellState.INCONCLUSIVE, CellState.NOT_REACHED], Verdict.INCONCLUSIVE),
+        (15, [CellState.FAILING, CellState.INCONCLUSIVE], Verdict.VIOLATED),
+    ],
+)
+def test_an_interrupted_bug_search_is_inconclusive(
+    tmp_path: Path, stop_after: int, states: list[CellState], verdict: Verdict
+) -> None:
+    result = selftest(tmp_path, stores(lambda bug, seed: {}, stop_after))
+    assert (result.interrupted, [hunt.state for hunt in result.bugs], result.verdict) == (
+        True,
+        states,
+        verdict,
+    )
+
+
+def test_a_bug_found_before_an_interrupt_is_not_searched_again_on_resume(tmp_path: Path) -> None:
+    part = selftest(tmp_path, stores(both_bugs_show, 4))
+    assert (part.found, part.verdict) == (1, Verdict.INCONCLUSIVE)
+    rest = selftest(tmp_path, maker := stores(both_bugs_show))
+    assert (rest.found, rest.verdict) == (2, Verdict.HOLDS)
+    assert Counter(each.cell for each in maker.made) == {TWO: 2, CANARY: 6, CORRECT: 5}
+
+
+def test_the_canary_repeats_the_first_bug_search_without_its_bug(tmp_path: Path) -> None:
+    selftest(tmp_path, maker := stores(both_bugs_show), bugs=(TWO, ONE))
+    bugs = {(each.cell, each.scenario.settings.get("bug")) for each in maker.made}
+    assert bugs == {(ONE, ONE), (TWO, TWO), (CANARY, None), (CORRECT, None)}
+    assert {each.scenario.mode for each in maker.made if each.cell == CANARY} == set(BUGS[TWO].where.modes)
+
+
+def test_a_bug_search_uses_the_hints_of_its_bug(tmp_path: Path) -> None:
+    selftest(tmp_path, maker := stores(one_bug_shows), bugs=(TWO,))
+    tried = [each.scenario for each in maker.made if each.cell == TWO]
+    assert tried == [scenarios.scenario(seed, target.planted(BUGS[TWO])) for seed in range(1, 11)]
+
+
+@pytest.mark.parametrize("rule,verdict", [(both_bugs_show, Verdict.HOLDS), (one_bug_shows, Verdict.VIOLATED)])
+def test_bugs_only_leaves_out_the_correct_store(tmp_path: Path, rule: ByBug, verdict: Verdict) -> None:
+    result = selftest(tmp_path, maker := stores(rule), bugs_only=True)
+    assert (result.verdict, {each.cell for each in maker.made}) == (verdict, {ONE, TWO})
+
+
+def test_a_bug_that_needs_an_unavailable_fault_is_skipped_on_real_processes(tmp_path: Path) -> None:
+    maker = stores(lambda bug, seed: LOST if bug else {})
+    result = selftest(tmp_path / "some", maker, aim=LOCAL, bugs=(ONE, WAITING))
+    assert (result.verdict, result.needed, result.found) == (Verdict.HOLDS, 1, 1)
+    assert [hunt.needs for hunt in result.bugs] == [None, "clock-jump"]
+    assert {(each.cell, each.scenario.machines) for each in maker.made} == {
+        (cell, "local") for cell in (ONE, CANARY, CORRECT)
+    }
+    assert selftest(tmp_path / "none", maker, aim=LOCAL, bugs=(WAITING,)).verdict is Verdict.INCONCLUSIVE
+
+
+@pytest.mark.parametrize("share,verdict", [(0.5, Verdict.HOLDS), (0.51, Verdict.VIOLATED)])
+def test_the_selftest_needs_the_requested_share_of_bugs(
+    tmp_path: Path, share: float, verdict: Verdict
+) -> None:
+    assert selftest(tmp_path, stores(one_bug_shows), share=share).verdict is verdict
+
+
+def test_a_search_ends_when_its_runs_have_used_its_time_even_across_a_resume(tmp_path: Path) -> None:
+    limits = {"time_s": 4, "bug_seeds": None, "silence": 7}
+    assert selftest(tmp_path, stores(one_bug_shows, 5), **limits).interrupted
+    result = selftest(tmp_path, stores(one_bug_shows), **limits)
+    assert {cell.name: cell.runs for cell in result.cells} == {ONE: 3, TWO: 4, CANARY: 4, CORRECT: 7}
+    assert result.bugs[1].state is CellState.FAILING
+
+
+def test_the_selftest_table_lists_found_missed_and_skipped_bugs(tmp_path: Path) -> None:
+    result = selftest(tmp_path, stores(one_bug_shows), shrink=math.inf)
+    waiting = replace(result.bugs[1], name="three", needs="flaky")
+    lines = planted_bugs.table(replace(result, bugs=(waiting, *result.bugs))).splitlines()
+    assert lines[2:5] == [
+        f"| durability | {ONE} (3) |",
+        f"| **not found** | {result.bugs[1].name} (10) |",
+        "| waits for `flaky` | three |",
+    ]
+    assert lines[6:] == [
+        "1 of 2 bugs found; 1 wait for a fault.",
+        "The canary, which has no bug: holds in 6 of 6 runs, of 6 s together.",
+        "The correct store: holds in 5 of 5 runs, of 5 s together.",
+    ]
+
+
+def test_the_selftest_table_replaces_only_its_own_section_of_a_page() -> None:
+    text = "# Bugs\n<!-- sim -->\nold\n<!-- end -->\nbetween\n<!-- local -->\n<!-- end -->\nafter\n"
+    once = replace_part(text, "sim", "S\n")
+    twice = replace_part(replace_part(once, "local", "other\n"), "local", "L\n")
+    assert "old" not in twice and "other" not in twice
+    assert twice.split("between")[0].count("S\n") == 1
+    assert twice.split("between")[1].count("L\n") == 1
+    assert twice.startswith("# Bugs\n") and twice.endswith("<!-- end -->\nafter\n")
+    assert replace_part(twice, "ssh", "R\n") == f"{twice}<!-- ssh -->\n\nR\n\n<!-- end -->\n"
+
+
+def test_only_a_complete_result_is_written_into_the_page(tmp_path: Path) -> None:
+    page, result = tmp_path / "planted-bugs.md", selftest(tmp_path / "batch", stores(both_bugs_show))
+    page.write_text("good\n")
+    for printed in (replace(result, interrupted=True), replace(result, gaps=("full",)), {"error": "no bug"}):
+        with pytest.raises(SystemExit, match="left as it was"):
+            planted_bugs.write(page, msgspec.json.encode(printed))
+    assert page.read_text() == "good\n"
+    for printed in (result, result, replace(result, machines="local")):
+        planted_bugs.write(page, msgspec.json.encode(printed))
+    assert page.read_text().count(f" {ONE} (") == 2
+    assert "<!-- make planted-bugs: local -->" in page.read_text()

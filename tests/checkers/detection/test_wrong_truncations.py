@@ -1,0 +1,84 @@
+"""A log that is truncated too far is found in ordinary seeds, and a correct truncation holds."""
+
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+
+import pytest
+
+from harness.api.checker import CheckResult
+from harness.api.contract import Mode
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.run import lifecycle
+from harness.scenario.generated import scenarios
+from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.target import planted
+from harness.scenario.scenario import FaultStep, Scenario
+from harness.verdict import Verdict
+from nodes.reference.bugs import BUGS
+from tests.support.effort import size
+
+pytestmark = pytest.mark.slow
+
+SEEDS = range(16, 31)
+
+
+def check(result: RunResult, checker: str) -> CheckResult:
+    (found,) = (check for check in result.checks if check.checker == checker)
+    return found
+
+
+def truncation_checks(folder: Path, aim: Aim, seeds: range = SEEDS) -> Iterator[CheckResult]:
+    """Yield what is said of the cuts in each seed that has any."""
+    for seed in seeds:
+        (folder / str(seed)).mkdir()
+        result = lifecycle.perform(Recording(folder / str(seed), scenarios.scenario(seed, aim)))
+        if (found := check(result, "truncation")).applies:
+            yield found
+
+
+@pytest.mark.parametrize("bug", ["log-taken-anew-from-the-snapshot", "truncate-one-entry-too-many"])
+def test_a_log_that_is_truncated_too_far_is_found_in_a_few_seeds(bug: str, tmp_path: Path) -> None:
+    assert any(
+        each.verdict is Verdict.VIOLATED for each in truncation_checks(tmp_path, Aim(settings={"bug": bug}))
+    )
+
+
+def test_a_snapshot_that_drops_entries_of_the_primary_is_a_wrong_truncation(tmp_path: Path) -> None:
+    aim = planted(BUGS["snapshot-replaces-a-longer-log"])
+    found = next(
+        each for each in truncation_checks(tmp_path, aim, range(4, 20)) if each.verdict is Verdict.VIOLATED
+    )
+    assert "installed a snapshot that lacked offsets" in found.findings[0].lines[-1]
+
+
+def test_a_correct_truncation_holds(tmp_path: Path) -> None:
+    aim = Aim(modes=(Mode.ASYNC,), faults=("kill", "partition"))
+    assert {each.verdict for each in islice(truncation_checks(tmp_path, aim), size(2, len(SEEDS)))} == {
+        Verdict.HOLDS
+    }
+
+
+def test_correctly_truncated_entries_may_come_back_in_a_second_failover(tmp_path: Path) -> None:
+    """n1 follows n2 and cuts off what n2 had not heard; n3 has it all the same, and is promoted next."""
+    scenario = Scenario(
+        name="two failovers",
+        mode=Mode.ASYNC,
+        machines="sim",
+        settings={"failover": "manual"},
+        clients=5,
+        rate=100.0,
+        time_limit_s=7.0,
+        faults=(
+            FaultStep(fault="partition", options={"shape": "isolated"}, target="n2", at_s=1.5, for_s=0.8),
+            FaultStep(fault="kill", target="n1", at_s=2.2, for_s=1.0),
+            FaultStep(fault="kill", target="n3", at_s=2.25, for_s=2.0),
+            FaultStep(fault="promote", target="n2", at_s=2.5),
+            FaultStep(fault="kill", target="n2", at_s=4.0, for_s=2.0),
+            FaultStep(fault="promote", target="n3", at_s=4.5),
+        ),
+    )
+    result = lifecycle.perform(Recording(tmp_path, scenario))
+    assert result.verdict is Verdict.HOLDS
+    assert check(result, "truncation").figures == {"cuts": 3, "wrong": 0, "unproved": 0}

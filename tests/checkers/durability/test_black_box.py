@@ -1,0 +1,305 @@
+"""Rulings for systems that report nothing: from roles and fault episodes alone."""
+
+import pytest
+from msgspec.structs import replace
+
+from checkers.durability.lost_writes import Durability
+from faults.process import Kill
+from harness.api.contract import Failover, Mode
+from harness.verdict import Verdict
+from tests.support.checkers.recorded_runs import NODES, Script, result_text
+
+
+def lost_run(mode=Mode.ASYNC, *, by="n1", survivor="n1", faults=(), successor=None, nodes=NODES, **fields):
+    """A run without reports that loses a write which `by` acknowledged at 200 ms."""
+    script = Script(mode, nodes, reports=False, **fields)
+    script.append(0, at=100, by=by)
+    script.append(1, at=200, by=by)
+    for fault, targets, at in faults:
+        script.episode(fault, *targets, at=at, until=at + 100)
+    if successor:
+        script.append(2, at=900, by=successor)
+    script.final(survivor, {"list-0": [0, 2] if successor else [0]})
+    return script.run(survivor)
+
+
+def status(run):
+    result = Durability().check(run)
+    assert result.figures["lost"] == 1
+    (found,) = (name for name in ("permitted", "forbidden", "unproved") if result.figures[name])
+    assert (
+        result.verdict
+        is {
+            "permitted": Verdict.HOLDS,
+            "forbidden": Verdict.VIOLATED,
+            "unproved": Verdict.INCONCLUSIVE,
+        }[found]
+    )
+    return found, result_text(result)
+
+
+def test_async_may_lose_after_a_failover_shown_by_the_acknowledging_node():
+    found, text = status(lost_run(faults=[("kill", ("n1",), 300)], successor="n2", survivor="n2"))
+    assert found == "permitted"
+    assert "n2 took over from n1" in text
+    assert "by roles and faults alone" in text
+
+
+def test_async_may_lose_after_a_failover_shown_by_the_surviving_node():
+    assert status(lost_run(faults=[("kill", ("n1",), 300)], survivor="n3"))[0] == "permitted"
+
+
+@pytest.mark.parametrize("fault", ["kill", "power-cut", "pause", "partition"])
+def test_async_may_not_lose_without_a_failover(fault):
+    assert status(lost_run(faults=[(fault, ("n1",), 300)], successor="n1"))[0] == "forbidden"
+
+
+def test_earlier_acknowledgements_by_other_nodes_are_no_failover():
+    script = Script(Mode.ASYNC, reports=False)
+    script.append(1, at=200, returned=300, by="n1")
+    script.append(2, at=210, returned=250, by="n2")
+    script.final("n1", {"list-0": [2]})
+    assert status(script.run("n1"))[0] == "forbidden"
+
+
+def test_async_may_lose_with_the_primarys_disk():
+    found, text = status(lost_run(faults=[("disk-loss", ("n1",), 300)], successor="n1"))
+    assert found == "permitted"
+    assert "primary_disk_lost" in text
+    assert status(lost_run(faults=[("disk-loss", ("n2",), 300)], successor="n1"))[0] == "forbidden"
+
+
+def test_async_may_lose_after_a_promotion():
+    found, text = status(lost_run(faults=[("promote", ("n2",), 300)], survivor="n2", successor="n2"))
+    assert found == "permitted"
+    assert "operator_promoted_non_holder" in text
+
+
+def test_a_fault_that_ended_before_the_write_excuses_nothing():
+    assert status(lost_run(faults=[("promote", ("n2",), 10)], successor="n1"))[0] == "forbidden"
+
+
+@pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SEMI_SYNC])
+def test_under_manual_failover_nothing_fences_an_unreachable_primary(mode):
+    fields = {"faults": [("promote", ("n2",), 10)], "failover": Failover.MANUAL}
+    assert status(lost_run(mode, by="n1", survivor="n2", **fields))[0] == "permitted"
+    assert status(lost_run(mode, by="n2", survivor="n2", **fields))[0] == "forbidden"
+    assert status(lost_run(mode, by="n1", survivor="n1", **fields))[0] == "forbidden"
+
+
+def test_a_fault_that_may_have_led_to_a_failover_is_no_evidence_of_one():
+    found, text = status(lost_run(by=None, faults=[("kill", ("n1",), 300)]))
+    assert found == "unproved"
+    assert "kill in episode 1 may have led to a failover, but nothing shows one" in text
+    assert status(lost_run(by=None))[0] == "forbidden"
+
+
+@pytest.mark.parametrize("mode", [Mode.SEMI_SYNC, Mode.QUORUM, Mode.SYNC, Mode.HYBRID])
+class TestCopiesOnDisks:
+    def test_a_replicated_write_may_not_be_lost_in_a_failover(self, mode):
+        run = lost_run(mode, faults=[("kill", ("n1",), 300)], successor="n2", survivor="n2")
+        assert status(run)[0] == "forbidden"
+
+    def test_a_replicated_write_may_not_be_lost_with_one_disk(self, mode):
+        run = lost_run(mode, faults=[("disk-loss", ("n1",), 300)], successor="n2", survivor="n2")
+        found, text = status(run)
+        assert found == "forbidden"
+        assert "the contract promises copies on" in text
+
+    def test_a_replicated_write_may_be_lost_with_all_disks(self, mode):
+        run = lost_run(mode, faults=[("disk-loss", NODES, 300)], successor="n2", survivor="n2")
+        assert status(run)[0] == "permitted"
+
+    def test_a_power_cut_of_all_nodes_excuses_no_loss(self, mode):
+        run = lost_run(mode, faults=[("power-cut", NODES, 300)], successor="n2", survivor="n2")
+        assert status(run)[0] == "forbidden"
+
+
+def test_lost_disks_are_an_excuse_once_every_other_node_is_known_to_have_lacked_the_write():
+    wiped = ("disk-loss", ("n1", "n2"), 300)
+    fields = {"successor": "n3", "survivor": "n3"}
+    assert status(lost_run(Mode.SEMI_SYNC, faults=[wiped], **fields))[0] == "permitted"
+    found, text = status(lost_run(Mode.SEMI_SYNC, faults=[wiped, ("kill", ("n3",), 500)], **fields))
+    assert found == "unproved"
+    assert "but n3 may have kept a copy" in text
+    assert status(lost_run(Mode.SEMI_SYNC, faults=[wiped], nodes=(*NODES, "n4"), **fields))[0] == "unproved"
+
+
+def test_losing_only_the_replicas_disks_excuses_no_loss():
+    faults = [("disk-loss", ("n2", "n3"), 300)]
+    assert status(lost_run(Mode.SEMI_SYNC, faults=faults, successor="n1"))[0] == "forbidden"
+
+
+def test_losing_disks_excuses_no_loss_while_a_sync_set_member_keeps_its_own():
+    faults = [("disk-loss", ("n1", "n3"), 300)]
+    assert status(lost_run(Mode.HYBRID, faults=faults, successor="n2", survivor="n2"))[0] == "forbidden"
+
+
+@pytest.mark.parametrize("mode", [Mode.SEMI_SYNC, Mode.HYBRID])
+def test_a_promoted_node_that_lacks_a_write_never_held_it_unless_it_has_crashed_since(mode):
+    promotion, fields = ("promote", ("n3",), 500), {"successor": "n3", "survivor": "n3"}
+    assert status(lost_run(mode, faults=[promotion], **fields))[0] == "permitted"
+    found, text = status(lost_run(mode, faults=[("kill", ("n3",), 300), promotion], **fields))
+    if mode is Mode.HYBRID:
+        assert found == "permitted", "nobody promises a copy on the third site"
+    else:
+        assert found == "unproved"
+        assert "n3 had crashed, and may have lost a confirmed copy" in text
+
+
+def judge_promotion(mode, aim, *, also_down=(), at=400):
+    """n1 loses its power after its last acknowledgement, and an operator promotes n2."""
+    script = Script(mode, reports=False, failover=Failover.MANUAL)
+    script.append(0, at=100, by="n1")
+    script.append(1, at=200, by="n1")
+    script.episode("kill", "n1", *also_down, at=300)
+    script.episode("promote", "n2", at=at, aim=aim)
+    script.append(2, at=900, by="n2")
+    script.final("n2", {"list-0": [0, 2]})
+    return status(script.run("n2"))
+
+
+def test_promoting_the_least_advanced_node_excuses_the_loss():
+    found, text = judge_promotion(Mode.QUORUM, "least-advanced")
+    assert found == "permitted"
+    assert (
+        "an operator promoted n2, which did not hold the write (clause operator_promoted_non_holder)" in text
+    )
+
+
+def test_promoting_the_most_advanced_node_does_not_itself_excuse_a_loss():
+    found, text = judge_promotion(Mode.ASYNC, "most-advanced")
+    assert found == "permitted"
+    assert "after a failover to n2, the most advanced replica (clause failover_suffix)" in text
+    assert judge_promotion(Mode.QUORUM, "most-advanced")[0] == "forbidden"
+    assert judge_promotion(Mode.QUORUM, "most-advanced", also_down=("n3",))[0] == "permitted", (
+        "n3 was not asked"
+    )
+    assert judge_promotion(Mode.QUORUM, "n2")[0] == "permitted"
+
+
+def test_an_operator_could_not_ask_a_holder_whose_server_process_was_killed():
+    faults = [("kill", ("n1",), 300), ("kill", ("n3",), 300), ("promote", ("n2",), 500)]
+    run = lost_run(Mode.QUORUM, faults=faults, successor="n2", survivor="n2")
+    primary, holder, promotion = (replace(each, healing_ns=None, until_ns=None) for each in run.episodes)
+    holder = replace(holder, effects=Kill({"process": "server"}).effects)
+    promotion = replace(promotion, aim="most-advanced")
+    assert status(replace(run, episodes=(primary, promotion)))[0] == "forbidden"
+    assert status(replace(run, episodes=(primary, holder, promotion)))[0] == "permitted"
+
+
+def test_a_former_primary_may_take_writes_after_the_promotion_of_the_most_advanced():
+    assert judge_promotion(Mode.QUORUM, "most-advanced", at=150)[0] == "permitted"
+
+
+def test_a_promotion_excuses_no_loss_if_the_promoted_node_had_to_hold_the_write():
+    faults = [("promote", ("n2",), 300)]
+    assert status(lost_run(Mode.SYNC, faults=faults, successor="n2", survivor="n2"))[0] == "forbidden"
+    pair = lost_run(Mode.SEMI_SYNC, nodes=("n1", "n2"), faults=faults, successor="n2", survivor="n2")
+    assert status(pair)[0] == "forbidden"
+    assert status(lost_run(Mode.HYBRID, faults=faults, successor="n2", survivor="n2"))[0] == "forbidden"
+
+
+def test_a_node_promoted_after_losing_its_copy_may_lack_the_write():
+    lost, promoted = ("disk-loss", ("n2",), 300), ("promote", ("n2",), 500)
+    found, text = status(lost_run(Mode.SYNC, faults=[lost, promoted], successor="n2", survivor="n2"))
+    assert found == "permitted"
+    assert "an operator promoted n2, which did not hold the write" in text
+    for faults in (
+        [("promote", ("n2",), 300), ("disk-loss", ("n2",), 500)],
+        [("disk-loss", ("n3",), 300), promoted],
+        [("power-cut", ("n2",), 300), promoted],
+        [("disk-loss", ("n2",), 20), promoted],
+        [("bit-rot", ("n2",), 110), ("promote", ("n2",), 120)],
+    ):
+        run = lost_run(Mode.SYNC, faults=faults, successor="n2", survivor="n2")
+        assert status(run)[0] == "forbidden", faults
+    pair, cut = ("n1", "n2"), ("power-cut", ("n2",), 300)
+    run = lost_run(Mode.SEMI_SYNC_MEMORY, nodes=pair, faults=[cut, promoted], successor="n2", survivor="n2")
+    assert status(run)[0] == "permitted", "what was in memory went with the power"
+
+
+@pytest.mark.parametrize(
+    ("faults", "expected"),
+    [
+        ([("disk-loss", ("n1",), 300), ("power-cut", ("n2", "n3"), 300)], "permitted"),
+        ([("disk-loss", ("n1",), 300), ("power-cut", ("n2",), 300)], "permitted"),
+        ([("disk-loss", ("n1",), 300), ("power-cut", ("n3",), 300)], "unproved"),
+        ([("kill", ("n1",), 300), ("power-cut", ("n2", "n3"), 300)], "forbidden"),
+        ([("power-cut", NODES, 300)], "forbidden"),
+        ([("disk-loss", ("n1",), 300)], "forbidden"),
+    ],
+)
+def test_a_power_cut_takes_copies_in_memory_but_not_the_primarys_disk(faults, expected):
+    run = lost_run(Mode.SEMI_SYNC_MEMORY, faults=faults, successor="n3", survivor="n3")
+    assert status(run)[0] == expected
+
+
+def test_an_unnamed_primary_is_still_assumed_to_hold_the_write_on_disk():
+    for wiped, expected in (((), "forbidden"), (("n1",), "unproved"), (NODES, "permitted")):
+        script = Script(Mode.SEMI_SYNC_MEMORY, reports=False)
+        script.append(1, at=200, by=None)
+        script.episode("power-cut", *NODES, at=300, until=400)
+        if wiped:
+            script.episode("disk-loss", *wiped, at=500, until=600)
+        script.final("n2", {"list-0": []})
+        assert status(script.run("n2"))[0] == expected, wiped
+
+
+def test_an_election_that_gave_up_on_a_primary_may_have_left_out_a_write_of_which_nothing_is_reported():
+    for gave_up_on, expected in ((None, "forbidden"), ("n1", "unproved")):
+        script = Script(Mode.SEMI_SYNC_MEMORY, gives_up=True)
+        script.bootstrap()
+        script.append(1, at=200)
+        script.episode("power-cut", "n2", at=300, until=400)
+        script.elected("n2", 2, at=500, heard=("n2", "n3"), gave_up_on=gave_up_on)
+        script.final("n2", {"list-0": []})
+        assert status(script.run("n2"))[0] == expected
+
+
+def test_a_degraded_write_goes_with_its_primarys_disk():
+    for targets, expected in ((("n1",), "permitted"), (("n2",), "forbidden")):
+        script = Script(Mode.SEMI_SYNC, reports=False, degrades=True)
+        script.append(1, at=200, degraded=True)
+        script.episode("disk-loss", *targets, at=300, until=400)
+        script.append(2, at=900, by="n2")
+        script.final("n2", {"list-0": [2]})
+        assert status(script.run("n2"))[0] == expected
+
+
+@pytest.mark.parametrize(("node", "expected"), [("n2", "permitted"), ("n1", "forbidden")])
+def test_a_degraded_write_may_be_lost_when_an_operator_promotes_another_node(node, expected):
+    script = Script(Mode.SEMI_SYNC, reports=False, degrades=True)
+    script.append(1, at=200, degraded=True)
+    script.episode("promote", node, at=300, until=400)
+    script.append(2, at=900, by=node)
+    script.final(node, {"list-0": [2]})
+    assert status(script.run(node))[0] == expected
+
+
+def test_reports_without_log_entries_are_judged_the_same_way():
+    script = Script(Mode.ASYNC)
+    script.bootstrap()
+    script.append(1, at=200)
+    script.elected("n2", 2, at=500, log=(0, 0), heard=("n2", "n3"))
+    script.final("n2", {"list-0": []})
+    found, text = status(script.run("n2"))
+    assert found == "permitted"
+    assert "n2 took over in epoch 2" in text
+    quiet = Script(Mode.ASYNC)
+    quiet.bootstrap()
+    quiet.append(1, at=200)
+    quiet.episode("kill", "n1", at=300, until=400)
+    quiet.final("n1", {"list-0": []})
+    assert status(quiet.run("n1"))[0] == "forbidden"
+
+
+@pytest.mark.parametrize("apart_ms,found", [(0, "permitted"), (-1, "permitted"), (-40, "forbidden")])
+def test_an_election_before_the_write_is_no_failover_after_it_unless_clocks_may_differ_so(apart_ms, found):
+    script = Script(Mode.ASYNC)
+    script.bootstrap()
+    script.elected("n2", 2, at=200 + apart_ms, log=(0, 0), heard=("n2", "n3"))
+    script.append(1, at=200, by="n2")
+    script.final("n2", {"list-0": []})
+    result = Durability().check(replace(script.run("n2"), clock_error_ns=round(0.005 * 1e9)))
+    assert (result.figures["lost"], result.figures[found]) == (1, 1)

@@ -1,0 +1,227 @@
+"""Which checkers judge a run: those that a scenario names, and those that other packages install."""
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness import plugins
+from harness.analysis import checking
+from harness.api import Inspection
+from harness.cli.command_line import main
+from harness.scenario import overrides, scenario_file
+from harness.scenario.scenario import Asked
+from harness.scenario.yaml_document import ScenarioError
+from harness.verdict import ExitCode
+from nodes import reference
+from tests.support.checkers.recorded_runs import Script, mixed_script
+from tests.support.fakes.store import Appends
+
+pytestmark = pytest.mark.slow
+
+MINE = """\
+from harness.api.checker import Checker, CheckResult, not_judged
+from harness.verdict import Verdict
+
+
+class FewWrites(Checker):
+    name = "few-writes"
+
+    def __init__(self, options):
+        self._most = options.get("most", 0)
+
+    def check(self, run):
+        writes = sum(bool(run.workload.writes(operation)) for operation in run.history)
+        verdict = Verdict.HOLDS if writes <= self._most else Verdict.VIOLATED
+        return CheckResult(checker=self.name, verdict=verdict, summary=f"{writes > 0}")
+
+
+class Plain(Checker):
+    name = "plain"
+
+    def check(self, run):
+        return not_judged(self.name, "it is Sunday")
+
+
+class Silent(Plain):
+    def check(self, run):
+        return None
+
+
+class Called(Checker):
+    name = "called"
+
+    def __init__(self, options):
+        self._f = options.get("f", "append")
+
+    def fits(self, run):
+        return self._f in run.history.names
+
+    def check(self, run):
+        return CheckResult(checker=self.name, verdict=Verdict.VIOLATED, summary=self._f)
+"""
+
+
+class AppendWorkload(Appends):
+    """Writes whose only checkers are those in the file."""
+
+    def __init__(self, *checkers):
+        self.checkers = checkers
+
+
+BASE = "name: x\nmode: async\nmachines: sim\ntime_limit_s: 0.5\n"
+
+
+@pytest.fixture
+def folder(tmp_path, monkeypatch):
+    (tmp_path / "mine.py").write_text(MINE)
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+def acked(*args, cwd, packages=""):
+    """Call the command line, with a folder of packages besides those that are installed; return what it prints."""
+    done = subprocess.run(
+        [sys.executable, "-P", "-m", "harness", *args, "--json"],
+        cwd=cwd,
+        env={"PYTHONPATH": str(packages)},
+        capture_output=True,
+        check=False,
+        timeout=120,
+    )
+    assert not done.stderr, done.stderr.decode()
+    return json.loads(done.stdout)
+
+
+def checks(result):
+    return {check["checker"]: check["verdict"] for check in result["checks"]}
+
+
+def test_a_scenario_names_checkers_with_options_and_from_a_file(folder):
+    text = (
+        BASE + "checkers:\n  - linearizable\n  - transfers: {consistency: serializable}\n"
+        "  - ./mine.py:FewWrites: {most: 3}\n"
+    )
+    scenario = scenario_file.parse(text, "s.yaml", base=folder)
+    assert scenario.checkers == (
+        Asked(name="linearizable"),
+        Asked(name="transfers", options={"consistency": "serializable"}),
+        Asked(name=f"{folder}/mine.py:FewWrites", options={"most": 3}),
+    )
+    assert scenario_file.parse(scenario_file.dump(scenario), "again.yaml", base=Path("/nowhere")) == scenario
+
+
+def test_a_checker_path_in_an_override_is_relative_to_the_working_folder(folder):
+    change = overrides.of_set("checkers=./mine.py:Plain")
+    scenario = scenario_file.parse(BASE + "checkers: [copies]\n", "s.yaml", [change], base=Path("/nowhere"))
+    assert scenario.checkers == (Asked(name=f"{folder}/mine.py:Plain"),)
+
+
+@pytest.mark.parametrize(
+    "entry,complaint",
+    [
+        ("cpies", "s.yaml:5:12: checkers.0: no checker is called 'cpies'; did you mean 'copies'? allowed: "),
+        ("transfers: {consistncy: 3}", "s.yaml:5:24: checkers.0.transfers.consistncy: unknown option"),
+        ("copies: 3", "s.yaml:5:12: checkers.0: 3 is not a mapping of names to values"),
+        ("durability: {x: 1}", "s.yaml:5:25: checkers.0.durability.x: durability has no options"),
+        ("7", "s.yaml:5:12: checkers.0: 7 is not a checker; expected its name, or {name: {option: value}}"),
+        ("./gone.py:Mine", "s.yaml:5:12: checkers.0: "),
+    ],
+)  # fmt: skip
+def test_an_invalid_checker_entry_is_reported_with_line_and_column(folder, entry, complaint):
+    with pytest.raises(ScenarioError) as caught:
+        scenario_file.parse(f"{BASE}checkers: [{entry}]\n", "s.yaml", base=folder)
+    (problem,) = caught.value.problems
+    assert str(problem).startswith(complaint)
+
+
+def test_a_requested_checker_that_does_not_apply_is_inconclusive(folder):
+    (folder / "s.yaml").write_text(f"{BASE}checkers: [linearizable, './mine.py:Plain']\n")
+    result = acked("run", "s.yaml", "--folder", "run", cwd=folder)
+    assert result["verdict"] == "inconclusive"
+    summaries = {check["checker"]: check["summary"] for check in result["checks"]}
+    assert (
+        summaries["linearizable"]
+        == "asked for, but not judged: the contract does not promise linearizable reads"
+    )
+    assert summaries["plain"] == "asked for, but not judged: it is Sunday"
+
+
+def judge_with(*checkers):
+    script = Script(workload=AppendWorkload(*checkers))
+    script.append(1, at=1)
+    return [(each.checker, each.verdict, each.summary) for each in checking.judge_run(script.run(), (), ())]
+
+
+def test_a_run_that_no_checker_applies_to_is_inconclusive(folder):
+    assert judge_with("mine.py:Plain") == [
+        ("plain", "holds", "not judged: it is Sunday"),
+        ("choice", "inconclusive", "no checker applies to this run"),
+    ]
+
+
+def test_a_checker_that_returns_none_is_an_error(folder):
+    ((_, verdict, summary),) = judge_with("mine.py:Silent")
+    assert verdict == "error"
+    assert "plain returned None; expected a harness.api.checker.CheckResult" in summary
+
+
+def test_an_installed_third_party_checker_judges_every_run_that_it_applies_to(folder):
+    packages = folder / "packages"
+    (packages / "mine-1.dist-info").mkdir(parents=True)
+    (folder / "mine.py").rename(packages / "mine.py")
+    (packages / "mine-1.dist-info" / "METADATA").write_text("Metadata-Version: 2.1\nName: mine\nVersion: 1\n")
+    (packages / "mine-1.dist-info" / "entry_points.txt").write_text(
+        "[acked.checkers]\nfew-writes = mine:FewWrites\nplain = mine:Plain\ncalled = mine:Called\n"
+    )
+    (folder / "s.yaml").write_text(BASE)
+    before = checks(acked("run", "s.yaml", "--folder", "before", cwd=folder))
+    assert "called" not in before
+    assert checks(acked("check", "before", cwd=folder, packages=packages)) == before
+    found = checks(acked("run", "s.yaml", "--folder", "run", cwd=folder, packages=packages))
+    assert (found["few-writes"], found["plain"], found["called"]) == ("violated", None, "violated")
+    assert checks(acked("check", "run", cwd=folder, packages=packages)) == found
+    without = dict.fromkeys(("few-writes", "plain", "called"), "error")
+    assert checks(acked("check", "run", cwd=folder)) == {**found, **without}
+
+
+def test_code_that_a_run_folder_names_runs_only_with_the_trust_option(folder, capsys):
+    (folder / "s.yaml").write_text(f"{BASE}checkers: ['./mine.py:FewWrites']\n")
+    (folder / "plain.yaml").write_text(BASE)
+    found = acked("run", "s.yaml", "--folder", "run", cwd=folder)
+    (folder / "mine.py").write_text("open('was-run', 'w')\n" + MINE)
+    for command in ("check", "run"):
+        assert main([command, "run"]) == ExitCode.USAGE
+        assert f"names code that runs only with --trust: {folder}/mine.py" in capsys.readouterr().err
+    assert not (folder / "was-run").exists()
+    course = json.loads((folder / "run" / "course.json").read_text())
+    acked("run", "plain.yaml", "--folder", "plain", cwd=folder)
+    (folder / "plain" / "course.json").write_text(json.dumps(course | {"installed": ["mine.py:FewWrites"]}))
+    assert main(["check", "plain"]) == ExitCode.USAGE
+    shutil.copytree(Path(reference.__file__).parents[1], folder / "theirs" / "nodes")
+    (folder / "code.yaml").write_text(f"{BASE}settings: {{code: {folder}/theirs}}\n")
+    acked("run", "code.yaml", "--folder", "code", cwd=folder)
+    assert main(["run", "code"]) == ExitCode.USAGE
+    assert not (folder / "was-run").exists()
+    assert checks(acked("check", "run", "--trust", cwd=folder)) == checks(found)
+    assert (folder / "was-run").exists()
+    assert f"acked check {folder}/run --trust" in (folder / "run" / "report.html").read_text()
+
+
+def test_a_run_is_judged_by_every_installed_checker_that_fits_it():
+    script = mixed_script()
+    script.append(1, at=1)
+    usual = [each.checker for each in checking.judge_run(script.run(), (), ())]
+    assert usual[:3] == ["durability", "copies", "dirty-read"]
+    script.op("txn", [["append", "k", 2]], at=5, value=[["append", "k", 2]])
+    run = script.run(inspections={"n1": Inspection(by="fsck")})
+    found = {each.checker for each in checking.judge_run(run, (), ())}
+    classes = (plugins.lookup(checking.GROUP, name) for name in plugins.installed(checking.GROUP))
+    assert found == {cls.name for cls in classes} - {
+        "transfers",  # only for bank
+        "waits",  # only for the probe
+    }
+    assert found.difference(usual) == {"transactions", "integrity"}

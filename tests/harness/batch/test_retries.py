@@ -1,0 +1,139 @@
+"""A run gets a second try only if it has no verdict, and both tries are kept."""
+
+from pathlib import Path
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from harness.analysis import run_analysis
+from harness.api.checker import CheckResult
+from harness.api.injection import Episode, Proof
+from harness.batch import retries
+from harness.batch.records import JournalEntry
+from harness.history.record import starvation
+from harness.history.record.result import RunResult
+from harness.history.record.run_state import STATE_FILE, RunState
+from harness.history.record.starvation import Starved
+from harness.history.record.summary import FirstTry, summarise
+from harness.report import batch_report, summary_text
+from harness.verdict import Verdict
+from tests.support.fakes.batch import entry, work
+
+S = 10**9
+
+
+def inconclusive_entry(machines: str = "local", **fields: int) -> JournalEntry:
+    run = entry("x", Verdict.INCONCLUSIVE, **fields)
+    return replace(run, summary=replace(run.summary, machines=machines))
+
+
+@pytest.mark.slow
+def test_only_a_run_without_a_verdict_is_retried_and_both_tries_are_reported(tmp_path: Path) -> None:
+    wanted = {
+        "holds": ("passing", None),
+        "starved-once": ("flaky", Verdict.INCONCLUSIVE),
+        "starved-crash": ("flaky", Verdict.ERROR),
+        "starved-always": ("inconclusive", Verdict.INCONCLUSIVE),
+        "starved-loss": ("inconclusive", None),
+        "starved-violated": ("failing", None),
+        "doubtful": ("inconclusive", Verdict.INCONCLUSIVE),
+    }
+    result = work(tmp_path, *wanted)
+    first = {cell.name: cell.example.first_try for cell in result.cells}
+    found = {cell.name: (cell.state, first[cell.name] and first[cell.name].verdict) for cell in result.cells}
+    assert found == wanted
+    again = sorted(path.parent.name for path in tmp_path.glob("cells/*-again/results.json"))
+    assert again == ["doubtful-again", "starved-always-again", "starved-crash-again", "starved-once-again"]
+    assert (tmp_path / first["starved-once"].folder / "results.json").is_file()
+    description = summary_text.first_try(first["starved-crash"])
+    assert (
+        "ended as error: " in description
+        and "RuntimeError: no answer in time. The host was busy" in description
+    )
+    page = batch_report.render(result, None, ())
+    assert "holds, flaky" in page and "0.40 s late" in page and "&lt;module&gt;" in page
+
+
+def test_neither_a_simulation_nor_a_drawn_seed_on_an_idle_host_is_retried(tmp_path: Path) -> None:
+    assert retries.first_try(inconclusive_entry(), tmp_path)
+    assert not retries.first_try(inconclusive_entry("sim"), tmp_path)
+    assert not retries.first_try(replace(inconclusive_entry(), drawn=True), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("second", "outcome"),
+    [
+        (entry("x"), "holds, flaky"),
+        (entry("x", interrupted=True), "inconclusive"),
+        (entry("x", Verdict.VIOLATED), "violated"),
+        (entry("x", Verdict.VIOLATED, interrupted=True), "violated"),
+    ],
+)
+def test_a_second_try_that_was_cut_short_counts_only_with_a_violation(
+    second: JournalEntry, outcome: str
+) -> None:
+    first = FirstTry(verdict=Verdict.INCONCLUSIVE, why="", folder="")
+    assert retries.combine(inconclusive_entry(), first, second).summary.outcome == outcome
+
+
+def proof(shown: bool) -> tuple[Proof, ...]:
+    return (Proof(what="", shown=shown),)
+
+
+SOUND = Episode(
+    id=0,
+    fault="kill",
+    targets=("n1",),
+    from_ns=20 * S,
+    until_ns=21 * S,
+    injected=proof(True),
+    healed=proof(True),
+)
+REFUSED = Episode(id=1, fault="promote", targets=("n2",), from_ns=30 * S, until_ns=31 * S, error="refused")
+UNSEEN = Episode(
+    id=2,
+    fault="kill",
+    targets=("n1",),
+    from_ns=30 * S,
+    until_ns=31 * S,
+    injected=proof(False),
+    healed=proof(True),
+)
+UNSETTLED = RunState(started_ns=1, stopped_ns=50 * S, unsettled="n3 did not answer")
+
+
+@pytest.mark.parametrize(
+    "episodes,course,starved_s,excused",
+    [
+        ((SOUND, REFUSED), RunState(), 30, True),
+        ((SOUND, REFUSED), RunState(), 27, True),  # its process was started late
+        ((SOUND, REFUSED), RunState(), 20, False),
+        ((SOUND, REFUSED), RunState(), 33, False),
+        ((SOUND, UNSEEN), RunState(), 30, True),
+        ((SOUND, UNSEEN), RunState(), 40, False),
+        ((SOUND,), UNSETTLED, 52, True),
+        ((SOUND,), UNSETTLED, 20, False),
+        ((SOUND,), RunState(), 3, True),
+    ],
+)
+def test_cpu_starvation_explains_only_errors_at_the_same_time(
+    tmp_path: Path, episodes: tuple[Episode, ...], course: RunState, starved_s: int, excused: bool
+) -> None:
+    starved = Starved(from_ns=starved_s * S, until_ns=starved_s * S + S // 2, late_s=0.5, waiting=1.0)
+    (tmp_path / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b'\n{"from')
+    (tmp_path / STATE_FILE).write_bytes(msgspec.json.encode(course))
+    check = CheckResult(checker="soundness", verdict=Verdict.INCONCLUSIVE, summary="promote went wrong")
+    result = RunResult(name="x", verdict=Verdict.INCONCLUSIVE, mode="async", seed=1, episodes=episodes)
+    result = run_analysis.with_checks(result, [check])
+    (tmp_path / "results.json").write_bytes(msgspec.json.encode(result))
+    summary = replace(summarise(result, folder=None), machines="local")
+    first = retries.first_try(replace(inconclusive_entry(), summary=summary), tmp_path)
+    assert first.why == "promote went wrong"
+    assert ("0.50 s late" in (first.starved or "")) is excused
+
+
+@pytest.mark.parametrize("permitted,again", [(3, True), (2, False)])
+def test_a_run_with_an_unexplained_loss_is_not_retried(tmp_path: Path, permitted: int, again: bool) -> None:
+    first = retries.first_try(inconclusive_entry(lost=3, permitted=permitted), tmp_path)
+    assert (first and first.lost) == (3 if again else None)

@@ -1,0 +1,222 @@
+"""The runner, with processes that stand in for runs: what crashes, hangs, lies, is interrupted or is resumed."""
+
+import asyncio
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from harness.batch import batch_directory, workers
+from harness.batch.attempts import Attempts
+from harness.errors import FolderError
+from harness.run import signals
+from harness.run.interrupts import Interrupts
+from harness.verdict import Verdict
+from tests.support.fakes import batch
+from tests.support.fakes.batch import Watched, planned, states, work
+from tests.support.waiting import alive, wait_until
+
+pytestmark = pytest.mark.slow
+
+
+def errors(folder: Path, *names: str) -> list[str | None]:
+    return [cell.example.error for cell in work(folder, *names).cells]
+
+
+def journal(folder: Path) -> list[str]:
+    return sorted(run.cell for run in batch_directory.read(folder).runs)
+
+
+def test_runs_start_and_are_reported_in_their_order(tmp_path: Path) -> None:
+    watcher, names = Watched(), ["slow-holds", "holds", "violated"]
+    result = work(tmp_path, *names, watcher=watcher)
+    assert list(states(result).items()) == list(zip(names, ("passing", "passing", "failing"), strict=True))
+    assert list(watcher.begun) == names
+    assert sorted(watcher.done) == journal(tmp_path) == sorted(names)
+    assert [cell.example.folder for cell in result.cells] == [f"cells/{name}" for name in names]
+    assert (result.verdict, result.interrupted, result.gaps) == (Verdict.VIOLATED, False, ())
+
+
+def test_a_run_that_crashes_is_an_error_with_its_last_output(tmp_path: Path) -> None:
+    crashed, killed, held = errors(tmp_path, "crash", "killed", "holds")
+    assert crashed.startswith("exit status 1, no results: ")
+    assert "RuntimeError: the worker fell over" in crashed
+    assert (killed, held) == ("killed by signal 9", None)
+
+
+def test_a_run_that_hangs_is_killed_with_all_it_started_and_gets_no_second_try(tmp_path: Path) -> None:
+    (cell,) = work(tmp_path, planned("hang", limit_s=2)).cells
+    assert (cell.state, cell.headline) == ("error", "the run had not ended after 2 s")
+    assert cell.example.first_try is None
+    grandchild = int((tmp_path / "cells" / "hang" / "grandchild").read_text())
+    wait_until(lambda: not alive(grandchild), "the grandchild is gone", 10)
+
+
+def test_a_result_that_the_exit_status_contradicts_is_an_error(tmp_path: Path) -> None:
+    liar, garbage = errors(tmp_path, "liar", "garbage")
+    assert liar == "exit status 3 does not fit its result, holds"
+    assert garbage.startswith("exit status 0, unreadable results (")
+
+
+def test_a_violation_stands_although_its_process_crashes_afterwards(tmp_path: Path) -> None:
+    assert work(tmp_path, "violated-then-crash").verdict is Verdict.VIOLATED
+
+
+def test_a_skipped_run_starts_no_process(tmp_path: Path) -> None:
+    result = work(tmp_path, planned("holds", skipped="no disk"))
+    assert (result.verdict, result.cells[0].headline) == (Verdict.INCONCLUSIVE, "no disk")
+    assert not (tmp_path / "cells").exists()
+
+
+def test_a_run_that_cannot_start_does_not_stop_the_other_runs(tmp_path: Path) -> None:
+    (tmp_path / "cells" / "holds.stdout").mkdir(parents=True)
+    held, violated = work(tmp_path, "holds", "violated", jobs=1).cells
+    assert "holds.stdout: can't be written: Is a directory" in held.example.first_try.why
+    assert violated.state == "failing"
+
+
+def test_runs_on_hosts_go_one_at_a_time_and_only_they_get_the_host_options(tmp_path: Path) -> None:
+    def echo(scenario: Path, folder: Path) -> Sequence[str]:
+        return (
+            "sh",
+            "-c",
+            'echo "$@"; exec "$0" "$1" holds "$2"',
+            sys.executable,
+            str(batch.FAKE),
+            str(folder),
+        )
+
+    runs = [planned(f"{kind}-{number}", kind) for kind in ("ssh", "local") for number in (1, 2)]
+    watcher, maker = Watched(), Attempts(Interrupts(), hosts=("--node", "a"), command=echo)
+    assert work(tmp_path, *runs, jobs=3, watcher=watcher, maker=maker).verdict is Verdict.HOLDS
+    assert watcher.begun["local-2"] == {"ssh-1", "local-1"}
+    assert "ssh-1" not in watcher.begun["ssh-2"]
+    with_hosts = [
+        path.stem for path in sorted(tmp_path.glob("cells/*.stdout")) if "--node a" in path.read_text()
+    ]
+    assert with_hosts == ["ssh-1", "ssh-2"]
+
+
+# The budget, resuming, and a full disk
+
+
+def test_a_run_that_the_budget_cuts_short_is_dropped_and_the_batch_is_inconclusive(tmp_path: Path) -> None:
+    watcher = Watched()
+    result = work(tmp_path, "hang", "holds", jobs=1, watcher=watcher, budget_s=1)
+    assert (result.verdict, result.interrupted) == (Verdict.INCONCLUSIVE, False)
+    assert states(result) == {"hang": "not reached", "holds": "not reached"}
+    assert (list(watcher.begun), journal(tmp_path)) == (["hang"], [])
+
+
+def test_a_resumed_batch_makes_only_the_missing_runs(tmp_path: Path) -> None:
+    watcher = Watched()
+    work(tmp_path, "violated")
+    result = work(tmp_path, "violated", "holds", watcher=watcher, starts=2)
+    assert (list(watcher.begun), result.runs, result.verdict) == (["holds"], 2, Verdict.VIOLATED)
+
+
+@pytest.mark.parametrize(("budget_s", "state"), [(600, "not reached"), (1200, "passing")])
+def test_the_budget_includes_the_time_spent_before_a_resume(
+    tmp_path: Path, budget_s: int, state: str
+) -> None:
+    assert states(work(tmp_path, "holds", starts=2, spent_s=600, budget_s=budget_s)) == {"holds": state}
+
+
+@pytest.mark.parametrize(("name", "made_again"), [("violated", False), ("holds", True)])
+def test_a_resume_does_not_repeat_a_violated_run_that_is_missing_from_the_journal(
+    tmp_path: Path, name: str, made_again: bool
+) -> None:
+    watcher, first = Watched(), work(tmp_path, name)
+    (tmp_path / "journal.jsonl").write_text('{"cell": "vio')
+    result = work(tmp_path, name, watcher=watcher, starts=2)
+    assert (result.verdict, result.gaps, bool(watcher.begun)) == (first.verdict, (), made_again)
+
+
+@pytest.mark.parametrize(("name", "verdict"), [("holds", Verdict.ERROR), ("violated", Verdict.VIOLATED)])
+@pytest.mark.parametrize("writer", ["add_run", "save_record"])
+def test_a_full_disk_ends_the_batch_and_loses_no_violation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, writer: str, name: str, verdict: Verdict
+) -> None:
+    def fail(*_: object) -> None:
+        raise FolderError("No space left on device")
+
+    monkeypatch.setattr(batch_directory, writer, fail)
+    result = work(tmp_path, name, "slow-holds", jobs=1)
+    assert (result.verdict, states(result)["slow-holds"]) == (verdict, "not reached")
+    assert "no further runs: No space left on device" in result.gaps
+
+
+# Interrupts: the batch runs in a process of its own, so that it can get a real signal.
+
+
+@pytest.fixture
+def start() -> Iterator[Callable[..., subprocess.Popen[str]]]:
+    """Return `start(folder, *names)`. The batch ends with the test, even if the test fails."""
+
+    def started(folder: Path, *names: str) -> subprocess.Popen[str]:
+        argv = [sys.executable, batch.__file__, str(folder), *names]
+        driver = subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, start_new_session=True)
+        stack.enter_context(driver)
+        stack.callback(driver.kill)
+        wait_until(lambda: len(list(folder.glob("cells/*/pid"))) == 2, "two runs are in progress")
+        return driver
+
+    with ExitStack() as stack:
+        yield started
+
+
+def pids(folder: Path) -> list[int]:
+    return [int(path.read_text()) for path in sorted(folder.glob("cells/*/pid"))]
+
+
+@pytest.mark.parametrize("number", signals.SIGNALS)
+def test_an_interrupt_asks_the_runs_to_end_and_starts_no_more(
+    start, tmp_path: Path, number: signal.Signals
+) -> None:
+    driver = start(tmp_path, "polite", "polite-2", "holds")
+    os.killpg(driver.pid, number)
+    cells = {"polite": "passing", "polite-2": "passing", "holds": "not reached"}
+    assert json.loads(driver.communicate(timeout=20)[0]) == [True, "inconclusive", cells]
+    assert (tmp_path / "cells" / "polite" / "signals").read_text() == "SIGTERM\n"
+    assert not (tmp_path / "cells" / "holds").exists()
+
+
+def test_a_second_interrupt_kills_the_runs_and_keeps_their_results(start, tmp_path: Path) -> None:
+    driver = start(tmp_path, "stubborn", "done-but-stubborn")
+    running = pids(tmp_path)
+    driver.send_signal(signal.SIGINT)
+    wait_until(lambda: len(list(tmp_path.glob("cells/*/signals"))) == 2, "both saw the first interrupt")
+    driver.send_signal(signal.SIGINT)
+    cells = {"stubborn": "not reached", "done-but-stubborn": "passing"}
+    assert json.loads(driver.communicate(timeout=20)[0]) == [True, "inconclusive", cells]
+    assert not any(map(alive, running))
+
+
+def test_an_interrupted_run_enters_the_journal_only_with_a_violation(start, tmp_path: Path) -> None:
+    driver = start(tmp_path, "cut-inconclusive", "cut-violated")
+    driver.send_signal(signal.SIGINT)
+    cells = {"cut-inconclusive": "inconclusive", "cut-violated": "failing"}
+    assert json.loads(driver.communicate(timeout=20)[0]) == [True, "violated", cells]
+    assert journal(tmp_path) == ["cut-violated"]
+
+
+def test_runs_die_with_a_batch_that_is_killed(start, tmp_path: Path) -> None:
+    driver = start(tmp_path, "polite", "polite-2")
+    driver.kill()
+    driver.communicate(timeout=20)
+    wait_until(lambda: not any(map(alive, pids(tmp_path))), "the runs are gone")
+
+
+def test_an_interrupt_also_terminates_a_job_that_is_just_starting(tmp_path: Path) -> None:
+    interrupts = Interrupts()
+    interrupts.receive()
+    out, err = tmp_path / "out", tmp_path / "err"
+    job = workers.Job(argv=("sleep", "60"), stdout=out, stderr=err, limit_s=30, grace_s=1)
+    ended = asyncio.run(workers.run(job, interrupts))
+    assert (ended.returncode, ended.timed_out) == (-signal.SIGTERM, False)

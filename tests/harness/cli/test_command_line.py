@@ -1,0 +1,584 @@
+"""The command line: exit codes, one JSON object, one line for a mistake, and what is left in a run's folder."""
+
+import functools
+import json
+import pkgutil
+import re
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness.api.checker import CheckResult
+from harness.api.system import System, SystemConfig
+from harness.batch.suite import ListedRuns
+from harness.cli import batches, command_line, commands
+from harness.cli.commands import verify
+from harness.cli.display import Display
+from harness.errors import AckedError, FolderError, HarnessError, KilledError, MissingError, UsageError
+from harness.history.record.batch_result import CellResult, CellState
+from harness.history.record.recording import Recording
+from harness.history.record.result import Latency, Rpo, RunResult
+from harness.history.record.summary import RunSummary
+from harness.report import batch_report, batch_text, run_page
+from harness.run import lifecycle
+from harness.verdict import Verdict
+from tests.support.campaigns import known_bad
+from tests.support.fakes import batch
+from tests.support.fakes.cli import SCENARIO, Kind, behave, conclude, install
+
+pytestmark = pytest.mark.slow
+
+Acked = Callable[..., tuple[int, str, str]]
+
+
+@pytest.fixture(autouse=True)
+def installed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Stand-ins for the plug-ins, and an empty folder to work in."""
+    install(monkeypatch)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "s.yaml").write_text(SCENARIO)
+
+
+@pytest.fixture
+def acked(capsys: pytest.CaptureFixture[str]) -> Acked:
+    """Run a command line and return exit code, standard output and standard error."""
+
+    def run(*args: str) -> tuple[int, str, str]:
+        code = command_line.main(args)
+        output = capsys.readouterr()
+        return code, output.out, output.err
+
+    return run
+
+
+# Usage
+
+
+@pytest.mark.parametrize(
+    "args,message",
+    [
+        ([], "Usage: acked [OPTIONS] COMMAND"),
+        (["bogus"], "No such command 'bogus'"),
+        (["run"], "Missing argument 'SCENARIO...'"),
+        (["run", "s.yaml", "--bogus"], "No such option"),
+        (["run", "s.yaml", "--seed", "x"], "'x' is not a valid integer"),
+        (["run", "gone.yaml"], "acked: gone.yaml: can't be read: No such file or directory\n"),
+        (["run", "s.yaml", "--set", "nodes"], "acked: --set nodes: expected key=value"),
+        (["run", "s.yaml", "--set", "nodes=0"], "acked: --set nodes=0: nodes: 0 is not allowed; allowed: a wh"),
+        (["run", "s.yaml", "--machines", "sim"], "acked: --machines sim: machines: no kind of machines is"),
+        (["run", "s.yaml", "--system", "mysql"], "acked: --system mysql: system: no system is called 'mysql'"),
+        (["verify", "--mode", "semisync"], "acked: --mode semisync: unknown mode; did you mean 'semi_sync'?"),
+        (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: bit-rot, clock-drift"),
+        (["verify", "--failure", "primary-lots"], "unknown failure; did you mean 'primary-lost'?"),
+        (["verify", "--case", "nothing"], "acked: --case nothing: unknown case"),
+        (["verify", "--machines", "sim"], "acked: --machines sim: no kind of machines is called 'sim' (installed"),
+        (["verify", "--time-limit", "5s"], "'5s' is not a valid float"),
+        (["run", "s.yaml/x"], "Not a directory"),
+        (["check", "x" * 300], "File name too long"),
+        (["list", "faults", "kil"], "no fault is called 'kil'; did you mean 'kill'?"),
+        (["list", "modes", "semi-sync"], "did you mean 'semi_sync'?"),
+        (["list", "checkers", "cpies"], "did you mean 'copies'?"),
+        (["verify", "--set", "mode=sync"], "--set mode=sync: the matrix chooses that itself"),
+        (["verify", "--set", "faults.0.at_s=1"], "--set faults.0.at_s=1: the matrix chooses that itself"),
+        (["verify", "--fault", "kill", "--set", "time_limt_s=1"], "did you mean 'time_limit_s'?"),
+        (["verify", "--budget", "0s"], "the budget must be more than 0"),
+        (["run", "s.yaml", "--times", "2", "--repeat", "2"], "choose one"),
+        (["run", "s.yaml", "s.yaml"], "two runs would be called s"),
+        (["verify", "--nodes", "0"], "0 is not in the range 1<=x<=99"),
+        (["check", "gone"], "acked: gone: there is no such run folder\n"),
+    ],
+)  # fmt: skip
+def test_a_usage_error_exits_with_64_and_a_message_without_traceback(
+    acked: Acked, args: list[str], message: str
+) -> None:
+    code, out, err = acked(*args)
+    assert (code, out) == (64, "")
+    assert message in err
+    assert "Traceback" not in err
+
+
+def test_every_error_in_a_scenario_is_reported(acked: Acked, tmp_path: Path) -> None:
+    (tmp_path / "bad.yaml").write_text("name: x\nmode: asinc\nnodes: 0\n")
+    code, out, err = acked("run", "bad.yaml")
+    assert (code, out) == (64, "")
+    assert [line.split(":")[:4] for line in err.splitlines()] == [
+        ["acked", " bad.yaml", "2", "7"],
+        ["acked", " bad.yaml", "3", "8"],
+    ]
+
+
+@pytest.mark.parametrize("args", [["run", "--bogus"], ["check"], ["verify", "--nodes", "x"], ["bogus"]])
+def test_an_unknown_option_prints_a_json_object_with_json(acked: Acked, args: list[str]) -> None:
+    code, out, err = acked(*args, "--json")
+    result = json.loads(out)
+    assert (code, result["verdict"], result["exit_code"]) == (64, "error", 64)
+    assert result["error"] in err
+
+
+def test_an_interrupt_and_a_crash_print_a_json_object_with_json(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for error, verdict, code in ((KeyboardInterrupt(), "inconclusive", 130), (ValueError("odd"), "error", 3)):
+
+        def execute(*_: object, error: BaseException = error, **__: object) -> RunResult:
+            raise error
+
+        monkeypatch.setattr(lifecycle, "perform", execute)
+        found, out, _ = acked("run", "s.yaml", "--json")
+        result = json.loads(out)
+        assert (found, result["verdict"], result["exit_code"]) == (code, verdict, code)
+
+
+def test_a_plugin_that_raises_is_named_and_its_traceback_kept(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    def fail(self: System, config: SystemConfig) -> None:
+        raise ValueError("my own mistake")
+
+    monkeypatch.setattr(System, "__init__", fail)
+    for args in (["run", "s.yaml"], ["verify", "--mode", "async"]):
+        code, out, err = acked(*args)
+        assert (code, out) == (3, "")
+        file = (tmp_path / "runs" / "latest").resolve() / "error.txt"
+        assert err == (
+            f"acked: system reference can't be made: ValueError: my own mistake; the traceback is in {file}\n"
+        )
+        assert "in fail" in file.read_text()
+
+
+def test_a_results_folder_that_the_machines_refuse_is_not_created(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    def refuse(self: Kind, folder: Path) -> None:
+        raise UsageError(f"{folder} can't be seen on the machines")
+
+    monkeypatch.setattr(Kind, "refuse_folder", refuse, raising=False)
+    for args in (["run", "s.yaml"], ["run", "s.yaml", "--folder", "runs"], ["verify"]):
+        assert acked(*args) == (64, "", "acked: runs can't be seen on the machines\n")
+        assert not (tmp_path / "runs").exists()
+
+
+def test_a_missing_scenario_prints_a_json_object_with_json(acked: Acked) -> None:
+    code, out, err = acked("run", "gone.yaml", "--json")
+    assert code == 64
+    assert json.loads(out) == {
+        "verdict": "error",
+        "error": "gone.yaml: can't be read: No such file or directory",
+        "exit_code": 64,
+    }
+    assert err == "acked: gone.yaml: can't be read: No such file or directory\n"
+
+
+@pytest.mark.parametrize("args", [["--help"], ["-h"], ["run", "--help"], ["verify", "-h"], ["--version"]])
+def test_help_and_version_exit_with_0(acked: Acked, args: list[str]) -> None:
+    code, out, err = acked(*args)
+    assert (code, err) == (0, "")
+    assert out
+
+
+# acked run
+
+
+@pytest.mark.parametrize(
+    "verdict,interrupted,expected",
+    [
+        (Verdict.HOLDS, False, 0),
+        (Verdict.VIOLATED, False, 1),
+        (Verdict.INCONCLUSIVE, False, 2),
+        (Verdict.ERROR, False, 3),
+        (Verdict.HOLDS, True, 130),
+        (Verdict.INCONCLUSIVE, True, 130),
+        (Verdict.VIOLATED, True, 1),
+    ],
+)
+def test_the_exit_code_of_a_run_is_its_verdict(
+    acked: Acked,
+    monkeypatch: pytest.MonkeyPatch,
+    verdict: Verdict,
+    interrupted: bool,
+    expected: int,
+) -> None:
+    conclude(monkeypatch, verdict=verdict, interrupted=interrupted)
+    code, out, _ = acked("run", "s.yaml")
+    assert code == expected
+    assert out.startswith(f"{verdict.upper()}: ")
+    assert "\ntail (mode async, seed 3)\n" in out
+    assert Path(out.splitlines()[-1].removeprefix("page: ")).is_file()
+
+
+def test_a_run_leaves_a_complete_folder(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    entered = Kind.entered
+    ran = conclude(monkeypatch)
+    code, out, _ = acked("run", "s.yaml", "--results", "kept", "--json")
+    assert code == 0
+    assert Kind.entered == entered + 1
+    folder = tmp_path / "kept" / "latest"
+    assert sorted(path.name for path in folder.iterdir()) == [
+        "acked-files.txt",
+        "junit.xml", "progress.jsonl", "report.html", "results.json", "run.json", "scenario.yaml", "summary.md"
+    ]  # fmt: skip
+    assert ran[0][1] == folder.resolve()
+    assert (folder / "scenario.yaml").read_text() == SCENARIO
+    kept = json.loads((folder / "run.json").read_text())
+    assert kept["seed"] == 3
+    assert kept["ended"] >= kept["started"]
+    result = json.loads(out)
+    assert (result["verdict"], result["acknowledged"], result["seed"]) == ("holds", 812, 3)
+    assert result["folder"] == str(folder.resolve())
+    assert {
+        "lost",
+        "permitted",
+        "forbidden",
+        "rpo",
+        "rto",
+        "latency",
+        "checks",
+        "skipped",
+        "error",
+    } <= result.keys()
+
+
+def test_the_saved_scenario_includes_the_overrides_of_the_command_line(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    ran = conclude(monkeypatch)
+    acked("run", "s.yaml", "--seed", "9", "--set", "nodes=5", "--folder", "here")
+    assert (ran[0][0].seed, ran[0][0].nodes) == (9, 5)
+    acked("run", "here/scenario.yaml", "--folder", "again")
+    assert ran[1][0] == ran[0][0]
+    assert (tmp_path / "here" / "scenario.yaml").read_text() == (
+        tmp_path / "again" / "scenario.yaml"
+    ).read_text()
+
+
+def test_a_run_refuses_a_folder_that_is_not_empty(acked: Acked, tmp_path: Path) -> None:
+    code, _, err = acked("run", "s.yaml", "--folder", ".")
+    assert code == 64
+    assert "not empty; a run needs a folder of its own" in err
+
+
+@pytest.mark.parametrize(
+    "error,code,message",
+    [
+        (MissingError("user namespaces are off: sysctl …"), 3, "acked: user namespaces are off: sysctl …\n"),
+        (HarnessError("lost count"), 3, "acked: lost count\n"),
+        (RuntimeError("boom"), 3, "acked: this is a defect of the harness, please report it"),
+        (KeyboardInterrupt(), 130, "acked: interrupted\n"),
+    ],
+)
+def test_each_kind_of_exception_has_its_exit_code_and_message(
+    acked: Acked,
+    monkeypatch: pytest.MonkeyPatch,
+    error: BaseException,
+    code: int,
+    message: str,
+) -> None:
+    def execute(recording: Recording, **_: object) -> RunResult:
+        raise error
+
+    monkeypatch.setattr(lifecycle, "perform", execute)
+    found, out, err = acked("run", "s.yaml")
+    assert (found, out) == (code, "")
+    assert message in err
+    assert ("Traceback" in err) is not isinstance(error, AckedError | KeyboardInterrupt)
+
+
+def test_an_unwritable_report_turns_a_pass_into_an_error_and_keeps_a_violation(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(folder: Path) -> Path:
+        raise FolderError("runs: can't be written: No space left on device")
+
+    monkeypatch.setattr(run_page, "write_run", fail)
+    for verdict, code in ((Verdict.HOLDS, 3), (Verdict.VIOLATED, 1)):
+        conclude(monkeypatch, verdict=verdict)
+        found, out, err = acked("run", "s.yaml", "--json")
+        assert found == code
+        result = json.loads(out)
+        assert result["verdict"] == ("error" if code == 3 else "violated")
+        assert result["error"] == "no report: runs: can't be written: No space left on device"
+        assert err == f"acked: {result['error']}\n"
+
+
+def test_an_unjudged_run_prints_the_command_that_judges_it(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    ran = conclude(monkeypatch, verdict=Verdict.INCONCLUSIVE, acknowledged=0, interrupted=True)
+    execute = lifecycle.perform
+
+    def record(recording: Recording, **options: Any) -> RunResult:
+        (recording.folder / "history.jsonl").write_text("")
+        return execute(recording, **options)
+
+    monkeypatch.setattr(lifecycle, "perform", record)
+    monkeypatch.setattr(run_page, "write_run", lambda folder: folder)
+    code, out, _ = acked("run", "s.yaml")
+    folder = ran[0][1]
+    assert code == 130
+    assert out.splitlines() == [
+        "INCONCLUSIVE: the run was interrupted before it could be judged",
+        "",
+        "tail (mode async, seed 3)",
+        f"  not judged; `acked check {folder}` judges what was recorded",
+        f"kept in {folder}",
+    ]
+
+
+def test_a_run_that_fails_in_setup_prints_only_the_reason(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    empty = CheckResult(checker="durability", verdict=Verdict.INCONCLUSIVE, summary="nothing")
+    conclude(monkeypatch, verdict=Verdict.ERROR, acknowledged=0, error="unshare is missing", checks=(empty,))
+    code, out, _ = acked("run", "s.yaml")
+    assert code == 3
+    lines = out.splitlines()
+    assert lines[:-1] == ["ERROR: unshare is missing", "", "tail (mode async, seed 3)"]
+
+
+def test_a_run_that_is_killed_says_where_its_record_is(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    def enter(self: Kind) -> None:
+        raise KilledError("the run was killed (SIGKILL)")
+
+    monkeypatch.setattr(Kind, "enter", enter)
+    code, out, err = acked("run", "s.yaml", "--json")
+    folder = (tmp_path / "runs" / "latest").resolve()
+    assert (code, json.loads(out)["verdict"]) == (3, "error")
+    assert err == (f"acked: the run was killed (SIGKILL); `acked check {folder}` judges what was recorded\n")
+
+
+# acked check
+
+
+def test_check_distinguishes_a_damaged_run_from_any_other_folder(acked: Acked, tmp_path: Path) -> None:
+    code, _, err = acked("check", ".")
+    assert (code, err) == (
+        64, f"acked: {tmp_path}: not the folder of a run: there is no scenario.json in it\n"
+    )  # fmt: skip
+    (tmp_path / "scenario.json").write_text("{")
+    code, _, err = acked("check", ".")
+    assert code == 3
+    assert "scenario.json: damaged: " in err
+
+
+# acked verify
+
+
+def test_a_verification_reports_every_cell(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    behave(monkeypatch, {})
+    failures = ("--failure=none", "--failure=primary-lost", "--failure=none")
+    others = ("--fault=kill:all", "--case=textbook-tail")
+    code, out, err = acked("verify", "--mode", "async", "--mode", "async", *failures, *others, "--json")
+    assert code == 0
+    result = json.loads(out)
+    assert result["verdict"] == "holds"
+    assert [cell["name"] for cell in result["cells"]] == [
+        "async-none", "async-primary-lost", "async-kill-all", "textbook-tail",
+    ]  # fmt: skip
+    assert "[4/4] " in err
+    assert "async × none: holds, 812 acknowledged, 0 lost, 0 failovers" in err
+    assert "async: no failover counted; no node took over: see async-primary-lost" in err
+    assert result["failovers"] == 0 and list(result["without_failover"]) == ["async"]
+    folder = tmp_path / "runs" / "latest"
+    assert sorted(path.name for path in folder.iterdir()) == [
+        "acked-files.txt", "batch.json", "cells", "journal.jsonl", "junit.xml", "progress.json",
+        "report.html", "run.json", "summary.md"
+    ]  # fmt: skip
+    assert json.loads((folder / "batch.json").read_text()) == result
+
+
+@pytest.mark.parametrize(
+    "behaviour,options,expected",
+    [
+        ("violated", [], (1, "VIOLATED")),
+        ("crash", [], (3, "the worker fell over")),
+        ("violated", ["--fail-on", "violated"], (1, "VIOLATED")),
+        ("crash", ["--fail-on", "violated"], (0, "ERROR")),
+        ("crash", ["--fail-on", "error"], (3, "ERROR")),
+        ("doubtful", [], (2, "INCONCLUSIVE")),
+        ("doubtful", ["--fail-on", "error"], (0, "INCONCLUSIVE")),
+        ("starved-once", [], (0, "flaky")),
+        ("starved-once", ["--fail-on", "flaky"], (2, "flaky")),
+        ("skipped", [], (2, "INCONCLUSIVE: no failure passed; 1 run was skipped: async-primary-lost")),
+        (
+            "skipped",
+            ["--allow-skipped"],
+            (0, "HOLDS: no failure passed; 1 run was skipped: async-primary-lost"),
+        ),
+    ],
+)
+def test_the_exit_code_of_a_verification_is_its_worst_verdict(
+    acked: Acked,
+    monkeypatch: pytest.MonkeyPatch,
+    behaviour: str,
+    options: list[str],
+    expected: tuple[int, str],
+) -> None:
+    code, message = expected
+    behave(monkeypatch, {"async-primary-lost": behaviour})
+    found, out, _ = acked("verify", "--mode=async", "--failure=primary-lost", "--failure=none", *options)
+    assert found == code
+    assert message in out
+    assert "report: " in out
+
+
+@pytest.mark.parametrize("behaviour,code", [("crash", 3), ("doubtful", 2), ("skipped", 2)])
+def test_a_verification_in_which_nothing_held_never_passes(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, behaviour: str, code: int
+) -> None:
+    behave(monkeypatch, {"async-none": behaviour})
+    assert acked("verify", "--mode", "async", "--failure", "none", "--fail-on", "violated")[0] == code
+
+
+def test_a_table_keeps_names_and_verdicts_on_a_narrow_terminal(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run = RunSummary(
+        name="semi_sync_memory-partition",
+        mode="semi_sync_memory",
+        verdict=Verdict.INCONCLUSIVE,
+        seed=1,
+        acknowledged=12345,
+        failed=0,
+        unknown=0,
+        looked_for=12345,
+        lost=1234,
+        permitted=1000,
+        forbidden=234,
+        rpo=Rpo(operations=1234, seconds=1.5),
+        rto=11.5,
+        latency=Latency(p50=0.01, p99=0.8),
+        checks=(),
+        skipped=None,
+        interrupted=False,
+        error=None,
+        warnings=(),
+        seconds=1.0,
+        folder=None,
+    )
+    cell = CellResult(name=run.name, state=CellState.INCONCLUSIVE, headline="", runs=1, example=run)
+    table, shown = batch_text.all_cells(replace(batch.EMPTY, cells=(cell,))), {}
+    for width in (80, 200):
+        monkeypatch.setattr(Display, "width", width)
+        batches._show_section(table, Display(stderr=False))
+        shown[width] = capsys.readouterr().out
+        words = (run.name, "inconclusive", "1234", "234")
+        assert all(word in shown[width] for word in words), shown[width]
+        assert max(map(len, shown[width].splitlines())) <= width
+    assert all(word in shown[200] for word in ("1000 permitted, 234 forbidden", "11.50 s", "800 ms"))
+
+
+def test_the_same_seed_gives_the_same_cells(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    behave(monkeypatch, {})
+    written = []
+    for seed in ("5", "5", "6"):
+        acked("verify", "--mode", "sync", "--failure", "primary-lost", "--fault", "kill:all", "--seed", seed)
+        cells = tmp_path / "runs" / "latest" / "cells"
+        written.append({path.name: path.read_text() for path in cells.glob("*.yaml")})
+    assert written[0] == written[1] != written[2]
+
+
+def test_the_answer_comes_before_the_table(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
+    behave(monkeypatch, {})
+    out = acked("verify", "--mode=async", "--failure=none", "--failure=primary-lost")[1]
+    lines = [line.strip() for line in out.splitlines() if line.strip() and not line.startswith("[")]
+    assert lines[1:3] == [batch_text.ANSWER, "async loses no acknowledged write in 1 failure."]
+
+
+def test_an_override_reaches_every_cell(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    behave(monkeypatch, {})
+    args = ("--mode", "async", "--failure", "none", "--case", "textbook-tail", "--set", "recovery_s=77")
+    assert acked("verify", *args)[0] == 0
+    assert ["recovery_s: 77" in path.read_text() for path in tmp_path.glob("runs/latest/cells/*.yaml")] == [
+        True
+    ] * 2
+
+
+def test_without_a_terminal_the_summary_fits_a_screen(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
+    runs = [batch.planned(f"run-{number}", skipped=f"reason {number}") for number in range(60)]
+    monkeypatch.setattr(verify, "Verification", lambda *_: ListedRuns(runs))
+    lines = acked("verify")[1].splitlines()
+    assert [line.startswith("[") for line in lines[1:62]] == [True] * 60 + [False]
+    assert len(lines[61:]) <= 24 and "  … and 56 more lines in the report" in lines
+
+
+def test_a_batch_whose_reports_cannot_be_written_never_exits_with_0(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(folder: Path) -> Path:
+        raise FolderError("No space left on device")
+
+    monkeypatch.setattr(batch_report, "write", fail)
+    for behaviour, code in (("holds", 3), ("violated", 1)):
+        behave(monkeypatch, {"async-none": behaviour})
+        assert acked("verify", "--mode", "async", "--failure", "none", "--fail-on", "violated")[0] == code
+
+
+def test_help_imports_nothing_slow() -> None:
+    code = "import sys; from harness.cli import command_line as c; c.main(['-h']); print(*sys.modules)"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    slow = {
+        "numpy",
+        "networkx",
+        "rich",
+        "jinja2",
+        "yaml",
+        "asyncio",
+        "msgspec",
+        "harness.scenario.scenario_file",
+    }
+    assert slow & set(done.stdout.split()) == set()
+
+
+def test_no_import_starts_a_thread_before_a_run() -> None:
+    """A process that has several threads can't enter namespaces of its own."""
+    code = (
+        "import os, sys; os.environ.pop('OPENBLAS_NUM_THREADS', None); from harness.cli.command_line import main; "
+        "main(['run', '--help']); assert 'numpy' not in sys.modules; "
+        "import numpy; print(len(os.listdir('/proc/self/task')))"
+    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert done.stdout.splitlines()[-1] == "1"
+
+
+@pytest.mark.parametrize("name", sorted(command_line.cli.commands))
+def test_each_command_has_help(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert command_line.main([name, "--help"]) == 0
+    usage, summary, *_ = capsys.readouterr().out.split("\n\n")
+    assert usage.startswith(f"Usage: acked {name} ")
+    command_line.main(["--help"])
+    assert " ".join((name, *summary.split())) in " ".join(capsys.readouterr().out.split())
+
+
+def test_there_are_at_most_16_commands() -> None:
+    assert len(command_line.cli.commands) <= 16
+
+
+def test_the_help_shows_every_command_in_a_group_and_the_main_job_first(acked: Acked) -> None:
+    _, out, _ = acked("--help")
+    shown = re.findall(r"^  (\w+)  ", out, re.MULTILINE)
+    assert out.partition("Test a system:\n")[2].split()[0] == shown[0] == "verify"
+    assert sorted(shown) == sorted(module.name for module in pkgutil.iter_modules(commands.__path__))
+
+
+def test_a_known_bad_configuration_that_passes_gives_exit_code_1(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    behave(monkeypatch, {})
+    monkeypatch.setattr(command_line, "main", functools.partial(command_line.main, command=known_bad.command))
+    code, out, _ = acked("--machines=local", "--failure=primary-lost", "--repeat=2", "--json")
+    assert (code, [cell["ticked"] for cell in json.loads(out)["cells"]]) == (1, [2])

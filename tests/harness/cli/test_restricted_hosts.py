@@ -1,0 +1,115 @@
+"""On an awkward host Acked works, or says once what is missing; and `acked doctor` agrees with `acked verify`."""
+
+import json
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.needs("power cuts", "user namespaces")
+
+OWN_DEV = """
+mkdir dev; mount -t tmpfs -o mode=755 dev dev; mkdir -m 1777 dev/shm
+cp -a /dev/null /dev/zero /dev/urandom /dev/loop-control dev; mount --move dev /dev
+"""
+"""A container's /dev, which has no loop device."""
+
+TWO_LOOP_DEVICES = r"""
+mkdir -p bin; export PATH="$PWD/bin:$PATH"
+printf '#!/bin/sh\ncase "$*" in *loop,*/n3/*) echo "no free loop device" >&2; exit 32;; esac\nexec %s "$@"' \
+    "$(command -pv mount)" > bin/mount; chmod +x bin/mount
+"""
+"""A `mount` that fails for the third machine's disk."""
+
+NO_NAMESPACES = """set -- unshare -Ur sh -c 'echo 0 > /proc/sys/user/max_net_namespaces; exec "$@"' sh"""
+WITHOUT_ADMIN = 'set -- setpriv --bounding-set=-sys_admin "$@"'
+
+
+def acked(
+    host: str, folder: Path, *args: str, program: str = "-m harness"
+) -> subprocess.CompletedProcess[str]:
+    """Call Acked in a private mount namespace, after the shell commands `host`. They may change `python`."""
+    script = f'python={shlex.quote(sys.executable)}\n{host}\nexec "$@" "$python" {program} {shlex.join(args)}'
+    argv = ["unshare", "--mount", "sh", "-ec", script]
+    return subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=180, check=False)
+
+
+def failed_checks(host: str, folder: Path, *, can_verify: bool) -> dict[str, str]:
+    done = acked(host, folder, "doctor", "--json")
+    assert (done.returncode, done.stderr) == (0 if can_verify else 2, ""), done
+    return {check["what"]: check["detail"] for check in json.loads(done.stdout)["checks"] if not check["ok"]}
+
+
+@pytest.mark.parametrize(
+    ("what", "host", "remedy"),
+    [
+        ("results", "mkdir -p ro; mount -t tmpfs -o ro ro ro; cd ro", "name another place with --results"),
+        (
+            "results",
+            "mkdir -p full; mount -t tmpfs -o size=64k full full; cd full",
+            "name another place with --results",
+        ),
+        (
+            "installation",
+            'mount -t tmpfs run /run; ln -s "${python%/bin/*}" /run/venv; python=/run/venv/bin/python',
+            "which have their own /run: install Acked elsewhere",
+        ),
+        ("open files", "ulimit -n 40", "raise it (ulimit -n)"),
+        ("machines", TWO_LOOP_DEVICES, "allow more loop devices"),
+        ("namespaces", NO_NAMESPACES, "--machines sim"),
+    ],
+    ids=["read-only", "full", "installed below run", "hard limit", "two loop devices", "no namespaces"],
+)
+def test_verify_refuses_an_unfit_host_with_the_message_of_the_doctor(
+    what: str, host: str, remedy: str, tmp_path: Path
+) -> None:
+    detail = failed_checks(host, tmp_path, can_verify=False)[what]
+    assert remedy in detail
+    done = acked(host, tmp_path, "verify")
+    assert done.returncode in (3, 64), done
+    assert (done.stdout, done.stderr) == ("", "".join(f"acked: {line}\n" for line in detail.splitlines()))
+    assert not (tmp_path / "runs").exists()
+
+
+def test_power_cuts_and_partitions_work_on_a_host_with_odd_paths_and_limits(tmp_path: Path) -> None:
+    host = f"""{OWN_DEV}
+        mount -t tmpfs run /run; mkdir /run/tmp
+        export TMPDIR=/run/tmp HOME=/nowhere PATH=/usr/bin:/bin
+        ulimit -Sn 20; umask 777
+        set -- setpriv --bounding-set=-dac_override
+    """
+    assert failed_checks(host, tmp_path, can_verify=True).keys().isdisjoint({"power cuts", "partitions"})
+
+
+@pytest.mark.parametrize(
+    ("host", "remedy"),
+    [(f"{OWN_DEV}rm /dev/loop-control", "load the module loop"), (WITHOUT_ADMIN, "--privileged")],
+    ids=["no loop devices", "root without CAP_SYS_ADMIN"],
+)
+def test_machines_that_cannot_mount_disks_lack_only_power_cuts(
+    host: str, remedy: str, tmp_path: Path
+) -> None:
+    detail = failed_checks(host, tmp_path, can_verify=True)["power cuts"]
+    assert remedy in detail and "as root" not in detail
+
+
+def make_verify(host: str, folder: Path, *args: str) -> subprocess.CompletedProcess[str]:
+    script = shlex.quote(str(Path(__file__).parents[3] / ".ci/verify.py"))
+    return acked(host, folder, "--mode=sync", "--failure=all-lose-power", *args, program=script)
+
+
+def test_make_verify_simulates_where_namespaces_are_refused_and_says_so(tmp_path: Path) -> None:
+    done = make_verify(NO_NAMESPACES, tmp_path)
+    assert done.returncode == 0, done
+    (verdict,) = (line for line in done.stdout.splitlines() if line.startswith("HOLDS:"))
+    for text in (done.stderr.splitlines()[0], verdict, (tmp_path / "runs/latest/report.html").read_text()):
+        assert "simulated machines" in text and "real processes" in text
+    assert make_verify(NO_NAMESPACES, tmp_path, "--machines=local").returncode == 3
+
+
+def test_make_verify_leaves_out_what_root_cannot_do_here(tmp_path: Path) -> None:
+    done = make_verify(WITHOUT_ADMIN, tmp_path, "--failure=none", "--json")
+    assert done.returncode == 0, done
+    assert sorted(cell["state"] for cell in json.loads(done.stdout)["cells"]) == ["passing", "skipped"]

@@ -1,0 +1,218 @@
+"""`acked fuzz` and the search for planted bugs: exit codes, the one JSON object, and a stop in good order."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+import pytest
+from msgspec.structs import replace
+
+from harness.cli import batches, command_line
+from harness.history.record import run_directory
+from harness.run import signals
+from harness.scenario import scenario_file
+from harness.scenario.generated.scenarios import Aim, scenario
+from harness.scenario.scenario import Scenario
+from nodes.reference.bugs import BUGS
+from tests.support.campaigns import planted_bugs
+from tests.support.fakes.fuzz_runs import FAILED, LOST, UNDECIDED, RuledRuns
+from tests.support.waiting import alive, wait_until
+
+pytestmark = pytest.mark.slow
+
+Acked = Callable[..., tuple[int, str, str]]
+
+
+@pytest.fixture
+def acked(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Acked:
+    """Run a command line in an empty folder; returns exit code, standard output and standard error."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(signals, "give", lambda receiver: None)
+
+    def run(*args: str, command: click.Command = command_line.cli) -> tuple[int, str, str]:
+        code = command_line.main(args, command)
+        output = capsys.readouterr()
+        return code, output.out, output.err
+
+    return run
+
+
+def answer(
+    monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], stop_after: int | None = None
+) -> RuledRuns:
+    """Let every run end with these fields."""
+    maker = RuledRuns(lambda planned: fields, stop_after)
+    monkeypatch.setattr(batches, "Attempts", lambda *_, **__: maker)
+    return maker
+
+
+@pytest.mark.parametrize(
+    "fields,code,verdict",
+    [({}, 0, "holds"), (LOST, 1, "violated"), (UNDECIDED, 2, "inconclusive"), (FAILED, 3, "error")],
+)
+def test_fuzz_exits_with_the_code_of_its_verdict(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], code: int, verdict: str
+) -> None:
+    answer(monkeypatch, fields)
+    found, out, _ = acked("fuzz", "--seeds", "3", "--seed", "7", "--json")
+    result = json.loads(out)
+    assert (found, result["verdict"], result["verdicts"], result["first"]) == (code, verdict, {verdict: 3}, 7)
+    assert Path(result["folder"]) == Path("runs/latest").resolve()
+    assert json.loads(Path("runs/latest/batch.json").read_text()) == result
+
+
+def test_fuzz_prints_the_finding_and_its_page_shows_the_coverage(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answer(monkeypatch, {**LOST, "features": ("elected by election, 2 logs; always",)})
+    code, out, err = acked("fuzz", "--seeds", "2")
+    assert (code, err) == (1, "")
+    assert "Finding durability\n  seed-1 lost a write." in out
+    assert "In 2 runs of reference (seeds 1, 2)" in out
+    assert "Shrunk to 0 faults. Again: acked run " in out
+    assert "VIOLATED: 1 finding in 2 seeds from 1 on" in out
+    assert "Coverage: 1 feature" in Path("runs/latest/report.html").read_text()
+
+
+def test_a_resumed_search_may_take_more_seeds_but_no_other_aim(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    maker = answer(monkeypatch, {})
+    monkeypatch.setattr(run_directory, "in_progress", lambda folder: False)  # this process keeps the lock
+    for seeds in ("2", "2", "3"):
+        code, out, _ = acked("fuzz", "--resume", "search", "--seeds", seeds, "--json")
+        assert (code, json.loads(out)["runs"]) == (0, int(seeds))
+    for other in (("--seed", "0"), ("--mode", "sync")):
+        code, _, err = acked("fuzz", "--resume", "search", *other)
+        assert (code, "have changed" in err) == (64, True)
+    assert [each.name for each in maker.made] == ["seed-1", "seed-2", "seed-3"]
+
+
+def test_without_hints_a_search_for_a_bug_runs_the_scenarios_of_the_correct_store(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fuzz(*options: str) -> list[Scenario]:
+        maker = answer(monkeypatch, {})
+        assert acked("fuzz", "--seeds=30", "--jobs=1", *options)[0] == 0
+        return [each.scenario for each in maker.made]
+
+    bug = BUGS["leave-degraded-too-early"]
+    assert bug.where.modes and bug.where.settings and bug.needs
+    expected = [replace(each, settings={**each.settings, "bug": bug.name}) for each in fuzz()]
+    assert fuzz("--bug", bug.name, "--no-hints") == expected
+    assert {each.mode for each in expected} > set(bug.where.modes)
+    assert {each.mode for each in fuzz("--bug", bug.name)} == set(bug.where.modes)
+
+
+@pytest.mark.parametrize(
+    "args,message",
+    [
+        (("fuzz", "--mode", "semisync"), "did you mean 'semi_sync'?"),
+        (("fuzz", "--bug", "none"), "--bug none"),
+        (
+            ("fuzz", "--bug", "zzz"),
+            f"--bug zzz: unknown name (the nearest of {len(BUGS)} are: ",
+        ),
+        (
+            ("fuzz", "--seeds", "0"),
+            "acked fuzz: Invalid value for '--seeds': 0 is not in the range x>=1.",
+        ),
+        (("fuzz", "--budget", "nan"), "Invalid value for '--budget'"),
+        (("verify", "--time-limit", "nan"), "'nan' is not a finite number"),
+        (("fuzz", "--no-hints"), "--no-hints needs --bug"),
+        (
+            ("fuzz", "--scheduler", "garbage"),
+            "missing port number in address 'garbage'",
+        ),
+        (("fuzz", "--system", "redis", "--machines", "sim"), "redis needs machines that run real programs"),
+        (("fuzz", "--system", "redis", "--bug", "any"), "redis has no planted bugs"),
+        (("fuzz", "--system", "redis", "--set", "settings.wiat=1"), "did you mean 'wait'?"),
+        (("fuzz", "--set", "seed=3"), "a search chooses that itself"),
+        (("fuzz", "--fault", "promote", "--set", "settings.failover=automatic"), "no fault can be drawn"),
+    ],
+)
+def test_a_usage_error_exits_with_64(acked: Acked, args: tuple[str, ...], message: str) -> None:
+    code, out, err = acked(*args, "--json")
+    assert code == 64
+    assert message in err
+    assert json.loads(out)["exit_code"] == 64
+
+
+@pytest.mark.parametrize(
+    "args,message",
+    [
+        (("--time", "inf"), "'inf' is not a finite number"),
+        (("--blind", "copiez"), "did you mean 'copies'?"),
+        (("--bug", "none"), "--bug none"),
+        (("--machines", "none"), "none"),
+        (("--machines", "ssh"), "does not run on your hosts"),
+        (("--machines", "vagrant", "--jobs", "2"), "one run at a time"),
+        (("--machines", "local", "--results", "/dev/shm/runs"), "/dev/shm"),
+        (("--system", "redis"), "it has no planted bugs"),
+    ],
+)
+def test_a_usage_error_of_the_selftest_exits_with_64(
+    acked: Acked, args: tuple[str, ...], message: str
+) -> None:
+    code, _, err = acked(*args, command=planted_bugs.command)
+    assert (code, message in err) == (64, True)
+
+
+@pytest.mark.parametrize("fields,code,found", [({}, 1, 0), (LOST, 1, 1), (FAILED, 3, 0)])
+def test_selftest_fails_on_a_missed_bug_a_false_accusation_or_an_error(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], code: int, found: int
+) -> None:
+    answer(monkeypatch, fields)
+    twice = ("--bug", "ack-before-local-flush") * 2
+    status, out, _ = acked(*twice, "--bug-seeds=3", "--seeds=3", "--json", command=planted_bugs.command)
+    result = json.loads(out)
+    assert (status, result["found"], result["interrupted"]) == (code, found, False)
+    assert [hunt["name"] for hunt in result["bugs"]] == ["ack-before-local-flush"]
+
+
+def test_an_interrupted_selftest_has_not_failed(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
+    answer(monkeypatch, {}, stop_after=1)
+    code, out, _ = acked(command=planted_bugs.command)
+    assert code == 130
+    assert "to go on: python -m tests.support.campaigns.planted_bugs " in out
+    assert f"INCONCLUSIVE: 0 of {len(BUGS)} planted bugs found" in out
+
+
+def test_a_recorded_violation_is_shrunk_to_a_scenario_that_runs_again(acked: Acked, tmp_path: Path) -> None:
+    aim = Aim(faults=("kill",), nodes=3, settings={"bug": "ack-before-local-flush"}, span_s=3.0)
+    (tmp_path / "s.yaml").write_text(scenario_file.dump(scenario(2, aim)))
+    assert acked("run", "s.yaml", "--folder", "found")[0] == 1
+    code, out, _ = acked("run", "found", "--shrink", "--folder", "small", "--json")
+    finding = json.loads(out)["findings"][0]
+    assert (code, finding["shortest"]["faults"], finding["shortest"]["complete"]) == (1, 0, True)
+    assert finding["key"].startswith("copies/ack/")
+    file, run = (Path("small", finding["shortest"][name]) for name in ("file", "run"))
+    assert "Step by step" in (run / "report.html").read_text()
+    assert scenario_file.load(run / "scenario.yaml") == scenario_file.load(file)
+    assert json.loads((run / "results.json").read_text())["verdict"] == "violated"
+    assert not list(Path("small").glob("acked-scratch-*"))
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_signal_stops_a_search_cleanly(tmp_path: Path, number: signal.Signals) -> None:
+    command = [sys.executable, "-m", "harness", "fuzz", "--budget", "10m", "--fault", "kill", "--json"]
+    journal = tmp_path / "runs/latest/journal.jsonl"
+    with subprocess.Popen(
+        command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True
+    ) as process:
+        try:
+            wait_until(lambda: journal.exists() and journal.stat().st_size, "no seed was done")
+            workers = subprocess.check_output(["ps", "-o", "pid=", "--ppid", str(process.pid)]).split()
+        finally:
+            os.killpg(process.pid, number)
+        out, _ = process.communicate(timeout=60)
+    result = json.loads(out)
+    assert (process.returncode, result["interrupted"], result["verdicts"].get("error")) == (130, True, None)
+    assert result["runs"] == len(journal.read_text().splitlines())
+    assert not any(alive(int(pid)) for pid in workers)

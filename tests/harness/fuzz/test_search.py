@@ -1,0 +1,165 @@
+"""A search: what it counts, finds and keeps; and that it may stop and go on without a difference."""
+
+import asyncio
+import math
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.api import Mode
+from harness.batch import batch_directory
+from harness.batch.attempts import Attempts
+from harness.batch.records import JournalEntry
+from harness.batch.suite import PlannedRun
+from harness.fuzz.search import ROUND, Fuzzing, FuzzResult
+from harness.history.record.result import RootCause
+from harness.run.interrupts import Interrupts
+from harness.scenario import scenario_file
+from harness.scenario.generated import scenarios
+from harness.scenario.generated.scenarios import Aim
+from harness.verdict import Verdict
+from tests.support.fakes.fuzz_runs import FAILED, LOST, UNDECIDED, RuledRuns, run_suite
+
+AIM = Aim(nodes=3, faults=("kill", "partition"))
+SKIPPED = {**UNDECIDED, "skipped": "no such fault"}
+
+
+def rule(planned: PlannedRun) -> dict[str, Any]:
+    """Two kinds of violations, an error, and a seed that proves nothing. Only some seeds show a new feature."""
+    seed = planned.scenario.seed
+    features = {"features": (f"elected by election, {seed // 2}", "started whole; always")}
+    match seed:
+        case 3 | 5 | 8:
+            return {"keys": ("copies/a",), **features}
+        case 6:
+            return {"keys": ("copies/b",), **features}
+        case 7:
+            return FAILED
+        case 9:
+            return {**UNDECIDED, "headline": "no fault bit"}
+    return features
+
+
+def fuzz(folder: Path, maker: Attempts, seeds: int = 10, **options: Any) -> FuzzResult:
+    return run_suite(Fuzzing(AIM, first=1, limit=seeds), folder, maker, **options)
+
+
+def test_a_search_sums_up_and_groups_violations_by_their_key(tmp_path: Path) -> None:
+    result = fuzz(tmp_path, RuledRuns(rule))
+    assert (result.verdict, result.runs) == (Verdict.VIOLATED, 10)
+    assert result.verdicts == {"holds": 4, "inconclusive": 1, "error": 1, "violated": 4}
+    assert [(each.key, each.seeds) for each in result.findings] == [
+        ("copies/a", (3, 5, 8)),
+        ("copies/b", (6,)),
+    ]
+    assert [each.lines for each in result.sections[:2]] == [
+        ("1 seed, such as seed-7: odd",),
+        ("1 seed, such as seed-9: no fault bit",),
+    ]
+    assert {each.kind: each.features for each in result.coverage} == {
+        "elected by election": 6,
+        "started whole": 1,
+    }
+
+
+def test_a_search_that_ran_too_few_seeds_does_not_pass(tmp_path: Path) -> None:
+    suite = Fuzzing(AIM, first=1, limit=5)
+    run_suite(Fuzzing(AIM, first=1, limit=2), tmp_path, RuledRuns(lambda planned: {}))
+    result = suite.conclude(batch_directory.read(tmp_path))
+    assert (result.verdict, result.gaps) == (Verdict.INCONCLUSIVE, ("only 2 of 5 seeds ran",))
+
+
+def test_a_named_mode_without_a_seed_is_not_reached(tmp_path: Path) -> None:
+    modes = (Mode.ASYNC, Mode.SYNC)
+    suite = Fuzzing(Aim(modes=modes), first=1, limit=1, modes=modes)
+    result = run_suite(suite, tmp_path, RuledRuns(lambda planned: {}))
+    assert result.verdict is Verdict.INCONCLUSIVE
+    assert sorted(cell.state for cell in result.cells) == ["not reached", "passing"]
+
+
+class LaterIsQuicker(RuledRuns):
+    async def make(self, planned: PlannedRun, folder: Path, left_s: float) -> JournalEntry:
+        for _ in range(10 * (10 - planned.scenario.seed)):
+            await asyncio.sleep(0)
+        return await super().make(planned, folder, left_s)
+
+
+@pytest.mark.parametrize("jobs", [1, 10])
+def test_the_first_seed_of_each_finding_is_shrunk_whichever_ends_first(tmp_path: Path, jobs: int) -> None:
+    result = fuzz(tmp_path, LaterIsQuicker(rule), jobs=jobs, shrink=math.inf)
+    assert [each.example.folder for each in result.findings] == ["cells/seed-3", "cells/seed-6"]
+    shrunk = [scenario_file.load(tmp_path / each.shortest.file) for each in result.findings]
+    assert [(each.seed, each.faults) for each in shrunk] == [(3, ()), (6, ())]
+    assert all(each.shortest.complete for each in result.findings)
+    assert len(batch_directory.read(tmp_path).shortest) == 2
+
+
+def test_a_finding_that_does_not_recur_is_still_reported(tmp_path: Path) -> None:
+    maker = RuledRuns(lambda planned: LOST if planned.counts else FAILED)
+    result = fuzz(tmp_path, maker, 1, shrink=math.inf)
+    (finding,) = result.findings
+    assert (result.verdict, finding.shortest.complete) == (Verdict.VIOLATED, False)
+    assert scenario_file.load(tmp_path / finding.shortest.file) == scenarios.scenario(1, AIM)
+
+
+@pytest.mark.parametrize(
+    "first,others,verdict",
+    [
+        ({}, {}, Verdict.HOLDS),
+        (UNDECIDED, {}, Verdict.HOLDS),
+        (SKIPPED, {}, Verdict.HOLDS),
+        ({}, SKIPPED, Verdict.HOLDS),
+        (UNDECIDED, UNDECIDED, Verdict.INCONCLUSIVE),
+        (SKIPPED, SKIPPED, Verdict.INCONCLUSIVE),
+        (FAILED, {}, Verdict.ERROR),
+        (LOST, FAILED, Verdict.VIOLATED),
+    ],
+)
+def test_a_search_passes_if_a_seed_held_and_none_failed(
+    tmp_path: Path, first: dict[str, Any], others: dict[str, Any], verdict: Verdict
+) -> None:
+    maker = RuledRuns(lambda planned: first if planned.scenario.seed == 1 else others)
+    assert fuzz(tmp_path, maker).verdict is verdict
+
+
+def test_a_search_without_a_seed_does_not_pass(tmp_path: Path) -> None:
+    assert fuzz(tmp_path, RuledRuns(), 0).verdict is Verdict.INCONCLUSIVE
+
+
+@pytest.mark.parametrize("stop_after", [3, 2 * ROUND + 5])
+def test_a_resumed_search_tries_the_same_scenarios_as_one_that_never_stopped(
+    tmp_path: Path, stop_after: int
+) -> None:
+    seeds, straight, before, after = (
+        3 * ROUND + 20,
+        RuledRuns(rule),
+        RuledRuns(rule, stop_after),
+        RuledRuns(rule),
+    )
+    whole = fuzz(tmp_path / "whole", straight, seeds)
+    assert any(each.scenario != scenarios.scenario(each.scenario.seed, AIM) for each in straight.made)
+    assert fuzz(tmp_path / "part", before, seeds, jobs=3).interrupted
+    rest = fuzz(tmp_path / "part", after, seeds, jobs=2)
+    assert before.made + after.made == straight.made
+    assert (rest.verdicts, rest.coverage, rest.headline) == (whole.verdicts, whole.coverage, whole.headline)
+
+
+@pytest.mark.slow
+def test_a_violation_that_missed_the_journal_guides_the_resumed_search(tmp_path: Path) -> None:
+    aim = Aim(faults=("kill",), nodes=3, settings={"bug": "ack-before-local-flush"}, span_s=3.0)
+    whole = run_suite(Fuzzing(aim, first=2, limit=1), tmp_path, Attempts(Interrupts()))
+    assert whole.coverage and whole.findings[0].example.folder == "cells/seed-2"
+    next(tmp_path.glob("*.jsonl")).write_bytes(b"")
+    resumed = run_suite(Fuzzing(aim, first=2, limit=1), tmp_path, maker := RuledRuns())
+    assert (maker.made, resumed.verdict, resumed.coverage) == ([], Verdict.VIOLATED, whole.coverage)
+
+
+def test_inconclusive_seeds_of_one_check_are_listed_by_their_reasons(tmp_path: Path) -> None:
+    cause = RootCause(verdict=Verdict.INCONCLUSIVE, checker="soundness", key="soundness", title="")
+    reasons = {1: "n1 stayed down", 2: "no fault acted", 3: "n3 stayed down"}
+    maker = RuledRuns(lambda run: {**UNDECIDED, "causes": (cause,), "headline": reasons[run.scenario.seed]})
+    assert fuzz(tmp_path, maker, seeds=3).sections[1].lines == (
+        "2 seeds, such as seed-1: n1 stayed down",
+        "1 seed, such as seed-2: no fault acted",
+    )

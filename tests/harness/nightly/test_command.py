@@ -1,0 +1,330 @@
+"""`acked nightly` as a process, with simulated machines."""
+
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import jsonschema
+import pytest
+from msgspec.structs import replace
+
+from harness.batch import batch_directory
+from harness.batch.simulation import SimulationRequest, simulate
+from harness.cli.command_line import main
+from harness.errors import FolderError
+from harness.scenario import scenario_file
+from tests.support.nightly_records import day, night
+
+pytestmark = pytest.mark.slow
+
+NIGHTLY = (sys.executable, "-m", "harness", "nightly", "plan.yaml", "--json")
+SCHEMA = json.loads((Path(__file__).parents[3] / "docs/schemas/nightly.json").read_text())
+
+HANGING = """
+import pathlib, time
+from nodes.systems.reference import ReferenceSystem
+
+class Hanging(ReferenceSystem):
+    def routed_client(self, process):
+        while pathlib.Path("hang").exists():
+            pathlib.Path("hangs").touch()
+            time.sleep(0.1)
+        return super().routed_client(process)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _workplace(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("s.yaml").write_text(
+        "{name: s, mode: semi_sync, machines: sim, time_limit_s: 1, workload: {rate: 20}}"
+    )
+    Path("hanging.py").write_text(HANGING)
+    Path("hang").touch()
+
+
+def plan(systems, **more):
+    matrix = [{"scenarios": "s.yaml", "systems": systems}]
+    Path("plan.yaml").write_text(json.dumps({"budget": "1h", "seeds": {"new": 0}, "matrix": matrix, **more}))
+
+
+def nightly(*options, code):
+    done = subprocess.run([*NIGHTLY, *options], capture_output=True, text=True, timeout=600, check=False)
+    assert done.returncode == code, done.stderr
+    jsonschema.validate(result := json.loads(done.stdout), SCHEMA)
+    return result
+
+
+def states(result):
+    return [cell["state"] for cell in result["cells"]]
+
+
+def links():
+    return set(re.findall(r'href="([^#"][^"]*)"', Path("nights/index.html").read_text()))
+
+
+def shortest_of(result):
+    (finding,) = result["findings"]
+    return scenario_file.load(Path(result["folder"], finding["shortest"]["file"]))
+
+
+def test_a_killed_night_resumes_and_the_next_night_finds_a_planted_bug():
+    plan(["reference", "hanging.py:Hanging"])
+    with subprocess.Popen(NIGHTLY) as first:
+        try:
+            while not Path("hangs").exists():
+                assert first.poll() is None
+                time.sleep(0.05)
+            assert "already running" in nightly(code=2)["error"]
+        finally:
+            first.kill()
+    (finished,) = batch_directory.read(Path("nights/latest")).runs
+    assert "INCONCLUSIVE" in Path("nights/index.html").read_text()
+    Path("hang").unlink()
+    good = nightly(code=0)
+    assert (good["runs"], states(good)) == (2, ["passing", "passing"])
+    assert "resumed 1 time" in good["about"]
+    assert batch_directory.read(Path("nights/latest")).runs[0] == finished
+
+    planted = {"settings": {"bug": "ack-before-replica-flush"}}
+    plan(planted, keep={"passed": "0s"})
+    bad = nightly(code=1)
+    assert bad["previous"] == good["night"]
+    assert {each["kind"] for each in bad["changes"]} == {"new finding", "version", "worse", "cell removed"}
+    assert list(Path("nights", good["night"], "cells").iterdir()) == []
+    assert Path("nights/latest", bad["cells"][0]["example"]["folder"], "report.html").exists()
+    (finding,) = bad["findings"]
+    shortest = shortest_of(bad)
+    assert len(shortest.workload_options["calls"]) < bad["cells"][0]["example"]["acknowledged"] / 2
+    again = simulate(SimulationRequest(scenario=shortest, limit_s=600)).summary
+    assert finding["key"] in [cause.key for cause in again.causes]
+    page = Path("nights/latest/report.html").read_text()
+    assert f'href="{bad["cells"][0]["example"]["folder"]}/report.html' in page
+    assert main(["run", *map(str, Path("nights/latest", bad["failed"]).glob("*.yaml"))]) == 1
+
+    Path("known.yaml").write_text(f"known: [{{finding: {finding['key']}, issue: 1, reason: planted}}]")
+    plan(planted, known="known.yaml")
+    assert states(nightly("--night", bad["night"], code=0)) == ["known"]
+    assert not Path("nights/latest/failed").exists()
+
+
+def test_a_hanging_run_is_an_error_of_its_test_case():
+    plan(["hanging.py:Hanging", "reference"], run_limit="5s")
+    result = nightly(code=3)
+    assert states(result) == ["error", "passing"]
+    assert "had not ended after 5 s" in result["cells"][0]["example"]["error"]
+
+
+def test_the_budget_ends_the_night_without_a_pass():
+    plan(["hanging.py:Hanging", "reference"], run_limit="4s")
+    assert states(nightly("--budget", "3s", code=2)) == ["not reached", "not reached"]
+    assert list(Path("nights/latest").glob("cells/*")) == []
+
+
+def test_a_cell_that_can_never_fit_is_named_and_strange_nights_do_no_harm():
+    for name, on in (("\udcff", -9_000), ("future", 90_000)):
+        (home := Path("nights", name, "cells/a-s1")).mkdir(parents=True)
+        os.mkfifo(home / "run.json")
+        batch_directory.save_record(home.parents[1], night(name, started=day(on)).record)
+    plan("reference", budget="1s")
+    done = subprocess.run(NIGHTLY, capture_output=True, text=True, timeout=600, check=False)
+    assert done.returncode == 2 and "s.reference.semi_sync.sim can't run" in done.stderr
+    assert "future has a later start time" in done.stderr
+
+
+def test_a_violation_outlives_a_crash_and_a_full_disk_is_pruned(monkeypatch):
+    plan({"settings": {"bug": "ack-before-replica-flush"}}, shrink=0)
+    folder = Path("nights", nightly(code=1)["night"])
+    (history,), record = folder.glob("cells/*/history.jsonl"), batch_directory.read(folder).record
+    written = history.stat().st_mtime_ns
+    (folder / "journal.jsonl").unlink()  # the night died before it could note the run
+    batch_directory.save_record(folder, replace(record, finished=False, runs=0))
+    assert nightly(code=1)["runs"] == 1
+    assert history.stat().st_mtime_ns == written
+
+    def full(*_):
+        raise FolderError("No space left on device")
+
+    monkeypatch.setattr(batch_directory, "save_record", full)
+    plan("reference", keep={"size": "0M"})
+    assert main(["nightly", "plan.yaml"]) == 3
+    assert not history.exists()
+    assert {path.resolve() for path in Path("nights").glob("[!.]*/")} == {folder.resolve()}
+    assert links() == {f"{folder.name}/report.html"}
+
+
+@pytest.mark.needs("machines", "redis-server")
+def test_a_finding_of_a_real_database_is_shrunk_with_real_runs():
+    Path("s.yaml").write_text(
+        "{name: s, mode: async, nodes: 1, promise: no acknowledged write is lost, workload: {rate: 20},"
+        " time_limit_s: 7, faults: [{kill: {}, target: primary, at_s: 1, for_s: 0.2}]}"
+    )
+    plan({"system": "redis", "settings": {"parameters": {"appendonly": "no"}}})
+    shortest = shortest_of(nightly(code=1))
+    assert (shortest.system, len(shortest.faults)) == ("redis", 1)
+    assert shortest.time_limit_s in (2, 5)
+
+
+def test_a_plan_does_not_prune_the_nights_of_another_plan():
+    plan("reference")
+    nightly("--night", "kept", code=0)
+    plan("reference", name="other", keep={"passed": "0s", "nights": "0s"})
+    nightly(code=0)
+    assert list(Path("nights/kept").rglob("report.html"))
+
+
+def test_a_night_in_which_nothing_held_never_passes():
+    plan("hanging.py:Hanging", run_limit="1s")
+    nightly("--fail-on", "violated", code=3)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "nightly plan.yaml",
+        "nightly plan.yaml --night old",
+        "nightly plan.yaml --resume nights/old",
+        "verify --machines sim --mode async --resume nights/old",
+        "check nights/old",
+    ],
+)
+def test_a_batch_of_release_0_3_is_refused_and_left_unchanged(line, capsys):
+    plan("reference", keep={"passed": "0s", "nights": "0s"})
+    old = Path("nights/old/shard-2-of-3.json")
+    old.parent.mkdir(parents=True)
+    old.write_text("{}")
+    assert main(line.split()) == 64
+    assert "Acked 0.3 recorded this batch" in capsys.readouterr().err
+    assert sorted(Path("nights").rglob("*")) == [old.parent, old]
+
+
+def test_a_night_with_a_damaged_journal_line_never_passes():
+    plan("reference", seeds={"fixed": [1, 2], "new": 0})
+    nightly("--night", "7", code=0)
+    journal = Path("nights/7/journal.jsonl")
+    journal.write_bytes(b"#" + journal.read_bytes())
+    nightly("--night", "7", "--fail-on", "violated", code=2)
+
+
+def test_a_known_finding_without_losses_does_not_excuse_a_bug_that_loses_writes():
+    Path("s.yaml").write_text(
+        """
+        name: s
+        mode: sync
+        machines: sim
+        time_limit_s: 6
+        workload: {name: append, clients: 4, rate: 100}
+        settings: {failover: manual}
+        faults:
+          - {partition: {shape: isolated}, target: n3, at_s: 1, for_s: 2.1}
+          - {kill: {}, target: n1, at_s: 3, for_s: 2.5}
+          - {kill: {}, target: n2, at_s: 3, for_s: 2.5}
+          - {promote: {force: true}, target: n3, at_s: 3.5}
+        """
+    )
+    entry = "finding: copies/ack/replica-copy-missing, issue: 1, reason: planted"
+    Path("known.yaml").write_text(f"known: [{{{entry}}}]")
+    plan({"settings": {"bug": "ack-before-replica-flush"}}, shrink=0, known="known.yaml")
+    nightly(code=0)
+    plan({"settings": {"bug": "sync-set-is-any-one"}}, shrink=0, known="known.yaml")
+    bad = nightly(code=1)
+    assert bad["lost"] > 0 and bad["changes"][0]["kind"] == "first loss"
+    Path("known.yaml").write_text(f"known: [{{{entry}, loses: true}}]")
+    nightly("--night", bad["night"], code=0)
+
+
+def search(entry, **seeds):
+    short = {"workload.rate": 10, "time_limit_s": 4}
+    matrix = [{"machines": "sim", "modes": "semi_sync", "set": short, **entry}]
+    Path("plan.yaml").write_text(json.dumps({"budget": "1h", "shrink": 0, "seeds": seeds, "matrix": matrix}))
+
+
+def test_a_drawn_seed_that_failed_runs_again_beside_a_new_seed_with_new_faults():
+    search({"drawn": "pause", "systems": {"settings": {"bug": "log-never-flushed"}}}, fixed=[], new=1)
+    first, second = (nightly("--night", name, code=1) for name in "12")
+    (failed,), (repeated, new) = (batch_directory.read(Path("nights", name)).runs for name in "12")
+    assert failed.summary.seed == repeated.summary.seed != new.summary.seed
+    drawn = [
+        scenario_file.load(Path("nights", night, "cells", f"{each.summary.name}.yaml")).faults
+        for night, each in (("1", failed), ("2", repeated), ("2", new))
+    ]
+    assert drawn[0] == drawn[1] != drawn[2]
+    assert second["findings"][0]["since"] == "1"
+    for result in (first, second):
+        assert Path(result["folder"], result["findings"][0]["example"]["folder"], "report.html").exists()
+        assert any(Path(result["folder"], result["failed"]).iterdir())
+
+
+def test_a_planted_bug_that_is_found_passes_and_ends_its_cell():
+    search({"bugs": "ack-before-local-flush"}, fixed=[], new=50)
+    result = nightly("--night", "1", code=0)
+    assert (states(result), result["findings"], result["failed"]) == (["passing"], [], None)
+    assert result["cells"][0]["headline"].startswith("found as intended") and result["runs"] < 50
+
+
+def test_the_options_replace_what_the_plan_says():
+    matrix = [{"scenarios": "s.yaml", "systems": ["redis", "etcd"], "machines": ["local", "vagrant"]}]
+    Path("plan.yaml").write_text(json.dumps({"budget": "1h", "seeds": {"new": 0}, "matrix": matrix}))
+    options = ["--system", "reference", "--machines", "sim", "--set", "mode=async", "--max-size", "0M"]
+    assert main(["nightly", "plan.yaml", *options, "--resume", "mine/7"]) == 64 and not Path("mine").exists()
+    result = nightly(*options, "--results", "mine", "--night", "7", code=0)
+    options += ["--resume", "mine/7"]
+    assert [cell["name"] for cell in result["cells"]] == ["s.reference.async.sim"]
+    assert Path("mine/7/report.html").exists() and not any(Path("mine/7/cells").iterdir())
+    (first,) = batch_directory.read(Path("mine/7")).runs
+    nightly(*options, code=0)
+    assert batch_directory.read(Path("mine/7")).runs == (first,)
+    for other in (("--set", "mode=sync"), ("--night", "8")):
+        assert main(["nightly", "plan.yaml", *options, *other]) == 64
+
+
+def test_a_night_of_an_earlier_version_is_compared_and_shown():
+    shutil.copytree(Path(__file__).with_name("old_nightly_run"), "nights/old")
+    plan("reference")
+    result = nightly("--night", "new", code=0)
+    assert [each.summary.seed for each in batch_directory.read(Path("nights/new")).runs] == [2, 1]
+    assert {"finding gone", "better"} <= {each["kind"] for each in result["changes"]}
+    assert 'title="failed: ' in Path("nights/index.html").read_text()
+
+
+def test_the_history_page_has_no_link_to_a_deleted_run():
+    plan("reference")
+    (cell,) = nightly("--night", "1", code=0)["cells"]
+    run = f"{cell['example']['folder']}/report.html"
+    assert links() == {"1/report.html", f"1/{run}"}
+    plan("reference", keep={"passed": "0s"})
+    nightly("--night", "2", code=0)
+    assert links() == {"1/report.html", "2/report.html"}
+    plan("reference", keep={"nights": "0s"})
+    nightly("--night", "3", code=0)
+    assert links() == {"3/report.html", f"3/{run}"}
+
+
+def test_the_history_page_is_written_after_an_interrupt():
+    plan(["reference", "hanging.py:Hanging"])
+    with subprocess.Popen([*NIGHTLY, "--night", "1"]) as process:
+        try:
+            while not Path("hangs").exists():
+                assert process.poll() is None
+                time.sleep(0.05)
+            process.send_signal(signal.SIGINT)
+            Path("hang").unlink()
+            assert process.wait(600) == 130
+        finally:
+            process.kill()
+    assert "1/cells/s.reference.semi_sync.sim-s1/report.html" in links()
+
+
+def test_a_foreign_index_page_stops_the_command_before_it_runs_anything(capsys):
+    plan("reference")
+    Path("nights").mkdir()
+    Path("nights/index.html").write_text("mine")
+    assert main(["nightly", "plan.yaml"]) == 64
+    assert "Acked did not write this file" in capsys.readouterr().err
+    assert {path.name: path.read_text() for path in Path("nights").glob("[!.]*")} == {"index.html": "mine"}

@@ -1,0 +1,462 @@
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import pytest
+
+from harness.api.fault import World
+from harness.api.injection import Effect, Episode, Proof, idle
+from harness.api.machine import ClusterConfig
+from harness.api.observer import Observer
+from harness.api.system import NodeStatus
+from harness.errors import DamagedError, NodeError
+from harness.history.history import Clock, Origin
+from harness.history.record import recording
+from harness.history.record.recording import EpisodeLog
+from harness.history.recorder import Spool
+from harness.masking import Mask
+from harness.randomness import Draws
+from harness.run import targets
+from harness.run.fault_coordinator import RunWorld
+from harness.run.nemesis import FaultSchedule
+from harness.run.targets import ResolvedTargets, Suits, Targets
+from harness.scenario.scenario import Condition, FaultStep
+from tests.support.fakes.store import FakeCluster, FakeSystem, KillFault
+
+
+def step(at_s: float = 0.0, target: str | None = "n1", **more: object) -> FaultStep:
+    return FaultStep(fault="kill", target=target, at_s=at_s, **more)  # type: ignore[arg-type]
+
+
+async def never(condition: Condition) -> None:
+    await asyncio.Event().wait()
+
+
+class FakeSchedule:
+    """A schedule on a running fake cluster."""
+
+    def __init__(
+        self, plan: list[tuple[FaultStep, KillFault]], spool: Spool, folder: Path, patience_s: float = 0.0
+    ) -> None:
+        self.system = FakeSystem()
+        self.cluster = FakeCluster(ClusterConfig(names=self.system.nodes, folder=folder))
+        self.system.machines = self.cluster.machines
+        for machine in self.cluster.machines.values():
+            machine.running = True
+        self.clock = Clock(Origin.now())
+        self.log = EpisodeLog(spool.open(folder / "episodes.jsonl"), Observer(), Mask())
+        self.targets = Targets(self.system, self.system.nodes, primary="n1")
+        self.schedule = FaultSchedule(
+            plan,
+            world=RunWorld(cluster=self.cluster, system=self.system),
+            targets=self.targets,
+            clock=self.clock,
+            log=self.log,
+            seed=7,
+            wait_for=never,
+            patience_s=patience_s,
+        )
+
+    async def until(self, condition: Callable[[], bool], reason: str) -> None:
+        end = asyncio.get_running_loop().time() + 10
+        while not condition():
+            assert asyncio.get_running_loop().time() < end, f"waited 10 s for: {reason}"
+            await asyncio.sleep(0.002)
+
+
+def run_schedule(
+    plan: list[tuple[FaultStep, KillFault]],
+    folder: Path,
+    steer: Callable[[FakeSchedule], Awaitable[None]],
+    *,
+    patience_s: float = 0.0,
+) -> tuple[Episode, ...]:
+    """Run the schedule and return the episodes, which must be on disk as they are in memory."""
+
+    async def main() -> tuple[Episode, ...]:
+        with Spool() as spool:
+            fake = FakeSchedule(plan, spool, folder, patience_s)
+            fake.schedule.start(fake.clock.now_ns())
+            async with asyncio.timeout(30):
+                await steer(fake)
+            return fake.log.episodes
+
+    episodes = asyncio.run(main())
+    assert recording.read_episodes(folder / "episodes.jsonl") == episodes
+    return episodes
+
+
+async def to_the_end(fake: FakeSchedule) -> None:
+    await fake.until(
+        lambda: (
+            all(episode.until_ns or episode.error for episode in fake.log.episodes)
+            and len(fake.log.episodes) == len(fake.schedule.plan)
+        ),
+        "all episodes to end",
+    )
+    await fake.schedule.heal_all()
+
+
+def test_the_end_of_the_run_ends_every_wait_for_a_condition(tmp_path: Path) -> None:
+    async def steer(fake: FakeSchedule) -> None:
+        await fake.schedule.wait_for_faults(due_by_s=0.005)
+        await fake.schedule.heal_all()
+
+    holding = step(for_s=0.001, until=Condition.NEW_PRIMARY, wait_s=3600)
+    waiting = step(at_s=0.01, when=Condition.CAUGHT_UP, wait_s=3600)
+    first, second = run_schedule([(holding, KillFault()), (waiting, KillFault())], tmp_path, steer)
+    assert first.injection_proven and first.heal_proven and second.idle
+
+
+def test_a_promotion_ends_at_once(tmp_path: Path) -> None:
+    fault = KillFault()
+    fault.effects = (Effect.PROMOTED,)
+    (episode,) = run_schedule([(step(), fault)], tmp_path, to_the_end)
+    assert episode.heal_proven, "without for_s, any other fault lasts until the end of the run"
+
+
+def test_a_node_that_a_proof_shows_as_struck_becomes_a_target(tmp_path: Path) -> None:
+    class Spreading(KillFault):
+        async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+            return (Proof(what="n3 is gone, too", shown=True, node="n3"),)
+
+    (episode,) = run_schedule([(step(for_s=0.01), Spreading())], tmp_path, to_the_end)
+    assert episode.targets == ("n1", "n3")
+
+
+def test_an_episode_records_its_proofs_and_times_from_injection_to_heal(tmp_path: Path) -> None:
+    fault = KillFault()
+    (episode,) = run_schedule(
+        [(step(0.01, None, for_s=0.02, bind="first", options={"a": 1}), fault)], tmp_path, to_the_end
+    )
+    assert (episode.id, episode.name, episode.fault, episode.detail) == (0, "first", "kill", "a: 1")
+    assert (episode.targets, fault.injected) == (("n1",), [("n1",)])
+    assert episode.injection_proven
+    assert episode.heal_proven
+    assert [proof.what for proof in episode.injected] == ["gone", "still gone"]
+    assert episode.error is None
+    times = (episode.from_ns, episode.injected_ns, episode.healing_ns, episode.until_ns)
+    assert sorted(time or 0 for time in times) == list(times)
+    assert (episode.healing_ns or 0) - (episode.injected_ns or 0) >= 19_000_000
+    assert episode.from_ns >= 9_000_000
+
+
+def test_an_episode_has_the_effects_that_its_fault_declares(tmp_path: Path) -> None:
+    class Outage(KillFault):
+        effects = (Effect.KILLED, Effect.MEMORY_LOST)
+
+    class Silent(KillFault):
+        effects = None
+
+    plan = [(step(for_s=0.01), Outage()), (step(target="n2", for_s=0.01), Silent())]
+    declared, silent = run_schedule(plan, tmp_path, to_the_end)
+    assert declared.effects == (Effect.KILLED, Effect.MEMORY_LOST)
+    assert silent.effects is None
+
+
+def test_a_target_on_which_the_fault_had_no_effect_is_recorded_as_spared(tmp_path: Path) -> None:
+    class Spares(KillFault):
+        """Has no effect on some nodes."""
+
+        def __init__(self, *nodes: str | None) -> None:
+            super().__init__()
+            self.nodes = nodes
+
+        async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+            return tuple(idle("nothing", node) for node in self.nodes)
+
+    faults = (Spares("n2"), Spares("n2", "n1"), Spares(None))
+    half, both, nobody = run_schedule(
+        [(step(0, "n1+n2", for_s=0), fault) for fault in faults], tmp_path, to_the_end
+    )
+    assert (half.targets, half.spared, half.injection_proven, half.idle) == (("n1",), ("n2",), True, False)
+    for episode in (both, nobody):
+        assert (episode.targets, episode.spared) == ((), ("n1", "n2"))
+        assert episode.idle and not episode.injection_proven
+        assert not episode.has_effect(Effect.KILLED), "it excuses nothing"
+        assert episode.heal_proven
+    assert all(fault.heals == 1 and not fault.held for fault in faults), "all that was touched is healed"
+
+
+def test_an_episode_records_the_primary_and_whether_it_was_still_primary(tmp_path: Path) -> None:
+    async def steer(fake: FakeSchedule) -> None:
+        fake.system.primary_rules = False
+        await to_the_end(fake)
+
+    (sure,) = run_schedule([(step(0, "primary", for_s=0.01), KillFault())], tmp_path, to_the_end)
+    (former,) = run_schedule([(step(0, "primary", for_s=0.01), KillFault())], tmp_path, steer)
+    assert (sure.targets, sure.primary, sure.still_primary) == (("n1",), "n1", True)
+    assert (former.targets, former.primary, former.still_primary) == (("n1",), "n1", False)
+
+
+def test_a_fault_without_a_duration_lasts_until_all_faults_are_healed(tmp_path: Path) -> None:
+    faults = [KillFault(), KillFault()]
+
+    async def steer(fake: FakeSchedule) -> None:
+        await fake.until(lambda: all(fault.held for fault in faults), "both to be injected")
+        assert not any(machine.running for machine in list(fake.cluster.machines.values())[:2])
+        await fake.schedule.heal_all()
+        assert all(machine.running for machine in fake.cluster.machines.values())
+
+    episodes = run_schedule([(step(0, "n1"), faults[0]), (step(0, "n2"), faults[1])], tmp_path, steer)
+    assert all(episode.injection_proven and episode.heal_proven for episode in episodes)
+
+
+def test_a_slow_heal_delays_no_other(tmp_path: Path) -> None:
+    slow, quick = KillFault(), KillFault()
+    slow.heal_gate = asyncio.Event()
+
+    async def steer(fake: FakeSchedule) -> None:
+        await slow.healing.wait()
+        await fake.until(lambda: any(episode.until_ns for episode in fake.log.episodes), "a heal")
+        assert [episode.until_ns is None for episode in fake.log.episodes] == [True, False]
+        assert slow.heal_gate is not None
+        slow.heal_gate.set()
+        await to_the_end(fake)
+
+    run_schedule([(step(0, "n1", for_s=0.01), slow), (step(0, "n2", for_s=0.02), quick)], tmp_path, steer)
+
+
+def test_a_slow_injection_delays_no_heal(tmp_path: Path) -> None:
+    slow, quick = KillFault(), KillFault()
+    slow.inject_gate = asyncio.Event()
+
+    async def steer(fake: FakeSchedule) -> None:
+        await fake.until(lambda: quick.heals == 1, "the quick fault's heal")
+        assert slow.heals == 0
+        healing = asyncio.create_task(fake.schedule.heal_all())
+        await asyncio.sleep(0)
+        assert not healing.done()
+        assert slow.inject_gate is not None
+        slow.inject_gate.set()
+        await healing
+
+    first, _ = run_schedule([(step(0, "n1"), slow), (step(0, "n2", for_s=0.0), quick)], tmp_path, steer)
+    assert first.injection_proven
+    assert first.heal_proven
+
+
+def test_an_interrupt_breaks_injections_off_and_heals(tmp_path: Path) -> None:
+    stuck = KillFault()
+    stuck.inject_gate = asyncio.Event()
+
+    async def steer(fake: FakeSchedule) -> None:
+        await fake.until(lambda: bool(stuck.injected), "the injection to begin")
+        fake.schedule.interrupt()
+        await fake.schedule.heal_all()
+
+    (episode,) = run_schedule([(step(), stuck)], tmp_path, steer)
+    assert episode.error == "the injection was interrupted"
+    assert (episode.injected_ns, episode.heal_proven, stuck.heals) == (None, True, 1)
+
+
+@pytest.mark.parametrize("stage_name", ["inject", "evidence"])
+def test_a_fault_whose_injection_or_evidence_fails_is_still_healed(tmp_path: Path, stage_name: str) -> None:
+    fault = KillFault()
+    fault.fail[stage_name] = NodeError("n1 said no")
+    (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
+    assert episode.error == f"{stage_name}: n1 said no"
+    assert fault.heals == 1
+    assert episode.heal_proven
+
+
+@pytest.mark.parametrize("stage_name", ["inject", "evidence", "heal"])
+def test_a_stray_cancellation_in_a_fault_is_an_error_and_the_heal_is_attempted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stage_name: str
+) -> None:
+    monkeypatch.setattr("harness.run.nemesis.HEAL_PAUSE_S", 0.0)
+    fault = KillFault()
+    fault.fail[stage_name] = asyncio.CancelledError()
+    (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
+    assert (episode.error or "").startswith(f"{stage_name}: the ")
+    assert "gave up by itself (CancelledError)" in (episode.error or "")
+    assert fault.heals == (3 if stage_name == "heal" else 1)
+    assert episode.heal_proven is (stage_name != "heal")
+
+
+def test_a_stray_cancellation_in_a_status_call_is_an_error_of_the_episode(tmp_path: Path) -> None:
+    async def gives_up(node: str) -> NodeStatus:
+        raise asyncio.CancelledError
+
+    async def steer(fake: FakeSchedule) -> None:
+        fake.system.status = gives_up  # type: ignore[method-assign]
+        await to_the_end(fake)
+
+    (episode,) = run_schedule([(step(0.01, "primary"), KillFault())], tmp_path, steer)
+    assert episode.error == "no target: the status of n1 gave up by itself (CancelledError)"
+    assert not episode.idle, "an error does not make a fault idle"
+
+
+def test_a_search_for_targets_that_hangs_does_not_hold_up_the_end(tmp_path: Path) -> None:
+    fault, asked = KillFault(), asyncio.Event()
+
+    async def hangs(target: str | None, draws: Draws, suits: Suits) -> ResolvedTargets:
+        asked.set()
+        await asyncio.Event().wait()
+        return ResolvedTargets(nodes=())
+
+    async def steer(fake: FakeSchedule) -> None:
+        fake.targets.resolve = hangs  # type: ignore[method-assign]
+        await asked.wait()
+        await fake.schedule.heal_all()
+
+    (episode,) = run_schedule([(step(0, "primary"), fault)], tmp_path, steer)
+    assert episode.error == "the run ended before its targets were found"
+    assert (fault.injected, fault.heals) == ([], 0)
+
+
+@pytest.mark.parametrize("moment", ["inject", "last"])
+def test_an_episode_that_is_cancelled_is_healed_first(tmp_path: Path, moment: str) -> None:
+    fault = KillFault()
+    if moment == "inject":
+        fault.inject_gate = asyncio.Event()
+
+    async def steer(fake: FakeSchedule) -> None:
+        await fake.until(lambda: bool(fault.injected if moment == "inject" else fault.held), "the injection")
+        (task,) = fake.schedule._tasks
+        task.cancel()
+        await asyncio.wait({task})
+
+    (episode,) = run_schedule([(step(), fault)], tmp_path, steer)
+    assert episode.heal_proven
+    assert fault.heals == 1
+
+
+def test_a_heal_is_tried_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.run.nemesis.HEAL_PAUSE_S", 0.01)
+    fault = KillFault()
+    fault.fail["heal"] = RuntimeError("odd")
+
+    async def steer(fake: FakeSchedule) -> None:
+        await fake.until(lambda: fault.heals == 1, "the first heal")
+        fault.fail.clear()
+        await to_the_end(fake)
+
+    (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, steer)
+    assert episode.heal_proven
+    assert fault.heals >= 2
+
+
+def test_a_heal_that_fails_for_good_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.run.nemesis.HEAL_PAUSE_S", 0.0)
+    fault = KillFault()
+    fault.fail["heal"] = RuntimeError("odd")
+    (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
+    assert episode.error == "heal: RuntimeError: odd"
+    assert (fault.heals, episode.until_ns, episode.heal_proven) == (3, None, False)
+
+
+def test_a_heal_that_hangs_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.run.nemesis.HEAL_S", 0.01)
+    monkeypatch.setattr("harness.run.nemesis.HEAL_PAUSE_S", 0.0)
+    fault = KillFault()
+    fault.heal_gate = asyncio.Event()
+    (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
+    assert episode.error == "heal: the heal took more than 0.01 s"
+
+
+def test_a_missing_target_is_an_error_of_the_episode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(targets, "PRIMARY_WAIT_S", 0.01)
+    fault = KillFault()
+
+    async def steer(fake: FakeSchedule) -> None:
+        for machine in fake.cluster.machines.values():
+            machine.running = False
+        await to_the_end(fake)
+
+    (episode,) = run_schedule([(step(0.01, "primary"), fault)], tmp_path, steer)
+    assert (episode.error or "").startswith("no target: for 0.01 s there was no primary to hit")
+    assert episode.idle, "it surely did nothing"
+    assert (fault.injected, fault.heals) == ([], 0)
+
+
+def test_a_step_that_was_not_due_is_not_injected(tmp_path: Path) -> None:
+    fault = KillFault()
+
+    async def steer(fake: FakeSchedule) -> None:
+        await fake.schedule.heal_all()
+
+    (episode,) = run_schedule([(step(60.0), fault)], tmp_path, steer)
+    assert episode.error == "the run ended before it was due"
+    assert (episode.injected_ns, fault.injected, fault.heals) == (None, [], 0)
+
+
+def test_a_later_step_hits_what_an_earlier_one_did(tmp_path: Path) -> None:
+    faults = [KillFault(), KillFault()]
+    plan = [
+        (step(0, "replica", for_s=0.0, bind="victim"), faults[0]),
+        (step(0.01, "$victim", for_s=0.0), faults[1]),
+    ]
+    first, second = run_schedule(plan, tmp_path, to_the_end)
+    assert first.targets == second.targets
+    assert first.targets in (("n2",), ("n3",))
+
+
+def test_healing_goes_on_when_its_caller_is_cancelled(tmp_path: Path) -> None:
+    fault = KillFault()
+    fault.heal_gate = asyncio.Event()
+
+    async def steer(fake: FakeSchedule) -> None:
+        await fake.until(lambda: bool(fault.held), "the injection")
+        healing = asyncio.create_task(fake.schedule.heal_all())
+        await fault.healing.wait()
+        healing.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await healing
+        assert fault.heal_gate is not None
+        fault.heal_gate.set()
+        await fake.schedule.heal_all()
+
+    (episode,) = run_schedule([(step(), fault)], tmp_path, steer)
+    assert episode.heal_proven
+    assert fault.heals == 1
+
+
+def test_damage_in_the_episode_log_is_reported_with_its_line(tmp_path: Path) -> None:
+    path = tmp_path / "episodes.jsonl"
+    run_schedule([(step(for_s=0.0), KillFault())], tmp_path, to_the_end)
+    lines = path.read_bytes().splitlines(keepends=True)
+    path.write_bytes(b"".join(lines[:-1]) + lines[-1][:-5])
+    assert [episode.until_ns for episode in recording.read_episodes(path)] == [None]
+    path.write_bytes(lines[0] + b"x\n" + lines[1])
+    with pytest.raises(DamagedError, match=r"episodes.jsonl:2: damaged line"):
+        recording.read_episodes(path)
+    with pytest.raises(DamagedError, match="No such file"):
+        recording.read_episodes(tmp_path / "none")
+
+
+class SlowFault(KillFault):
+    """Takes longer to strike and to heal than the whole scenario lasts."""
+
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        await asyncio.sleep(0.3)
+        return await super().inject(world, targets)
+
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        await asyncio.sleep(0.3)
+        return await super().heal(world, targets)
+
+
+def test_slow_machines_keep_the_order_and_the_pauses_of_a_scenario(tmp_path: Path) -> None:
+    fails, too_late = KillFault(), KillFault()
+    fails.fail["inject"] = NodeError("no")
+    plan = [
+        (step(0.0, for_s=0.1), SlowFault()),
+        (step(0.0, target="n2", for_s=0.02), fails),
+        (step(0.05, target="n3", for_s=0.01), SlowFault()),
+        (step(0.15, target="n2", for_s=0.02), SlowFault()),
+        (step(0.17, target="n3"), KillFault()),
+        (step(60.0), too_late),
+    ]
+
+    async def steer(fake: FakeSchedule) -> None:
+        await fake.schedule.reach(0.2)
+        await fake.schedule.heal_all()
+
+    outer, beside, inner, last, tied, _ = run_schedule(plan, tmp_path, steer, patience_s=5.0)
+    assert beside.from_ns < outer.injected_ns, "steps of the same moment start together"
+    assert inner.from_ns - outer.injected_ns >= 45_000_000
+    assert inner.until_ns < outer.healing_ns
+    assert last.from_ns - outer.until_ns >= 45_000_000
+    assert last.until_ns <= tied.from_ns, "a heal precedes a step of the same moment"
+    assert tied.injected_ns and not too_late.injected

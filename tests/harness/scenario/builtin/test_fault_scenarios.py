@@ -1,0 +1,319 @@
+"""What really happens in each failure, and what each mode loses in it. The store runs in simulation."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness.analysis import run_analysis
+from harness.api.contract import Failover, Mode, contract_for
+from harness.api.events import Elected
+from harness.api.injection import Episode
+from harness.history.history import Outcome
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.run import lifecycle
+from harness.scenario.assembly import node_names
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.fault_scenarios import FAILURES
+from harness.scenario.builtin.matrix import MatrixColumn
+from harness.scenario.scenario import Claim, FaultStep, Scenario
+from harness.verdict import Verdict
+from tests.support.effort import sample, size
+
+SECOND = 1_000_000_000
+FAILOVERS = ("automatic", "manual")
+
+
+def cell(mode: str, failure: str, nodes: int = 3, **settings: Any) -> Scenario:
+    rate = (
+        200 if failure == "disk-fills" else 30
+    )  # only at the matrix's own rate does the log need a new file
+    cluster = Scenario(
+        name="x", mode=Mode(mode), nodes=nodes, machines="sim", rate=rate, time_limit_s=4, settings=settings
+    )
+    return matrix.scenario(cluster, MatrixColumn(failure), seed=1)
+
+
+def simulate(folder: Path, scenario: Scenario) -> RunResult:
+    result = lifecycle.perform(Recording(folder, scenario))
+    assert result.verdict is Verdict.HOLDS, result.headline
+    return result
+
+
+def steps(result: RunResult) -> list[Episode]:
+    """Return the episodes of the failure's steps, without the pins and what the runbook did afterwards."""
+    faults = (each for each in result.episodes if not each.compared and each.fault != "pin-clients")
+    return sorted(faults, key=lambda each: each.id)
+
+
+def stories(result: RunResult) -> str:
+    return "\n".join(line for check in result.checks for found in check.findings for line in found.lines)
+
+
+LOSING = {
+    ("async", "primary-lost"): FAILOVERS,
+    ("async", "primary-cut-off"): FAILOVERS,
+    ("async", "replicas-down"): FAILOVERS,
+    ("async", "flush-pending"): FAILOVERS,
+    ("async", "logs-diverge"): FAILOVERS,
+    ("semi_sync_memory", "flush-pending"): FAILOVERS,
+}
+SWEEP = [
+    (mode.value, failure, failover, nodes)
+    for mode in Mode
+    for failure in FAILURES
+    for failover in FAILOVERS
+    for nodes in (3, 5)
+    if not FAILURES[failure].ruled_out(contract_for(mode, node_names(nodes), failover=Failover(failover)))
+]
+KEPT = [
+    ("async", "primary-lost", "automatic", 3),
+    ("async", "logs-diverge", "manual", 3),
+    ("semi_sync_memory", "primary-lost", "automatic", 3),
+    ("semi_sync", "primary-paused", "manual", 3),
+    ("async", "replicas-down", "automatic", 3),
+    ("semi_sync_memory", "flush-pending", "automatic", 3),
+    ("semi_sync_memory", "flush-pending", "manual", 3),
+    ("semi_sync_memory", "primary-cut-off", "manual", 3),
+    ("sync", "primary-cut-off", "automatic", 3),
+    ("quorum", "disk-fills", "automatic", 3),
+]
+
+
+@pytest.mark.parametrize(("mode", "failure", "failover", "nodes"), sample(SWEEP, KEPT))
+def test_every_cell_holds_and_only_the_weak_modes_lose_writes(
+    tmp_path: Path, mode: str, failure: str, failover: str, nodes: int
+) -> None:
+    result = simulate(tmp_path, cell(mode, failure, nodes, failover=failover))
+    assert result.lost == result.permitted
+    if failover in LOSING.get((mode, failure), ()):
+        assert result.lost
+    elif mode != "async":  # whether a write is on its way when an asynchronous primary fails is luck
+        assert result.lost == 0
+
+
+@pytest.mark.parametrize("failover", FAILOVERS)
+def test_async_loses_unreplicated_writes_and_the_operator_is_not_blamed(
+    tmp_path: Path, failover: str
+) -> None:
+    result = simulate(tmp_path, cell("async", "primary-cut-off", failover=failover))
+    assert result.failovers == 1 and result.lost == result.permitted > 0
+    assert "clause " in stories(result) and "operator_promoted_non_holder" not in stories(result)
+
+
+@pytest.mark.parametrize(
+    ("failure", "expected"),
+    [
+        ("none", []),
+        ("primary-restarts", ["kill n1"]),
+        ("all-lose-power", ["power-cut n1 n2 n3"]),
+        ("flush-fails", ["flush-error n1", "power-cut n1"]),
+    ],
+)
+def test_a_short_failure_strikes_its_targets_before_it_heals(
+    tmp_path: Path, failure: str, expected: list[str]
+) -> None:
+    episodes = steps(simulate(tmp_path, cell("semi_sync", failure)))
+    assert [" ".join((each.fault, *each.targets)) for each in episodes] == expected
+    assert all(one.injected_ns < other.healing_ns for one in episodes for other in episodes)
+
+
+@pytest.mark.parametrize("failover", FAILOVERS)
+@pytest.mark.parametrize(
+    ("failure", "before"),
+    [
+        ("primary-lost", [("partition", 1)]),
+        ("primary-cut-off", [("partition", 1)]),
+        ("replicas-down", [("kill", 2)]),
+        ("replica-lags", [("partition", 1)]),
+        ("flush-pending", [("partition", 1), ("slow-disk", 1), ("power-cut", 1)]),
+    ],
+)
+def test_the_primary_is_lost_before_any_replica_returns_and_stays_away_until_it_has_a_successor(
+    tmp_path: Path, failure: str, before: list[tuple[str, int]], failover: str
+) -> None:
+    result = simulate(tmp_path, cell("semi_sync", failure, failover=failover))
+    earlier, (power, disk, *promotions) = steps(result)[: len(before)], steps(result)[len(before) :]
+    assert [(each.fault, len(each.targets)) for each in earlier] == before
+    assert [(each.fault, each.targets) for each in (power, disk)] == [
+        ("power-cut", ("n1",)),
+        ("disk-loss", ("n1",)),
+    ]
+    assert all(("n1" in each.targets) is failure.startswith("primary") for each in earlier)
+    assert all(disk.injected_ns < each.healing_ns for each in earlier if each.fault != "slow-disk")
+    assert [each.fault for each in promotions] == ["promote"] * (failover == "manual")
+    assert all(each.until_ns < promotion.from_ns for each in earlier for promotion in promotions)
+    assert (result.failovers, result.lost, disk.detail) == (1, 0, "")
+
+
+ROLES = [
+    ("semi_sync", {}, "n2", "n3"),
+    ("sync", {}, "", "n2 n3"),
+    ("quorum", {}, "n2", "n3"),
+    ("hybrid", {}, "n3", "n2"),
+    ("semi_sync", {"nodes": 5, "failover": "manual"}, "n2 n3 n4", "n5"),
+    ("semi_sync_memory", {"nodes": 5, "k": 3}, "n2", "n3 n4 n5"),
+    ("sync", {"nodes": 5, "sync_set": ["n1", "n2", "n4"]}, "n3 n5", "n2 n4"),
+    ("semi_sync", {"nodes": 5}, "n2 n3", "n4 n5"),  # the primary needs a majority for its lease
+    ("quorum", {"nodes": 5}, "n2 n3", "n4 n5"),
+    ("hybrid", {"nodes": 5}, "n3 n4", "n2 n5"),
+]
+
+
+@pytest.mark.parametrize(("mode", "cluster", "spare", "needed"), sample(ROLES, ROLES[::3]))
+def test_the_spare_replicas_are_cut_off_and_the_others_lose_power_with_a_flush_pending(
+    tmp_path: Path, mode: str, cluster: dict[str, Any], spare: str, needed: str
+) -> None:
+    by_aim = {each.aim: each for each in steps(simulate(tmp_path, cell(mode, "flush-pending", **cluster)))}
+    struck = {aim: " ".join(each.targets) for aim, each in by_aim.items()}
+    assert [struck.get(aim, "") for aim in ("spare", "needed", "$slow")] == [spare, needed, needed]
+    assert by_aim["needed"].injected_ns < by_aim["$slow"].injected_ns < by_aim["needed"].healing_ns
+
+
+def test_the_replica_loses_power_just_after_an_acknowledgement_even_if_writes_are_rare(
+    tmp_path: Path,
+) -> None:
+    result = simulate(tmp_path, replace(cell("semi_sync_memory", "flush-pending"), rate=2))
+    (cut,) = (each for each in steps(result) if each.aim == "$slow")
+    written = (op for op in Recording(tmp_path).history if op.outcome is Outcome.OK and op.f == "append")
+    assert any(0 <= cut.from_ns - op.return_ns < SECOND // 100 for op in written)
+
+
+def test_no_client_gives_up_on_a_server_that_flushes_for_each_in_turn() -> None:
+    cluster = Scenario(name="x", system="mirror", mode=Mode.SYNC, clients=8)
+    pending = matrix.scenario(cluster, MatrixColumn("flush-pending"), seed=1)
+    (delay_ms,) = (step.options["delay_ms"] for step in pending.faults if step.fault == "slow-disk")
+    assert pending.clients * delay_ms < pending.operation_timeout_s * 1000
+
+
+def test_the_replicas_of_async_lose_power_too(tmp_path: Path) -> None:
+    _, cut, *_ = steps(simulate(tmp_path, cell("async", "flush-pending")))
+    assert (cut.fault, cut.targets) == ("power-cut", ("n2", "n3"))
+
+
+def test_sync_acknowledges_writes_while_its_flushes_are_slow(tmp_path: Path) -> None:
+    (tried,) = (each for each in simulate(tmp_path, cell("sync", "flush-pending")).premises if each.waited_s)
+    assert tried.gave_up_s is not None
+
+
+@pytest.mark.parametrize(
+    ("mode", "cluster", "ruled_out"),
+    [
+        ("sync", {}, "replica-lags primary-paused logs-diverge"),
+        ("sync", {"degrade_after_ms": 500}, ""),
+        ("hybrid", {}, "primary-paused logs-diverge"),
+        ("semi_sync", {"k": 2}, "replica-lags primary-paused logs-diverge"),
+        ("semi_sync", {}, ""),
+        ("async", {"nodes": 2, "failover": "manual"}, ""),
+    ],
+)
+def test_the_contract_decides_which_failures_apply(
+    mode: str, cluster: dict[str, Any], ruled_out: str
+) -> None:
+    names = ("primary-lost", "primary-cut-off", "replica-lags", "primary-paused", "logs-diverge")
+    assert [name for name in names if cell(mode, name, **cluster).does_not_apply] == ruled_out.split()
+
+
+@pytest.mark.parametrize("failure", ["primary-cut-off", "replicas-down"])
+def test_a_real_database_without_a_timer_is_tried_for_forty_seconds(failure: str) -> None:
+    cluster = Scenario(name="x", system="postgresql", mode=Mode.SEMI_SYNC, time_limit_s=4)
+    faults = matrix.scenario(cluster, MatrixColumn(failure), seed=1).faults
+    (loss,) = (step for step in faults if step.bind == "lost")
+    assert [(each.that, each.seconds) for each in loss.before] == [("tried", 40)]
+
+
+def test_a_pause_without_a_successor_is_inconclusive_also_when_it_is_judged_again(tmp_path: Path) -> None:
+    scenario = cell("quorum", "primary-paused", failover="manual")
+    faults = tuple(replace(step, wait_s=1) for step in scenario.faults if step.fault != "promote")
+    result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
+    assert (result.verdict, result.applies) == (Verdict.INCONCLUSIVE, True)
+    assert result.headline.startswith("a premise was missed: no successor of n1 acknowledged a write")
+    assert run_analysis.analyse(Recording(tmp_path)).premises == result.premises
+
+
+def test_a_full_disk_on_which_the_store_needs_no_room_does_not_apply(tmp_path: Path) -> None:
+    scenario = replace(cell("quorum", "disk-fills"), rate=30, workload_options={})
+    full, kill = scenario.faults
+    faults = replace(full, options={"free_kb": 100_000}), kill
+    result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
+    assert (result.verdict, result.applies) == (Verdict.INCONCLUSIVE, False)
+    assert result.headline.endswith("needed no new space")
+
+
+def test_the_successor_is_killed_and_replaced_while_the_first_primary_is_cut_off(tmp_path: Path) -> None:
+    cut, kill = steps(simulate(tmp_path, cell("quorum", "logs-diverge", lease_ms=1400, election_ms=1500)))
+    _, second, third = (each for each in Recording(tmp_path).reports.events if isinstance(each, Elected))
+    assert cut.targets == ("n1",) != kill.targets == (second.node,)
+    assert cut.injected_ns < second.at_ns < kill.injected_ns < third.at_ns < cut.healing_ns
+
+
+def test_a_paused_primary_wakes_only_after_its_successor_has_acknowledged_a_write(tmp_path: Path) -> None:
+    result = simulate(tmp_path, cell("quorum", "primary-paused", lease_ms=2000, election_ms=2100))
+    (pause,) = steps(result)
+    assert (pause.targets, pause.detail, result.failovers) == (("n1",), "", 1)
+    assert pause.healing_ns - pause.injected_ns > 2 * SECOND
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_the_operator_waits_while_a_replica_with_a_disk_does_not_answer(tmp_path: Path, fault: str) -> None:
+    scenario = cell("quorum", "primary-lost", failover="manual")
+    *loss, promotion = scenario.faults
+    away = FaultStep(fault=fault, target="n3", at_s=promotion.at_s - 0.1, for_s=0.2)
+    faults = (*loss, away, replace(promotion, wait_s=2))
+    absence, promoted = steps(lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults))))[-2:]
+    assert "not all replicas came back within 2 s" in promoted.error and not promoted.targets
+    assert absence.healing_ns - absence.injected_ns > 2 * SECOND
+
+
+@pytest.mark.parametrize("target", ["most-advanced", "least-advanced"])
+def test_an_operator_loses_writes_only_by_promoting_the_replica_that_lags(
+    tmp_path: Path, target: str
+) -> None:
+    scenario = cell("quorum", "replica-lags", failover="manual")
+    *before, promotion = scenario.faults
+    assert promotion.target == "most-advanced"
+    result = simulate(tmp_path, replace(scenario, faults=(*before, replace(promotion, target=target))))
+    lagging, *_, promoted = steps(result)
+    careless = target == "least-advanced"
+    assert (promoted.targets == lagging.targets, result.lost > 0) == (careless, careless)
+    assert ("clause operator_promoted_non_holder" in stories(result)) is careless
+
+
+@pytest.mark.parametrize("failure", ["primary-cut-off", "replicas-down"])
+@pytest.mark.parametrize("after_ms", size([90_000], [5000, 90_000]))
+def test_a_failure_outlasts_the_timer_after_which_the_primary_goes_on_alone(
+    tmp_path: Path, failure: str, after_ms: int
+) -> None:
+    scenario = cell("semi_sync", failure, failover="manual", degrade_after_ms=after_ms)
+    result = simulate(tmp_path, replace(scenario, rate=10))
+    assert result.lost == result.permitted > 0
+
+
+def test_a_divergent_log_that_is_kept_is_found(tmp_path: Path) -> None:
+    scenario = replace(cell("async", "logs-diverge", bug="divergent-suffix-kept"), rate=200)
+    assert lifecycle.perform(Recording(tmp_path, scenario)).verdict is Verdict.VIOLATED
+
+
+def test_a_promotion_during_the_recovery_counts_as_a_failover(tmp_path: Path) -> None:
+    scenario = cell("quorum", "primary-lost", failover="manual")
+    result = simulate(tmp_path, replace(scenario, faults=scenario.faults[:-1], recovery_s=2))
+    assert result.episodes[-1].compared and result.failovers == 1
+
+
+@pytest.mark.parametrize("mode", ["async", "sync", "quorum"])
+def test_every_failure_needs_clients_that_write_at_its_first_fault_and_under_it(mode: str) -> None:
+    for failure in FAILURES.keys() - {"none", "probe"}:
+        plan = cell(mode, failure).faults
+        claims = [each.that for step in plan for each in (*step.before, *step.during)]
+        later = claims[claims.index(Claim.WRITING) :]
+        assert len(plan) == 1 or {Claim.TRIED, Claim.ACKNOWLEDGED, Claim.SUCCESSOR} & set(later), failure
+
+
+@pytest.mark.parametrize(
+    ("failure", "detail"),
+    [("primary-lost", "shape: primary-isolated"), ("replicas-down", ""), ("flush-pending", "delay: 300 ms")],
+)
+def test_a_fault_is_described_in_plain_words(tmp_path: Path, failure: str, detail: str) -> None:
+    assert steps(simulate(tmp_path, cell("async", failure)))[0].detail == detail

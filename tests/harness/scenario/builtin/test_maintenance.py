@@ -1,0 +1,137 @@
+"""What really happens in the failures of planned work, and when they prove nothing. The store is simulated."""
+
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness.analysis import step_preconditions
+from harness.api import Episode, Mode, Role, StatusSample
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.history.record.summary import summarise
+from harness.report import summary_text
+from harness.run import lifecycle
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.maintenance import PLANNED_WORK
+from harness.scenario.builtin.matrix import MatrixColumn
+from harness.scenario.scenario import Claim, Premise, Scenario
+from harness.verdict import Verdict
+from tests.support.effort import sample
+
+
+def cell(failure: str, mode: str = "quorum", nodes: int = 3, **settings: Any) -> Scenario:
+    cluster = Scenario(
+        name="x", mode=Mode(mode), nodes=nodes, machines="sim", rate=30, time_limit_s=4, settings=settings
+    )
+    return matrix.scenario(cluster, MatrixColumn(failure), seed=1)
+
+
+def simulate(folder: Path, scenario: Scenario, verdict: Verdict = Verdict.HOLDS) -> RunResult:
+    result = lifecycle.perform(Recording(folder, scenario))
+    assert result.verdict is verdict, result.headline
+    return replace(result, episodes=sorted(result.episodes, key=lambda each: each.id))
+
+
+CLUSTERS = [
+    (failure, *cluster)
+    for failure in PLANNED_WORK
+    for cluster in (
+        ("async", 2, "manual"),
+        ("semi_sync", 3, "manual"),
+        ("semi_sync", 2, "automatic"),
+        ("semi_sync", 5, "automatic"),
+        ("sync", 3, "witness"),
+    )
+]
+
+
+@pytest.mark.parametrize(("failure", "mode", "nodes", "failover"), sample(CLUSTERS, CLUSTERS[1::5]))
+def test_each_failure_concludes_on_other_clusters(
+    tmp_path: Path, failure: str, mode: str, nodes: int, failover: str
+) -> None:
+    scenario = cell(failure, mode, nodes, failover=failover)
+    if failure == "stale-node-returns" and mode != "async" and (nodes == 2 or failover == "witness"):
+        assert scenario.does_not_apply
+    else:
+        assert not simulate(tmp_path, scenario).lost or mode == "async"
+
+
+def test_the_lagging_replica_takes_over_and_that_is_no_failover(tmp_path: Path) -> None:
+    result = simulate(tmp_path, cell("switchover", "async"))
+    lag, switchover = result.episodes
+    assert lag.targets == switchover.targets == ("n2",)
+    assert (result.lost, result.failovers) == (0, 0)
+    assert summarise(result, folder=None).only_planned_work
+
+
+def test_a_system_without_a_way_is_offered_no_switchover() -> None:
+    cluster = Scenario(name="x", system="zookeeper", mode=Mode.QUORUM)
+    assert matrix.lacks(cluster, MatrixColumn("switchover")) == "the system has no `switch_over` method"
+
+
+@pytest.mark.parametrize("order", ["n1", "n2 n3 n1"])
+def test_a_rolling_restart_takes_one_node_at_a_time_and_the_primary_last(tmp_path: Path, order: str) -> None:
+    result = simulate(tmp_path, cell("rolling-restart", "async", len(order.split())))
+    stops = [each for each in result.episodes if each.fault == "stop"]
+    assert [node for each in stops for node in each.targets] == order.split()
+    assert all(one.until_ns < other.from_ns for one, other in pairwise(stops))
+
+
+def test_the_stale_node_is_alone_beyond_its_time_outs(tmp_path: Path) -> None:
+    result = simulate(tmp_path, cell("stale-node-returns", lease_ms=3000, election_ms=3100))
+    old, rest, _ = result.episodes
+    assert (old.targets, rest.targets) == (("n1",), ("n2", "n3"))
+    assert rest.injected_ns < old.healing_ns < rest.healing_ns - 3.1e9
+    assert not summarise(result, folder=None).only_planned_work
+
+
+def test_the_report_says_that_the_operator_waited_for_the_old_primary(tmp_path: Path) -> None:
+    result = simulate(tmp_path, cell("replica-rebuilt", "semi_sync", failover="manual"))
+    assert summary_text.left_out(summarise(result, folder=None)) == "the operator waited for the old primary"
+
+
+@pytest.mark.parametrize("failover", ["manual", "automatic"])
+def test_mysql_gets_time_to_begin_its_copy(failover: str) -> None:
+    cluster = Scenario(
+        name="x", system="mysql", mode=Mode.ASYNC, time_limit_s=4, settings={"failover": failover}
+    )
+    kill = matrix.scenario(cluster, MatrixColumn("replica-rebuilt"), seed=1).faults[2]
+    assert kill.before[0].seconds == 20
+
+
+def test_a_copy_that_ends_before_the_primary_dies_proves_nothing(tmp_path: Path) -> None:
+    scenario = cell("replica-rebuilt")
+    wipe, throttle, kill = scenario.faults
+    assert throttle.otherwise is None, "machines that can't throttle must skip the failure"
+    kill = replace(kill, before=(replace(kill.before[0], seconds=1),))
+    result = simulate(tmp_path, replace(scenario, faults=(wipe, kill)), Verdict.INCONCLUSIVE)
+    assert "n2 had its data back" in result.headline
+
+
+@pytest.mark.parametrize(
+    ("claim", "answer", "until_s", "met"),
+    [
+        (Claim.RAN, {}, 14, False),  # its start took ten seconds
+        (Claim.RAN, {}, 16, True),
+        (Claim.RAN, {"role": None}, 16, False),
+        (Claim.RAN, {"role": None}, 21, True),
+        (Claim.CAUGHT_UP, {"offset": 9, "lag_s": 11}, 12, False),
+        (Claim.CAUGHT_UP, {}, 12, False),
+        (Claim.REBUILDING, {"offset": 0}, 12, True),
+        (Claim.REBUILDING, {"offset": 0, "needs_operator": True}, 12, False),
+        (Claim.CAUGHT_UP, {"offset": 99, "lag_s": 0.3}, 12, True),
+    ],
+)
+def test_a_restart_counts_by_what_the_node_answers(
+    claim: Claim, answer: dict[str, Any], until_s: int, met: bool
+) -> None:
+    down = Episode(id=0, name="old", fault="stop", targets=("n2",), from_ns=1, injected_ns=2, until_ns=3)
+    before = StatusSample(at_ns=0, node="n2", role=Role.REPLICA, offset=9)
+    observed = step_preconditions.Observed(
+        [down], [], [before, replace(before, at_ns=10**10, **{"offset": None, **answer})]
+    )
+    premise = Premise(claim, of="old", after="old", seconds=5)
+    assert step_preconditions.establish(premise, down, observed, until_s * 10**9, during=True).met is met

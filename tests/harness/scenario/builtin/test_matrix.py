@@ -1,0 +1,231 @@
+"""Which cells a plan has: stable under its seed, extended by `full`, narrowed down by the options."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness import plugins
+from harness.api.backend import MachineKind
+from harness.api.contract import Mode
+from harness.batch.suite import PlannedRun
+from harness.errors import UsageError
+from harness.scenario import overrides
+from harness.scenario.assembly import in_matrix
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.fault_scenarios import FAILURES, usual
+from harness.scenario.builtin.matrix import Plan
+from harness.scenario.scenario import Scenario
+from harness.scenario.yaml_document import ScenarioError
+from harness.verify.verification import Verification
+from tests.support.fakes.batch import batch
+
+TEXTBOOK = {
+    "async-tail.yaml": "{name: async-tail, mode: async, expect: {loss: shown}, seed: 5}",
+    "quorum-minority.yaml": "{name: quorum-minority, mode: quorum, expect: {loss: none}}",
+}
+OWN = Scenario(name="mine", mode=Mode.SYNC, nodes=5, seed=9)
+ASYNC, SYNC = (Mode.ASYNC,), (Mode.SYNC,)
+
+
+@pytest.fixture(autouse=True)
+def _textbook(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(matrix, "textbook_texts", lambda system: TEXTBOOK.items())
+
+
+def cells(**plan: Any) -> dict[str, PlannedRun]:
+    return {run.name: run for run in Verification(Plan(**plan)).runs}
+
+
+def not_offered(suite: Verification) -> tuple[str, ...]:
+    return {each.title: each.lines for each in suite.conclude(batch()).sections}["Not offered"]
+
+
+def test_by_default_every_mode_meets_every_failure_and_no_textbook_case_runs() -> None:
+    found = cells()
+    assert [name for name, run in found.items() if run.fault in usual(FAILURES)] == [
+        f"{mode}-{failure}" for mode in Mode for failure in usual(FAILURES)
+    ]
+    assert not {run.fault for run in found.values()} & in_matrix().keys()
+    assert "async-tail" not in found
+
+
+def test_the_same_seed_gives_the_same_cells_and_another_gives_others() -> None:
+    one, same, other = (cells(seed=seed, modes=SYNC, full=True) for seed in (3, 3, 4))
+    assert one == same
+    assert all(one[name].scenario.seed != other[name].scenario.seed for name in one)
+
+
+def test_the_cells_of_a_column_share_their_seed() -> None:
+    found = cells(failures=("primary-lost", "none"), faults=("kill:all",)).values()
+    assert (
+        len({(run.fault, run.scenario.seed) for run in found})
+        == len({run.scenario.seed for run in found})
+        == 3
+    )
+
+
+def test_a_cell_is_the_same_however_it_was_chosen() -> None:
+    every = cells(modes=SYNC, full=True)
+    chosen = cells(modes=(*ASYNC, *SYNC), failures=("replica-lags",), faults=("kill:all",))
+    assert all(chosen[name] == every[name] for name in ("sync-replica-lags", "sync-kill-all"))
+    assert (every["sync-kill-all"].fault, every["sync-kill-all"].variant) == ("kill", "all")
+
+
+def test_seeds_are_stable_across_versions() -> None:
+    assert matrix.seed_of(1, "async-kill") == 115_991_827_100_028
+    assert matrix.seed_of(1, "async-kill") != matrix.seed_of(1, "async-pause")
+    assert matrix.seed_of(1, "async-kill") < 2**48
+
+
+def test_full_adds_every_variant_of_the_usual_faults_and_the_cases_of_its_modes() -> None:
+    found = cells(modes=ASYNC, full=True)
+    singles = ("partition", "kill", "pause", "power-cut", "disk-loss")
+    assert [(run.fault, run.variant) for run in found.values()] == [
+        *((failure, "") for failure in usual(FAILURES)),
+        *((fault, variant.label) for fault in singles for variant in in_matrix()[fault].variants),
+        (None, ""),
+    ]
+    assert list(found)[-1] == "async-tail"
+
+
+@pytest.mark.parametrize(
+    ("plan", "expected"),
+    [
+        ({"modes": ASYNC, "failures": ("primary-lost", "none")}, "async-primary-lost async-none"),
+        ({"modes": ASYNC, "failures": ("none",), "full": True}, "async-none"),
+        (
+            {"modes": SYNC, "faults": ("pause:holder", "pause")},
+            "sync-pause-holder sync-pause-primary sync-pause-replica",
+        ),
+        ({"modes": ASYNC, "faults": ("lying-flush:primary",)}, "async-lying-flush-primary"),
+        ({"cases": ("async-tail",)}, "async-tail"),
+        ({"cases": ("async-tail",), "modes": SYNC, "faults": ("kill:all",)}, "sync-kill-all async-tail"),
+        ({"scenarios": (OWN,), "modes": SYNC, "failures": ("none",)}, "mine sync-none"),
+        ({"scenarios": (OWN,), "cases": ("async-tail",)}, "mine async-tail"),
+    ],
+)
+def test_named_failures_and_faults_replace_the_default_cells(plan: dict[str, Any], expected: str) -> None:
+    assert [run.name for run in Verification(Plan(**plan)).runs] == expected.split()
+
+
+@pytest.mark.parametrize(
+    ("plan", "message"),
+    [
+        (
+            Plan(faults=("pause:all",)),
+            "--fault pause:all: unknown variant of pause; allowed: primary, replica, holder$",
+        ),
+        (Plan(faults=("pause:",)), "--fault pause:: unknown variant of pause; allowed: primary"),
+        (Plan(faults=("kil:all",)), "--fault kil:all: unknown fault; did you mean 'kill'"),
+        (Plan(faults=("none",)), "--fault none: that is a failure, not a single fault"),
+        (Plan(failures=("kill",)), "--failure kill: unknown failure; allowed: probe, none, primary-restarts"),
+        (Plan(cases=("async-tale",)), "--case async-tale: unknown case; did you mean 'async-tail'"),
+        (Plan(scenarios=(OWN, OWN)), "two scenarios are called mine"),
+        (Plan(failures=("replica-lags",), nodes=2), ".*replica-lags can't run: it takes 3 nodes with data"),
+    ],
+)
+def test_a_plan_that_cannot_run_is_refused(plan: Plan, message: str) -> None:
+    with pytest.raises(UsageError, match=f"^{message}"):
+        Verification(plan)
+
+
+def test_expect_no_loss_applies_to_every_cell() -> None:
+    found = cells(modes=ASYNC, full=True, expect_no_loss=True).values()
+    assert {tuple(run.scenario.expect.items()) for run in found} == {(("loss", "none"),)}
+
+
+@pytest.mark.parametrize("time_limit_s", [1.0, 12.0])
+def test_every_fault_begins_after_a_calm_start_and_is_over_before_the_clients_stop(
+    time_limit_s: float,
+) -> None:
+    for run in cells(modes=(Mode.QUORUM,), full=True, time_limit_s=time_limit_s).values():
+        for step in run.scenario.faults:
+            assert time_limit_s / 4 <= step.at_s <= step.at_s + (step.for_s or 0) < run.scenario.time_limit_s
+
+
+def test_the_fields_of_a_plan_reach_its_scenarios() -> None:
+    plan = {"nodes": 5, "machines": ("ssh",), "system": "postgresql", "time_limit_s": 3.0}
+    (run,) = cells(modes=SYNC, faults=("kill:all",), **plan).values()
+    assert {name: getattr(run.scenario, name) for name in plan} == {**plan, "machines": "ssh"}
+
+
+def test_a_user_scenario_runs_alone_and_unchanged() -> None:
+    (run,) = cells(scenarios=(OWN,)).values()
+    assert run.scenario == OWN and (run.name, run.title, run.fault) == ("mine", "mine", None)
+
+
+def test_each_cell_is_the_same_on_each_kind_of_machines() -> None:
+    found = cells(scenarios=(OWN,), failures=("primary-lost",), modes=SYNC, machines=("sim", "local"))
+    assert list(found) == ["mine-sim", "mine-local", "sync-primary-lost-sim", "sync-primary-lost-local"]
+    for title in ("mine", "sync-primary-lost"):
+        one, other = found[f"{title}-sim"], found[f"{title}-local"]
+        assert one.title == other.title
+        assert (one.scenario.machines, other.scenario.machines) == ("sim", "local")
+        assert replace(one.scenario, name=other.name, machines="local") == other.scenario
+
+
+@pytest.mark.parametrize(
+    ("mode", "nodes", "failover", "lacking"),
+    [
+        (
+            Mode.ASYNC,
+            1,
+            "automatic",
+            "primary-lost primary-cut-off replicas-down replica-lags flush-pending primary-paused logs-diverge"
+            " switchover replicas-stopped stale-node-returns replica-rebuilt",
+        ),
+        (Mode.ASYNC, 2, "manual", "replica-lags"),
+        (Mode.SYNC, 3, "witness", "replica-lags"),
+    ],
+)
+def test_a_failure_that_needs_more_nodes_with_data_is_not_offered_and_is_no_skip(
+    mode: Mode, nodes: int, failover: str, lacking: str
+) -> None:
+    suite = Verification(
+        Plan(modes=(mode,), nodes=nodes), [overrides.of_option("x", "settings.failover", failover)]
+    )
+    assert [line.partition(": it takes ")[0] for line in not_offered(suite)] == lacking.split()
+    assert {run.fault for run in suite.runs if not run.skipped} == set(usual(FAILURES)).difference(
+        lacking.split()
+    )
+    assert not any(run.skipped for run in suite.runs)
+
+
+def test_only_a_full_disk_gets_long_keys_and_only_if_the_system_takes_them() -> None:
+    def options(system: str, failure: str, **own: int) -> Any:
+        cluster = Scenario(name="x", system=system, mode=Mode.QUORUM, workload_options=own)
+        return matrix.scenario(cluster, matrix.MatrixColumn(name=failure), 0).workload_options
+
+    assert options("etcd", "disk-fills", length=9) == {"key_bytes": 1500, "length": 9}
+    assert options("etcd", "flush-fails") == options("reference", "disk-fills") == {}
+
+
+def test_on_hosts_the_default_leaves_out_the_failures_that_need_a_faulty_disk() -> None:
+    default = plugins.make(MachineKind, "ssh").default_matrix()
+    assert set(usual(FAILURES)) ^ set(default.failures) == {"flush-pending", "flush-fails", "disk-fills"}
+
+
+def test_a_system_is_offered_only_its_own_modes_and_cases() -> None:
+    suite = Verification(Plan(system="etcd", full=True))
+    assert {(run.scenario.mode, run.skipped) for run in suite.runs} == {(Mode.QUORUM, None)}
+    assert all(run.fault for run in suite.runs), "the textbook is the store's"
+    assert {line.partition(":")[0] for line in not_offered(suite)} == set(Mode) - {Mode.QUORUM}
+
+
+def test_a_named_mode_that_the_system_lacks_is_skipped_with_the_reason() -> None:
+    lacking, offered = cells(system="etcd", modes=(Mode.SYNC, Mode.QUORUM), failures=("none",)).values()
+    assert "quorum" in lacking.skipped and offered.skipped is None
+    with pytest.raises(ScenarioError, match="quorum"):
+        cells(system="etcd", modes=SYNC)
+
+
+def test_a_system_adds_its_own_failures_around_the_loss_of_the_primary() -> None:
+    runs = Verification(Plan(system="mariadb", modes=(Mode.SEMI_SYNC,))).runs
+    faults = {run.fault: run.scenario.faults for run in runs if run.fault}
+    assert list(faults) == [*usual(FAILURES), "late-replicas-restart", "late-replicas-lose-power"]
+    late, *loss, restart, promotion = faults["late-replicas-restart"]
+    assert [each.fault for each in (late, *loss, restart)] == ["operate", "power-cut", "disk-loss", "kill"]
+    assert restart.at_s + (restart.for_s or 0) < promotion.at_s
+    with pytest.raises(UsageError, match="unknown failure"):
+        Verification(Plan(failures=("late-replicas-restart",)))

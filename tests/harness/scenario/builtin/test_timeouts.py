@@ -1,0 +1,68 @@
+"""Which timers a failure waits for, which are shortened, and which count as never."""
+
+from typing import Any
+
+import pytest
+
+from harness.api.contract import Mode
+from harness.scenario import overrides
+from harness.scenario.builtin import matrix, timeouts
+from harness.scenario.builtin.matrix import MatrixColumn, Plan
+from harness.scenario.scenario import Scenario
+from harness.verify.verification import Verification
+from tests.support.fakes.batch import batch
+
+TIMEOUT = "rpl_semi_sync_master_timeout"
+
+
+def cluster(system: str, mode: Mode = Mode.SEMI_SYNC, **settings: Any) -> Scenario:
+    return Scenario(name="x", system=system, mode=mode, time_limit_s=4, settings=settings)
+
+
+@pytest.mark.parametrize(
+    ("given", "longest_s", "message"),
+    [
+        (cluster("reference", degrade_after_ms=60_000), 60, None),
+        (cluster("reference", degrade_after_ms=60_001), 20, "degrade_after_ms is 60.001 s"),
+        (cluster("mariadb", parameters={TIMEOUT: 10_000}), 10, None),
+        (cluster("mariadb", parameters={TIMEOUT: 3_600_000}), 20, f"parameters.{TIMEOUT} is 3600 s"),
+        (cluster("mariadb", parameters={TIMEOUT.replace("_", "-"): 3_600_000}), 20, "is 3600 s"),
+        (cluster("mariadb"), 0, f"parameters.{TIMEOUT} is 50 days, which counts as never"),
+        (cluster("mariadb", Mode.ASYNC, failover="automatic", failover_after_s=7), 7, None),
+        (cluster("postgresql", failover="manual", failover_after_s=7), 0, None),
+        (cluster("patroni"), 20, None),
+        (cluster("patroni", patroni={"ttl": 300, "retry_timeout": 10}), 30, "patroni.ttl is 300 s"),
+        (cluster("patroni", patroni={"ttl": 120, "loop_wait": 30}), 90, "patroni.ttl is 120 s"),
+        (
+            cluster("mariadb", parameters={TIMEOUT: 3_600_000}, failover="automatic", failover_after_s=90),
+            40,
+            "40 s",
+        ),
+        (cluster("reference", lease_ms=60_000, election_ms=120_000), 180, "is 120 s. Acked can't shorten it"),
+        (cluster("zookeeper", Mode.QUORUM, parameters={"syncLimit": 1000}), 500, "can't shorten it"),
+        (cluster("patroni", patroni={"ttl": 300}), 20, "patroni.ttl is 300 s"),
+    ],
+)
+def test_the_primary_is_cut_off_for_longer_than_the_longest_timer_that_counts(
+    given: Scenario, longest_s: float, message: str | None
+) -> None:
+    scenario = matrix.scenario(given, MatrixColumn("primary-cut-off"), seed=1)
+    _, cut, loss, *_ = scenario.faults
+    assert timeouts.longest_s(scenario) == longest_s
+    assert longest_s < loss.at_s - cut.at_s < 2 * longest_s + 2
+    text = " ".join(timeouts.describe(given))
+    assert message in text if message else not text
+
+
+def test_a_timer_is_shortened_only_in_the_failures_and_the_report_says_so() -> None:
+    plan = Plan(modes=(Mode.SEMI_SYNC, Mode.SYNC), failures=("primary-lost",), faults=("kill:all",))
+    suite = Verification(plan, [overrides.of_option("x", "settings.degrade_after_ms", 90_000)])
+    assert [run.scenario.settings["degrade_after_ms"] for run in suite.runs] == [20_000, 90_000] * 2
+    assert {each.title: each.lines for each in suite.conclude(batch()).sections}["What Acked chose"] == (
+        "degrade_after_ms is 90 s. The failures ran with 20 s, so that they outlast it.",
+    )
+
+
+def test_a_mode_that_refuses_a_setting_is_skipped_and_not_left_out() -> None:
+    suite = Verification(Plan(failures=("none",)), [overrides.of_option("x", "settings.k", 3)])
+    assert [run.scenario.mode for run in suite.runs if run.skipped] == [Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY]

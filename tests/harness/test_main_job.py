@@ -1,0 +1,86 @@
+"""The main job on real processes, once for each of its parts. Other files have the mirror and hosts over SSH."""
+
+import json
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.main_job, pytest.mark.needs("machines")]
+
+ACKED = (sys.executable, "-m", "harness")
+
+
+def cell(folder: Path, mode: str, failure: str, *options: str, code: int = 0) -> dict[str, Any]:
+    """Run one cell of the matrix, and return the summary of its run."""
+    argv = [*ACKED, "verify", "--json", f"--mode={mode}", f"--failure={failure}", *options]
+    done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
+    assert done.returncode == code, done.stderr
+    (only,) = json.loads(done.stdout)["cells"]
+    return only["example"]
+
+
+def test_async_loses_writes_and_the_report_shows_them(tmp_path: Path) -> None:
+    run = cell(tmp_path, "async", "primary-cut-off", "--expect-no-loss", code=1)
+    assert run["lost"] == run["permitted"] > 0
+    page = (tmp_path / "runs/latest/report.html").read_text()
+    assert "VIOLATED" in page and f"{run['lost']} lost" in page
+    assert f'href="{run["folder"]}/report.html' in page
+    assert "VIOLATED" in (tmp_path / "runs/latest" / run["folder"] / "report.html").read_text()
+
+
+def test_sync_survives_the_same_failover(tmp_path: Path) -> None:
+    run = cell(tmp_path, "sync", "primary-cut-off", "--expect-no-loss")
+    assert run["acknowledged"] > run["lost"] == 0 and run["failovers"]
+
+
+@pytest.mark.needs("power cuts")
+def test_flushed_writes_survive_a_power_cut_of_all_machines(tmp_path: Path) -> None:
+    run = cell(tmp_path, "semi_sync", "all-lose-power")
+    assert run["acknowledged"] > run["lost"] == 0
+
+
+@pytest.mark.needs("disk faults")
+def test_a_failing_flush_loses_no_acknowledged_write(tmp_path: Path) -> None:
+    run = cell(tmp_path, "sync", "flush-fails")
+    assert run["acknowledged"] > run["lost"] == 0
+
+
+@pytest.mark.needs("disk faults")
+def test_the_probe_sees_a_replica_confirm_before_its_flush(tmp_path: Path) -> None:
+    run = cell(tmp_path, "sync", "probe", "--nodes=2", "--set=settings.bug=ack-before-replica-flush", code=1)
+    assert [each["copy"] for each in run["measurement"]["copies"] if each["state"] == "broken"] == [
+        "a replica's disk"
+    ]
+
+
+def test_a_planted_bug_is_caught(tmp_path: Path) -> None:
+    run = cell(tmp_path, "sync", "none", "--set=settings.bug=ack-before-replica-flush", code=1)
+    assert {each["checker"] for each in run["checks"] if each["verdict"] == "violated"} == {"copies"}
+
+
+def test_ctrl_c_heals_the_fault_and_judges_the_history(tmp_path: Path) -> None:
+    fault = "{partition: {shape: isolated}, target: replica, at_s: 0.5, for_s: 900}"
+    (tmp_path / "s.yaml").write_text(f"{{name: s, mode: quorum, time_limit_s: 999, faults: [{fault}]}}")
+
+    def has(name: str, text: str) -> bool:
+        return any(text in path.read_text() for path in tmp_path.glob(f"run/{name}"))
+
+    argv = [*ACKED, "run", "s.yaml", "--folder=run", "--json"]
+    with subprocess.Popen(argv, cwd=tmp_path, stdout=subprocess.PIPE) as run:
+        try:
+            wait_until(lambda: has("episodes.jsonl", '"shown":true'), "the partition is proven")
+            wait_until(lambda: has("history.jsonl", '"ok"'), "an operation has succeeded")
+            run.send_signal(signal.SIGINT)
+            result = json.loads(run.communicate(timeout=300)[0])
+        finally:
+            run.kill()
+    assert (run.returncode, result["interrupted"], result["lost"]) == (130, True, 0)
+    (episode,) = json.loads((tmp_path / "run/results.json").read_text())["episodes"]
+    assert episode["healed"] and all(each["shown"] for each in episode["healed"])
+    assert (tmp_path / "run/report.html").exists()

@@ -1,0 +1,177 @@
+"""Each failure has a control that it catches, and a control that gets a tick is noticed."""
+
+import asyncio
+import math
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from harness import plugins
+from harness.api import Mode, UsageError, Verdict
+from harness.batch import attempts, batch_directory, retries
+from harness.batch.suite import PlannedRun
+from harness.history.record.recording import Recording
+from harness.nightly.history import NightHistory
+from harness.nightly.plan import load_plan
+from harness.nightly.schedule import NightSuite
+from harness.run import lifecycle
+from harness.run.interrupts import Interrupts
+from harness.scenario.builtin import fault_scenarios
+from harness.scenario.builtin.matrix import Plan
+from harness.scenario.scenario import Scenario
+from harness.verify.verification import Verification, VerifyResult
+from tests.support.campaigns.known_bad import ControlRuns, ControlsResult
+from tests.support.campaigns.known_bad_configurations import BY_SYSTEM, STORE, KnownBad
+from tests.support.effort import size
+from tests.support.fakes.batch import batch, entry
+from tests.support.pages import known_bad
+
+HOLDS, INCONCLUSIVE, ERROR, VIOLATED = Verdict
+ROOT = Path(__file__).parents[3]
+
+
+def test_every_failure_of_every_system_has_a_control_that_the_nights_run() -> None:
+    offered = {
+        name for system in plugins.installed("acked.systems") for name in fault_scenarios.of_system(system)
+    }
+    controls = [each for system in known_bad.SYSTEMS for each in BY_SYSTEM[system]]
+    assert {each.failure for each in controls} == offered - {fault_scenarios.NONE}
+    assert {each.failure for each in STORE} == fault_scenarios.of_system("reference").keys() - {
+        fault_scenarios.NONE
+    }
+    assert f"[{', '.join(known_bad.SYSTEMS)}]" in (ROOT / ".github/workflows/nightly.yml").read_text()
+
+
+@pytest.mark.parametrize("system", known_bad.SYSTEMS)
+def test_each_system_accepts_its_controls_and_their_failures_apply(system: str) -> None:
+    assert {run.skipped for run in ControlRuns(Plan(system=system)).runs} == {None}
+
+
+@pytest.mark.parametrize("control", STORE, ids=lambda control: control.failure)
+def test_each_control_of_the_store_is_caught_in_simulation(tmp_path: Path, control: KnownBad) -> None:
+    suite = ControlRuns(Plan(machines=("sim",), failures=(control.failure,)), repeat=size(1, 3))
+    runs = [run for run in suite.runs if int(run.name[:2]) == STORE.index(control) + 1]
+    assert runs
+    for run in runs:
+        (tmp_path / run.name).mkdir()
+        result = lifecycle.perform(Recording(tmp_path / run.name, run.scenario))
+        assert result.verdict is VIOLATED and (result.lost or not control.loses), result.headline
+
+
+def conclude(failure: str, *ends: tuple[Verdict, int | None], repeat: int = 2) -> ControlsResult:
+    suite = ControlRuns(Plan(failures=(failure,)), repeat=repeat)
+    assert len({run.scenario.seed for run in suite.runs}) == repeat
+    runs = (entry(suite.runs[0].cell, verdict, lost=lost) for verdict, lost in ends)
+    return suite.conclude(batch(*(replace(run, provoked=True) for run in runs)))
+
+
+@pytest.mark.parametrize(
+    ("failure", "second", "verdict", "counts"),
+    [
+        ("primary-lost", [(VIOLATED, 1)], HOLDS, (2, 0, 0)),
+        ("primary-lost", [(HOLDS, 0)], VIOLATED, (1, 0, 1)),
+        ("primary-lost", [(INCONCLUSIVE, None)], INCONCLUSIVE, (1, 1, 0)),
+        ("primary-lost", [(VIOLATED, 0)], INCONCLUSIVE, (1, 1, 0)),
+        ("primary-lost", [(ERROR, None)], ERROR, (1, 0, 0)),
+        ("primary-lost", [], INCONCLUSIVE, (1, 0, 0)),
+        ("logs-diverge", [(VIOLATED, 0)], HOLDS, (2, 0, 0)),
+        ("logs-diverge", [(HOLDS, 9)], VIOLATED, (1, 0, 1)),
+    ],
+)
+def test_a_control_must_be_caught_in_every_run(
+    failure: str, second: list[Any], verdict: Verdict, counts: tuple[int, ...]
+) -> None:
+    result = conclude(failure, (VIOLATED, 3), *second)
+    (cell,) = result.cells
+    assert (result.verdict, (cell.caught, cell.inconclusive, cell.ticked)) == (verdict, counts)
+
+
+@pytest.mark.parametrize("plan", [Plan(system="sqlite"), Plan(failures=("none",))])
+def test_a_choice_without_a_control_is_refused(plan: Plan) -> None:
+    with pytest.raises(UsageError, match="has no control"):
+        ControlRuns(plan)
+
+
+def test_the_page_shows_a_tick_and_nothing_of_an_unfinished_batch(tmp_path: Path) -> None:
+    result = conclude("primary-lost", (VIOLATED, 3), (HOLDS, 0))
+    for host, saved in (("quiet", result), ("busy", replace(result, interrupted=True))):
+        (tmp_path / f"reference-{host}").mkdir()
+        (tmp_path / f"reference-{host}/batch.json").write_bytes(msgspec.json.encode(saved))
+    (page := tmp_path / "page.md").touch()
+    known_bad.measure(tmp_path, ["quiet", "reference"])
+    known_bad.write(page, tmp_path)
+    assert "| `primary-lost` | reference: `async` | 1 of 2, 1 **ticked** | not measured |" in page.read_text()
+
+
+def verify(failure: str, verdict: Verdict, **control: Any) -> VerifyResult:
+    """Conclude a matrix in which `async` ends as given on local machines. `quorum` is violated there."""
+    modes = (Mode.ASYNC, Mode.SYNC, Mode.QUORUM)
+    suite = Verification(Plan(modes=modes, failures=(failure, "primary-restarts"), machines=("local", "sim")))
+    special = (
+        entry(f"async-{failure}-local", verdict, **control),
+        entry(f"async-{failure}-sim", lost=5),
+        entry(f"quorum-{failure}-local", VIOLATED),
+    )
+    runs = {run.cell: run for run in (*(entry(run.name) for run in suite.runs), *special)}
+    return suite.conclude(batch(*(replace(runs[run.cell], guards=run.guards) for run in suite.runs)))
+
+
+@pytest.mark.parametrize("failure", ["primary-lost", "primary-cut-off"])
+@pytest.mark.parametrize(("verdict", "lost"), [(HOLDS, 0), (INCONCLUSIVE, None)])
+def test_no_mode_passes_a_failure_on_machines_where_async_lost_nothing(
+    failure: str, verdict: Verdict, lost: int | None
+) -> None:
+    cells = {cell.name: cell for cell in verify(failure, verdict, lost=lost).cells if cell.state != "passing"}
+    assert {name: cell.state for name, cell in cells.items()} == {
+        f"async-{failure}-local": "inconclusive",
+        f"sync-{failure}-local": "inconclusive",
+        f"quorum-{failure}-local": "failing",
+    }
+    assert f"async must lose writes in {failure}" in cells[f"sync-{failure}-local"].why
+
+
+def test_the_reports_of_a_missed_control_agree_with_its_cell(tmp_path: Path) -> None:
+    calm = Scenario(name="a", mode=Mode.ASYNC, machines="sim", time_limit_s=0.5)
+    planned = PlannedRun(name="a", cell="a", scenario=calm, guards="primary-lost")
+    maker = attempts.Attempts(Interrupts())
+    with asyncio.Runner() as runner:
+        runner.run(maker.make(planned, tmp_path / "a", math.inf))
+        runner.run(maker.close())
+    for name in ("report.html", "summary.md"):
+        assert "INCONCLUSIVE: the control of primary-lost was not" in (tmp_path / "a" / name).read_text()
+
+
+def test_the_other_modes_pass_once_async_has_lost_a_write() -> None:
+    assert {cell.state for cell in verify("primary-lost", HOLDS, lost=1).cells} == {"passing", "failing"}
+
+
+@pytest.mark.parametrize(("losses", "state"), [((0, 0), "inconclusive"), ((0, 3), "passing")])
+def test_a_night_tries_a_missed_control_again_and_heeds_it(
+    tmp_path: Path, losses: tuple[int, ...], state: str
+) -> None:
+    cells = "{failures: primary-lost, modes: [async, sync], machines: local, seeds: {fixed: [0, 1], new: 0}}"
+    (tmp_path / "plan.yaml").write_text(f"budget: 1m\nmatrix: [{cells}]")
+    plan = load_plan(tmp_path / "plan.yaml")
+    record = replace(batch().record, cells=tuple(each.cell for each in plan.cells))
+    batch_directory.save_record(tmp_path, record)
+    suite = NightSuite(plan, batch_directory.read(tmp_path), NightHistory())
+    while run := suite.next(1000, ()):
+        assert (run.limit_s or 0) > sum(step.longest_wait_s for step in run.scenario.faults)
+        weak = run.scenario.mode is Mode.ASYNC
+        lost = losses[run.scenario.seed] * weak
+        summary = replace(entry(run.cell, lost=lost).summary, seed=run.scenario.seed)
+        made = attempts.entry_of(run, summary, tmp_path, 1)
+        assert bool(retries.first_try(made, tmp_path)) is (weak and not lost)
+        batch_directory.add_run(tmp_path, suite.take(run, made))
+    states = {cell.name: cell.state for cell in suite.conclude(batch_directory.read(tmp_path)).cells}
+    assert states["primary-lost.reference.sync.local"] == state
+
+
+def test_a_second_try_may_show_that_a_failure_does_not_apply(tmp_path: Path) -> None:
+    missed = entry("full", INCONCLUSIVE, machines="local")
+    roomy = entry("full", INCONCLUSIVE, skipped="it needed no new space", applies=False)
+    first = retries.first_try(missed, tmp_path)
+    assert first and not retries.combine(missed, first, roomy).summary.applies

@@ -1,0 +1,208 @@
+"""What a verification says of each mode in its first sentences, and of each cell in its tiles."""
+
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness.api.checker import CheckResult
+from harness.api.contract import Mode
+from harness.api.injection import Effect, Episode
+from harness.history.record.batch_result import BatchResult
+from harness.history.record.result import FaultTally, Outage
+from harness.report import batch_report, batch_text
+from harness.scenario.builtin.matrix import Plan
+from harness.verdict import Verdict
+from harness.verify.verification import Verification
+from tests.support.fakes.batch import batch, entry
+
+PLAN = Plan(modes=(Mode.ASYNC,), failures=("none", "primary-restarts", "primary-lost"))
+NOTHING_LOST = {"acknowledged": 9, "looked_for": 9, "lost": 0, "permitted": 0, "forbidden": 0}
+UNKNOWN = "loses no acknowledged write in 1 failure; Acked could not judge primary-lost"
+
+
+@pytest.fixture(autouse=True)
+def without_controls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let `async` pass without a loss."""
+    monkeypatch.setattr("nodes.systems.reference.ReferenceSystem.controls", ())
+
+
+def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
+    """Conclude a batch of harmless runs. `last` changes the last run, and None leaves it out."""
+    suite, entries = Verification(plan), []
+    for run in suite.runs:
+        if (fields := last if run is suite.runs[-1] else {}) is not None:
+            made = entry(run.name, **{**NOTHING_LOST, **fields})
+            entries.append(replace(made, summary=replace(made.summary, fault=run.fault, variant=run.variant)))
+    return suite.conclude(batch(*entries))
+
+
+@pytest.mark.parametrize(
+    ("last", "sentence"),
+    [
+        ({}, "loses no acknowledged write in 2 failures"),
+        ({"lost": 7, "permitted": 7}, "loses acknowledged writes in primary-lost (7 lost, permitted)"),
+        (
+            {"verdict": Verdict.VIOLATED, "lost": 7, "forbidden": 7},
+            "loses acknowledged writes in primary-lost (7 lost, forbidden)",
+        ),
+        (
+            {"verdict": Verdict.VIOLATED, "lost": 7, "permitted": 5, "forbidden": 2},
+            "loses acknowledged writes in primary-lost (7 lost, 2 forbidden)",
+        ),
+        (
+            {"verdict": Verdict.VIOLATED},
+            "loses no acknowledged write in 1 failure; it breaks another promise in primary-lost",
+        ),
+        (
+            {"verdict": Verdict.VIOLATED, "lost": 7, "permitted": 7},
+            "loses acknowledged writes in primary-lost (7 lost, permitted); "
+            "it breaks another promise in primary-lost",
+        ),
+        (
+            {"verdict": Verdict.INCONCLUSIVE, "lost": 7},
+            "loses acknowledged writes in primary-lost (7 lost, unproved); Acked could not judge primary-lost",
+        ),
+        ({"verdict": Verdict.INCONCLUSIVE}, UNKNOWN),
+        ({"verdict": Verdict.INCONCLUSIVE, "skipped": "no root"}, UNKNOWN),
+        ({"verdict": Verdict.ERROR, "error": "boom"}, UNKNOWN),
+        ({"looked_for": 0, "lost": None}, UNKNOWN),
+        (None, UNKNOWN),
+    ],
+)
+def test_a_failure_counts_as_harmless_only_if_its_cell_held_and_losses_were_looked_for(
+    last: dict[str, Any] | None, sentence: str
+) -> None:
+    assert conclude(last).answer.sentences == (f"async {sentence}.",)
+
+
+def test_the_control_cell_does_not_count_as_a_passed_failure() -> None:
+    plan = replace(PLAN, failures=("none",))
+    assert conclude({}, plan).answer.sentences == ("async loses no acknowledged write without a failure.",)
+    assert conclude(None, plan).answer.sentences == ("async passed no failure; Acked could not judge none.",)
+
+
+@pytest.mark.parametrize(
+    ("plan", "last", "headline"),
+    [
+        (Plan(), {}, "in 16 of 16 failures, each of 6 modes kept its promise"),
+        (
+            Plan(modes=(Mode.ASYNC, Mode.SYNC)),
+            {"verdict": Verdict.VIOLATED},
+            "in 16 of 16 failures, each of 2 modes kept its promise; 1 run broke its promise: sync-latency",
+        ),
+        (
+            replace(PLAN, modes=(Mode.ASYNC, Mode.SYNC)),
+            None,
+            "in 1 of 2 failures, each of 2 modes kept its promise; 1 run was not reached: sync-primary-lost",
+        ),
+        (
+            PLAN,
+            {"lost": 7, "permitted": 7},
+            "in 2 of 2 failures, async kept its promise; async had permitted losses",
+        ),
+        (
+            replace(PLAN, faults=("kill:all",)),
+            {},
+            "in 2 of 2 failures, async kept its promise; 1 of 1 other run kept its promise",
+        ),
+        (replace(PLAN, failures=("none",)), {}, "no failure was tried"),
+    ],
+)
+def test_the_headline_counts_failures_but_neither_controls_nor_measurements(
+    plan: Plan, last: dict[str, Any] | None, headline: str
+) -> None:
+    assert conclude(last, plan).headline == headline
+
+
+def test_each_kind_of_machines_has_its_own_sentence() -> None:
+    plan = replace(PLAN, failures=("primary-lost",), machines=("sim", "local"))
+    assert conclude(None, plan).answer.sentences == (
+        "async on sim machines loses no acknowledged write in 1 failure.",
+        "async on local machines passed no failure; Acked could not judge primary-lost.",
+    )
+
+
+def test_single_faults_give_no_answer() -> None:
+    assert conclude({}, Plan(modes=(Mode.ASYNC,), faults=("kill:all",))).answer is None
+
+
+def test_a_short_summary_keeps_the_sentence_of_every_mode() -> None:
+    result = conclude({}, replace(PLAN, modes=tuple(Mode)))
+    (answer,) = batch_text.answer(result, Path())
+    shortened = batch_text.one_screen(batch_text.sections(result, Path()))
+    assert len(answer.lines) == len(Mode) and answer.title not in [each.title for each in shortened]
+
+
+def outage(seconds: float, *, ended: bool = True) -> Outage:
+    return Outage(from_ns=0, seconds=seconds, faults=(), ended=ended)
+
+
+@pytest.mark.parametrize(
+    ("last", "classes", "text"),
+    [
+        ({"outages": (outage(1), outage(2.5))}, "holds", "✔ nothing lost writes stopped for 2.5 s"),
+        (
+            {"outages": (outage(3), outage(2, ended=False))},
+            "holds",
+            "✔ nothing lost writes stopped for over 2.0 s",
+        ),
+        (
+            {"faults": FaultTally(skipped=("power-cut",))},
+            "holds",
+            "✔ nothing lost writes went on the planned fault &#39;power-cut&#39; did not happen",
+        ),
+        ({"lost": 7, "permitted": 7}, "holds permitted", "▼ 7 lost, permitted writes went on"),
+        (
+            {"verdict": Verdict.VIOLATED, "lost": 7, "forbidden": 7},
+            "violated",
+            "✘ 7 lost, forbidden writes went on",
+        ),
+        ({"verdict": Verdict.VIOLATED}, "violated", "✘ violated writes went on"),
+        ({"verdict": Verdict.INCONCLUSIVE}, "inconclusive", "? inconclusive writes went on"),
+        (
+            {"verdict": Verdict.INCONCLUSIVE, "lost": 7},
+            "inconclusive",
+            "? inconclusive 7 lost, unproved writes went on",
+        ),
+        ({"verdict": Verdict.ERROR, "error": "boom", "lost": None, "checks": ()}, "error", "! error"),
+    ],
+)
+def test_a_tile_says_what_happened_with_its_own_sign_and_colour(
+    last: dict[str, Any], classes: str, text: str
+) -> None:
+    checks = (CheckResult(checker="durability", verdict=Verdict.HOLDS, summary=""),)
+    page = batch_report.render(conclude({"checks": checks, **last}), None, set())
+    found, markup = re.findall(r'<div class="tile ([^"]*)"[^>]*>(.*?)</div>', page, re.DOTALL)[-1]
+    assert (found, " ".join(re.sub("<[^>]*>", " ", markup).split())) == (classes, text)
+
+
+SWITCHOVER = Episode(id=0, fault="switchover", targets=("n2",), effects=(Effect.SWITCHED_OVER,), from_ns=0)
+
+
+def test_the_rows_are_grouped_and_a_loss_in_planned_work_is_named_apart() -> None:
+    plan = replace(PLAN, failures=("disk-fills", "primary-lost", "switchover"))
+    result = conclude({"lost": 3, "permitted": 3, "episodes": (SWITCHOVER,)}, plan)
+    page = batch_report.render(result, None, set())
+    assert re.findall('scope="rowgroup"[^>]*>([^<]+)', page) == ["Crashes", "Disks", "Planned work"]
+    headings = [row[0] for row in batch_text.all_cells(result).rows if not row[1]]
+    assert headings == ["CRASHES", "DISKS", "PLANNED WORK"]
+    assert "<small>no machine failed</small>" in page
+    assert re.search("writes were lost although no machine failed: [a-z_]+-switchover$", result.headline)
+
+
+def test_failures_and_single_faults_have_a_table_each() -> None:
+    page = batch_report.render(conclude({}, replace(PLAN, faults=("kill:all",))), None, set())
+    tables = re.findall(r'<table class="tiles matrix".*?</table>', page, re.DOTALL)
+    assert [re.findall('scope="row">([^<]+)', each) for each in tables] == [
+        [
+            "Nothing fails",
+            "The primary is killed, and restarts",
+            "The primary is lost, with data that it has not sent",
+        ],
+        ["kill"],
+    ]
+    assert re.findall('scope="col">([^<]+)', tables[0]) == ["async"]
+    assert page.index('id="answer"') < page.index('id="matrix"') < page.index("was there another copy?")

@@ -1,0 +1,111 @@
+"""The suite of `acked verify`: what it says of failovers."""
+
+from pathlib import Path
+
+import pytest
+
+from harness.api.contract import Contract, Failover, Mode, contract_for
+from harness.report import junit, markdown
+from harness.scenario import assembly
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.matrix import Plan
+from harness.verdict import Verdict
+from harness.verify.verification import Verification, VerifyResult
+from tests.support.fakes.batch import batch, entry
+from tests.support.fakes.store import StubSystem
+
+
+class FailoverSystem(StubSystem):
+    """A system whose contract says who makes another node the primary."""
+
+    def __init__(self, failover: Failover) -> None:
+        super().__init__()
+        self.failover = failover
+
+    def contract(self) -> Contract:
+        return contract_for(Mode.ASYNC, ("n1", "n2", "n3"), failover=self.failover)
+
+
+class Promotable(FailoverSystem):
+    async def promote(self, node: str, *, force: bool = False) -> None: ...
+
+
+NO_PROMOTION = "the system needs an operator to fail over, but has no `promote` method"
+
+
+@pytest.mark.parametrize(
+    ("system", "column", "why"),
+    [
+        (FailoverSystem(Failover.MANUAL), "primary-restarts primary-lost", NO_PROMOTION),
+        (Promotable(Failover.MANUAL), "none", "no fault caused one: add --failure primary-lost"),
+        (FailoverSystem(Failover.AUTOMATIC), "none", "no fault caused one: add --failure primary-lost"),
+        (Promotable(Failover.MANUAL), "replica-lags", "no node took over: see async-replica-lags"),
+    ],
+)
+def test_expect_no_loss_does_not_pass_without_a_failover(
+    monkeypatch: pytest.MonkeyPatch, system: FailoverSystem, column: str, why: str
+) -> None:
+    monkeypatch.setattr(assembly, "system", lambda scenario: system)
+
+    def conclude(verdict: Verdict = Verdict.HOLDS, failovers: int = 0, **plan: bool) -> VerifyResult:
+        suite = Verification(Plan(modes=(Mode.ASYNC,), failures=tuple(column.split()), **plan))
+        return suite.conclude(batch(*(entry(run.name, verdict, failovers=failovers) for run in suite.runs)))
+
+    plain, strict = conclude(), conclude(expect_no_loss=True)
+    assert (plain.verdict, strict.verdict) == (Verdict.HOLDS, Verdict.INCONCLUSIVE)
+    assert plain.without_failover == strict.without_failover == {"async": why}
+    assert strict.gaps == plain.sections[0].lines == (f"async: no failover counted; {why}",)
+    assert conclude(Verdict.VIOLATED, expect_no_loss=True).verdict is Verdict.VIOLATED
+    failed_over = conclude(failovers=2, expect_no_loss=True)
+    assert (failed_over.verdict, failed_over.failovers, failed_over.without_failover) == ("holds", 2, {})
+
+
+@pytest.mark.parametrize("failure", ["primary-restarts", "switchover", "rolling-restart", "replica-rebuilt"])
+def test_a_named_failure_that_needs_no_failover_passes_without_one(failure: str) -> None:
+    suite = Verification(Plan(modes=(Mode.ASYNC,), failures=(failure,), expect_no_loss=True))
+    result = suite.conclude(batch(*(entry(run.name, failovers=0) for run in suite.runs)))
+    assert (result.verdict, result.gaps) == (Verdict.HOLDS, ())
+
+
+def test_verify_does_not_advise_adding_a_failure_that_was_not_reached() -> None:
+    result = Verification(Plan(modes=(Mode.ASYNC,))).conclude(batch(entry("async-probe")))
+    assert result.without_failover == {"async": "no cell that loses the primary was judged"}
+
+
+def test_a_plan_adds_a_promotion_only_for_a_system_with_manual_failover(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def steps(system: FailoverSystem) -> list[list[str]]:
+        monkeypatch.setattr(assembly, "system", lambda scenario: system)
+        runs = Verification(Plan(modes=(Mode.ASYNC,), failures=("none", "primary-lost"))).runs
+        return [[step.fault for step in run.scenario.faults] for run in runs[1:]]
+
+    assert steps(FailoverSystem(Failover.MANUAL)) == []
+    assert steps(FailoverSystem(Failover.AUTOMATIC)) == [["partition", "power-cut", "disk-loss"]]
+    assert steps(Promotable(Failover.AUTOMATIC)) == [["partition", "power-cut", "disk-loss"]]
+    assert steps(Promotable(Failover.MANUAL)) == [["partition", "power-cut", "disk-loss", "promote"]]
+
+
+def test_the_textbook_is_in_the_package() -> None:
+    files = sorted((Path(__file__).parents[3] / "nodes/systems/textbook").glob("*.yaml"))
+    assert len(files) >= 30
+    assert list(matrix.textbook_texts()) == [(each.name, each.read_text()) for each in files]
+
+
+@pytest.mark.parametrize(
+    ("other", "verdict", "headline"),
+    [
+        ("primary-restarts", Verdict.HOLDS, "in 1 of 1 failure, sync kept its promise"),
+        ("none", Verdict.INCONCLUSIVE, "no failure applies"),
+    ],
+)
+def test_a_failure_that_does_not_apply_is_named_and_not_counted(
+    other: str, verdict: Verdict, headline: str
+) -> None:
+    suite = Verification(Plan(modes=(Mode.SYNC,), failures=("primary-paused", other)))
+    why = suite.runs[0].scenario.does_not_apply
+    void = entry("sync-primary-paused", Verdict.INCONCLUSIVE, skipped=why, applies=False)
+    result = suite.conclude(batch(void, entry(f"sync-{other}")))
+    assert result.verdict is verdict and headline in result.headline
+    assert f'<skipped message="does not apply: {why}"' in junit.of_batch(result).decode()
+    assert f"- sync-primary-paused: {why}" in markdown.of_batch(result).decode()

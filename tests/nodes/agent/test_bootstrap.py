@@ -1,0 +1,172 @@
+"""The agent's bootstrap on a machine: its folder, its code, and its errors."""
+
+import io
+import json
+import os
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from harness.api.backend import Host
+from nodes import source_code
+from nodes.agent import bootstrap
+from nodes.backends.ssh.channel import agent_code, agent_command
+from tests.support.host_capabilities import lacks
+
+
+def begin(folder: Path, sent: bytes = b"") -> list[dict[str, object]]:
+    """Run the bootstrap on `folder` and return what it says; its input ends after `sent`."""
+    source = Path(bootstrap.__file__).read_text()
+    done = subprocess.run(
+        [sys.executable, "-I", "-S", "-c", source, str(folder), "code", ""],
+        input=sent,
+        capture_output=True,
+        check=True,
+        timeout=60,
+    )
+    lines = done.stdout.decode().splitlines()
+    return [json.loads(line.removeprefix(bootstrap.MARK)) for line in lines]
+
+
+def names_in(folder: Path) -> list[str]:
+    return sorted(path.name for path in folder.iterdir())
+
+
+def agent(main: bytes) -> bytes:
+    data = source_code.pack(Path(), [], {"__main__.py": main}).data
+    return b"%d\n" % len(data) + data
+
+
+def test_the_agent_code_is_sent_once(tmp_path: Path) -> None:
+    folder = tmp_path / "acked"
+    code = agent(b"import sys; print('acked:' + '{\"argv\": 1}') if sys.argv[1] == 'attach' else None")
+    assert begin(folder, code) == [{"cached": False}, {"ready": True}, {"argv": 1}]
+    assert begin(folder, b"0\n") == [{"cached": True}, {"ready": True}, {"argv": 1}]
+    assert folder.stat().st_mode & 0o777 == 0o700
+    assert names_in(folder) == [f"agent-code-{bootstrap.boot_id()}", bootstrap.OWNER_MARKER]
+
+
+def test_code_that_another_connection_has_unpacked_meanwhile_is_used(tmp_path: Path) -> None:
+    folder, code = tmp_path / "acked", agent(b"")
+    begin(folder, code)
+    assert begin(folder, code)[1:] == [{"ready": True}]
+    assert names_in(folder) == [f"agent-code-{bootstrap.boot_id()}", bootstrap.OWNER_MARKER]
+
+
+def test_a_folder_of_others_is_left_alone(tmp_path: Path) -> None:
+    (tmp_path / "thesis").write_text("mine")
+    (said,) = begin(tmp_path)
+    assert "has something in it that Acked did not make" in str(said["error"])
+    assert names_in(tmp_path) == ["thesis"]
+
+
+@pytest.mark.parametrize("changed", [".", "above"])
+def test_a_folder_that_others_can_change_is_not_trusted(tmp_path: Path, changed: str) -> None:
+    folder = tmp_path / "above" / "acked"
+    folder.mkdir(parents=True)
+    (folder / bootstrap.OWNER_MARKER).touch()
+    stranger = folder if changed == "." else folder.parent
+    stranger.chmod(0o777)
+    (said,) = begin(folder)
+    assert said["error"] == f"others can change {stranger}: name a `directory` that only you can change"
+    stranger.chmod(0o755)
+    if not lacks("other users"):
+        os.chown(stranger, 65534, 65534)
+        assert "others can change" in str(begin(folder)[0])
+        os.chown(stranger, 0, 0)
+    assert begin(folder, agent(b""))[0] == {"cached": False}
+
+
+def test_a_failed_unpacking_leaves_no_files_behind(tmp_path: Path) -> None:
+    folder = tmp_path / "acked"
+    folder.mkdir()
+    (folder / bootstrap.OWNER_MARKER).touch()
+    (folder / f"agent-code-{bootstrap.boot_id()}").write_text("in the way")
+    said = begin(folder, agent(b""))
+    assert said[0] == {"cached": False}
+    assert "can't be written" in str(said[1]["error"])
+    assert names_in(folder) == [f"agent-code-{bootstrap.boot_id()}", bootstrap.OWNER_MARKER]
+
+
+@pytest.mark.parametrize("sent", [b"", b"10", b"1000\nPK"])
+def test_nothing_is_left_when_the_harness_dies_in_mid_message(tmp_path: Path, sent: bytes) -> None:
+    assert begin(tmp_path / "acked", sent) == [{"cached": False}]
+    assert not (tmp_path / "acked").exists()
+
+
+def test_nothing_is_left_when_the_harness_dies_once_it_has_sent_the_code(tmp_path: Path) -> None:
+    source = Path(bootstrap.__file__).read_text()
+    argv = [sys.executable, "-I", "-S", "-c", source, str(tmp_path / "acked"), "code", ""]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdin is not None and process.stdout is not None
+        process.stdout.readline()
+        process.stdout.close()
+        process.stdin.write(agent(b""))
+    assert not (tmp_path / "acked").exists()
+
+
+def test_the_agent_command_holds_no_password_and_passes_the_ssh_connection() -> None:
+    command = agent_command(Host(host="h", directory="/x y", sudo=True), password=True)
+    assert command.startswith("exec sudo -S -p ")
+    assert command.endswith(' "$SSH_CONNECTION"')
+    assert "'/x y'" in command
+    assert agent_command(Host(host="h", directory="", sudo=True), password=False).startswith(
+        "exec sudo -n --"
+    )
+
+
+def test_all_that_the_agent_imports_is_sent(tmp_path: Path) -> None:
+    archive_file = tmp_path / "agent.zip"
+    archive_file.write_bytes(agent_code().data)
+    check = "import nodes.agent.server, nodes.agent.attach, sys; print(sys.modules['harness'].__file__)"
+    done = subprocess.run(
+        [sys.executable, "-I", "-S", "-c", f"import sys; sys.path.insert(0, {str(archive_file)!r}); {check}"],
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=60,
+    )
+    assert done.stdout.strip() == f"{archive_file}/harness/__init__.py", done.stderr
+
+
+def test_the_same_sources_are_the_same_package(tmp_path: Path) -> None:
+    for name in ("one", "other"):
+        (tmp_path / name / "package").mkdir(parents=True)
+        (tmp_path / name / "package" / "a.py").write_text("x = 1\n")
+        (tmp_path / name / "package" / "notes.txt").write_text(name)
+    first = source_code.pack(tmp_path / "one", ["package"])
+    os.utime(tmp_path / "other/package/a.py", (1, 1))
+    assert source_code.pack(tmp_path / "other", ["package"]) == first
+    assert source_code.pack(tmp_path / "other", ["package"], {"b.py": b""}).name != first.name
+
+
+def test_a_machine_with_the_same_python_compiles_nothing(tmp_path: Path) -> None:
+    """What it runs is what was compiled here, even where the source is no Python."""
+    (tmp_path / "answer.py").write_text("value = 42\n")
+    package = source_code.pack(tmp_path, ["answer.py"])
+    there = tmp_path / "there"
+    with zipfile.ZipFile(io.BytesIO(package.data)) as archive_file:
+        archive_file.extractall(there)
+    (there / "answer.py").write_text("this is no Python\n")
+    done = subprocess.run(
+        [sys.executable, "-c", "import answer; print(answer.value)"],
+        capture_output=True,
+        text=True,
+        check=False,
+        cwd=there,
+        timeout=60,
+    )
+    assert done.stdout == "42\n", done.stderr
+    (tmp_path / "answer.py").write_text("value = 43\n")
+    assert source_code.pack(tmp_path, ["answer.py"]).name != package.name
+
+
+def test_attaching_to_an_agent_does_not_import_asyncio() -> None:
+    check = "import sys, nodes.agent.__main__, nodes.agent.attach; print('asyncio' in sys.modules)"
+    done = subprocess.run(
+        [sys.executable, "-c", check], capture_output=True, text=True, check=False, timeout=60
+    )
+    assert done.stdout == "False\n", done.stderr

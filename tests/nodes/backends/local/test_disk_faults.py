@@ -1,0 +1,305 @@
+"""The disk faults of local machines: what virtual machines do too, and what only the disk on FUSE does."""
+
+import asyncio
+import itertools
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from faults.base import able
+from faults.disk import DiskFull, DiskLoss, FlushError, FlushHold, LyingFlush, SlowDisk
+from faults.power import PowerCut
+from faults.process import Kill
+from harness.api import DiskFault, FaultyDisk, Killable, Machine, NodeError, NodeStatus, Role
+from harness.run.fault_coordinator import RunWorld
+from nodes.backends.local import LocalCluster
+from tests.support.backends.disk_conformance import (
+    CHECKS,
+    NO_OWN_FLUSH,
+    Writer,
+    bites,
+    durable,
+    say,
+    until_struck,
+    write,
+)
+from tests.support.backends.local_cluster import Lines, on_cluster
+from tests.support.effort import size
+from tests.support.fakes.store import StubSystem
+
+pytestmark = pytest.mark.needs("disk faults")
+
+
+async def conforms(cluster: LocalCluster) -> None:
+    machine = cluster.machines["n1"]
+    for check in CHECKS:
+        await check(machine)
+        await machine.wipe()
+
+
+def test_local_disk_faults_behave_as_on_virtual_machines(tmp_path: Path) -> None:
+    on_cluster(conforms, tmp_path, machines=1, faulty=True)
+
+
+async def lies(cluster: LocalCluster) -> None:
+    machine = cluster.machines["n1"]
+    for letter, healed in (("b", True), ("c", False)):
+        await machine.break_disk("k", DiskFault.LYING_FLUSH)
+        await say(machine, f"{write(letter, block=0)}; touch {letter}; sync .")
+        if healed:
+            await machine.mend_disk("k")
+        await machine.cut_power()
+        await machine.restore_power()
+        assert await durable(machine, blocks=1) == "b"
+        assert await say(machine, "ls") == "b\nlog\n"
+
+
+def test_a_power_cut_takes_falsely_flushed_data_unless_the_lying_flush_was_healed(tmp_path: Path) -> None:
+    on_cluster(lies, tmp_path, machines=1, faulty=True)
+
+
+CHECKPOINTS = """
+import os, threading
+def commit(name):
+    for number in range(100):
+        os.mkdir(f'{name}-{number}'), os.fsync(os.open('.', 0))
+threads = [threading.Thread(target=commit, args=[name]) for name in range(4)]
+for thread in threads:
+    thread.start()
+while any(thread.is_alive() for thread in threads):
+    os.system('sync -f .')
+"""
+"""Makes ext4 write its own blocks to their places while a process waits for a flush."""
+
+
+async def spares(cluster: LocalCluster) -> None:
+    machine = cluster.machines["n1"]
+    await machine.break_disk("k", DiskFault.FLUSH_ERROR)
+    await say(machine, f"{write('a', block=0, flush=False)}; sync -f .")
+    assert await durable(machine, blocks=1) == "a", "nobody flushes this file"
+    assert await say(machine, f'python3 -c "{CHECKPOINTS}"') == ""
+    assert await machine.disk_use(DiskFault.FLUSH_ERROR) == 0
+    assert await bites(machine, DiskFault.FLUSH_ERROR) == 0
+    assert "Input/output error" in await say(machine, write("b", block=1))
+    assert "error" not in await say(machine, write("c", block=2))
+    await machine.cut_power()
+    await machine.restore_power()
+    assert await durable(machine, blocks=3) == "a\0c"
+
+
+def test_a_flush_error_spares_background_writes_and_the_blocks_of_the_file_system(tmp_path: Path) -> None:
+    on_cluster(spares, tmp_path, machines=1, faulty=True)
+
+
+async def direct(cluster: LocalCluster) -> None:
+    world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
+    for way in ("direct-fdatasync", "direct-dsync", "direct-fsync"):
+        await say(machine, NO_OWN_FLUSH)
+        writer, fault, kept = await Writer(machine).start(), FlushError({}), "a"
+        await fault.inject(world, ("n1",))
+        for letter in "bcdefgh":
+            await writer.begin("direct", "other", letter)
+            assert await writer.answer() == "done"
+            await writer.begin(way, "log", letter)
+            if (answer := await writer.answer()) != "done":
+                break
+            kept = letter
+        assert answer == "Input/output error", way
+        proofs = (*await fault.evidence(world, ("n1",)), *await fault.heal(world, ("n1",)))
+        assert all(proof.shown for proof in proofs), proofs
+        assert any("mounted again" in proof.what for proof in proofs) == (way == "direct-fsync"), proofs
+        assert await say(machine, "head -qc1 log other") == kept + letter, way
+        await machine.wipe()
+
+
+def test_a_flush_after_direct_writes_fails_and_loses_only_those_of_its_file(tmp_path: Path) -> None:
+    on_cluster(direct, tmp_path, machines=1, faulty=True)
+
+
+TWO_FLUSHES = """
+import os, time
+from pathlib import Path
+from nodes.reference.files import HostFiles
+from nodes.reference.log import encode
+from nodes.reference.wal import Wal
+wal = Wal(Path.home() / "log", files=HostFiles(), segment_bytes=1 << 16)
+print("ready", flush=True)
+while not (Path.home() / "go").exists():
+    time.sleep(0.01)
+wal.write((encode(1, 1, b"x" * 5000),))
+failed = 0
+for flush in (lambda: os.fdatasync(wal.descriptor), lambda: wal.flush(1)):
+    try:
+        flush()
+    except OSError:
+        failed += 1
+print(failed, "failed", flush=True)
+"""
+
+
+async def two_flushes(cluster: LocalCluster) -> None:
+    machine, lines = cluster.machines["n1"], Lines()
+    await machine.start("log", [sys.executable, "-c", TWO_FLUSHES], on_line=lines)
+    await lines.wait_for(b"ready")
+    await machine.break_disk("k", DiskFault.FLUSH_ERROR)
+    await say(machine, "touch go")
+    await lines.wait_for(b"2 failed")
+
+
+def test_the_log_of_the_store_sees_an_error_that_its_background_flush_saw_first(tmp_path: Path) -> None:
+    on_cluster(two_flushes, tmp_path, machines=1, faulty=True)
+
+
+async def fills(cluster: LocalCluster) -> None:
+    machine = cluster.machines["n1"]
+    await machine.break_disk("k", DiskFault.FULL, amount=64 << 10)
+    assert await say(machine, "head -c 32768 /dev/zero >fits") == ""
+    assert "No space left" in await say(machine, "head -c 65536 /dev/zero >more; sync -f .")
+    (image,) = await asyncio.to_thread(list, Path(machine.directory).parent.glob("*.img"))
+    assert image.stat().st_blocks * 512 < image.stat().st_size / 10
+
+
+def test_a_nearly_full_disk_leaves_that_room_and_takes_none_on_the_host(tmp_path: Path) -> None:
+    on_cluster(fills, tmp_path, machines=1, faulty=True)
+
+
+async def cut_after_direct_write(cluster: LocalCluster, cut: PowerCut, says: str) -> str:
+    world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
+    await say(
+        machine, f"{NO_OWN_FLUSH}; {write('a', block=0)}; {write('b', block=0, flush=False)} oflag=direct"
+    )
+    assert says in (await cut.inject(world, ("n1",)))[-1].what
+    await cut.heal(world, ("n1",))
+    return await durable(machine, blocks=1)
+
+
+async def volatile(cluster: LocalCluster) -> None:
+    assert (
+        await cut_after_direct_write(cluster, PowerCut({"volatile_cache": True}), "a volatile cache") == "a"
+    )
+
+
+def test_a_power_cut_with_a_volatile_cache_loses_direct_writes_and_says_so(tmp_path: Path) -> None:
+    on_cluster(volatile, tmp_path, machines=1, faulty=True)
+
+
+async def plain(cluster: LocalCluster) -> None:
+    assert FaultyDisk.__name__ not in cluster.missing
+    assert ".fuse" not in await say(cluster.machines["n1"], "cat /proc/mounts")
+    assert await cut_after_direct_write(cluster, PowerCut({}), "no volatile cache") == "b"
+
+
+def test_a_run_without_disk_faults_has_no_fuse_and_keeps_direct_writes(tmp_path: Path) -> None:
+    on_cluster(plain, tmp_path, machines=1)
+
+
+class Appender(StubSystem):
+    """A system that appends to a file and flushes it, whatever fails."""
+
+    async def start(self, machine: Machine) -> None:
+        script = f"cd; while :; do {write('a', block=0)} oflag=append; sleep 0.02; done 2>/dev/null"
+        await machine.start("appender", ["sh", "-c", script])
+
+    async def status(self, node: str) -> NodeStatus:
+        return NodeStatus(role=Role.PRIMARY)
+
+
+async def crashes(cluster: LocalCluster) -> None:
+    world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
+    await world.system.start(machine)
+    kinds = (
+        (FlushError, {}),
+        (DiskFull, {}),
+        (SlowDisk, {"delay_ms": 50}),
+        (LyingFlush, {}),
+        (FlushHold, {}),
+    )
+    orders = list(itertools.product(kinds, (PowerCut, DiskLoss, Kill), (1, -1)))
+    for (kind, options), crash, order in size(orders[::5], orders):
+        faults = [kind(options), crash({})]
+        proofs = [proof for fault in faults for proof in await fault.inject(world, ("n1",))]
+        for fault in faults[::order]:
+            proofs += (*await fault.evidence(world, ("n1",)), *await fault.heal(world, ("n1",)))
+        assert all(proof.shown for proof in proofs), proofs
+        probe = await machine.probe_disk()
+        assert (probe.error, probe.full, probe.durable) == ("", False, True), proofs
+        assert await machine.alive()
+
+
+def test_a_crash_during_a_fault_heals_in_either_order(tmp_path: Path) -> None:
+    on_cluster(crashes, tmp_path, machines=1, faulty=True)
+
+
+class SlowToExit(StubSystem):
+    """A system that stops answering at a flush error, and exits only when it is asked for its status."""
+
+    def __init__(self, machine: Machine) -> None:
+        super().__init__()
+        self._machine = machine
+
+    async def start(self, machine: Machine) -> None:
+        script = f"cd; while {write('a', block=0)} oflag=append; do :; done; sleep 600"
+        await machine.start("server", ["sh", "-c", script])
+
+    async def status(self, node: str) -> NodeStatus:
+        await able(self._machine, Killable).kill()
+        raise NodeError("no answer")
+
+
+async def exits_late(cluster: LocalCluster) -> None:
+    machine = cluster.machines["n1"]
+    world, fault = RunWorld(cluster=cluster, system=SlowToExit(machine)), FlushError({})
+    await world.system.start(machine)
+    await fault.inject(world, ("n1",))
+    await until_struck(machine, DiskFault.FLUSH_ERROR)
+    assert (await fault.heal(world, ("n1",)))[-1].what.startswith("n1 runs again")
+
+
+def test_the_heal_restarts_a_server_that_is_still_exiting_after_the_error(tmp_path: Path) -> None:
+    on_cluster(exits_late, tmp_path, machines=1, faulty=True)
+
+
+async def cut_short(cluster: LocalCluster) -> None:
+    world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
+    await world.system.start(machine)
+    fault = SlowDisk({"delay_ms": 9000})
+    injection = asyncio.create_task(fault.inject(world, ("n1",)))
+    await say(
+        machine, "until test -e .acked-probe && grep -qs '(dd) D' /proc/[0-9]*/stat; do sleep 0.01; done"
+    )
+    await machine.cut_power()
+    assert await injection == ()
+    (proof,) = await fault.evidence(world, ("n1",))
+    assert proof.shown, proof
+
+
+def test_a_slow_disk_has_evidence_though_a_power_cut_ends_its_probe(tmp_path: Path) -> None:
+    on_cluster(cut_short, tmp_path, machines=1, faulty=True)
+
+
+SWALLOWED = """
+name: flush-error
+mode: semi_sync
+time_limit_s: 2.5
+recovery_s: 5
+faults:
+  - {flush-error: {}, target: primary, as: first, at_s: 0.1, for_s: 0.5}
+  - {power-cut: {}, target: $first, at_s: 2, for_s: 0.1}
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("change", "verdict"),
+    [("settings.bug=fsync-error-swallowed", "violated"), ("seed=1", "holds"), ("system=postgresql", "holds")],
+)
+def test_only_a_server_that_swallows_a_flush_error_is_accused(
+    tmp_path: Path, change: str, verdict: str
+) -> None:
+    (tmp_path / "scenario.yaml").write_text(SWALLOWED)
+    command = [sys.executable, "-m", "harness", "run", "scenario.yaml", "--json", "--set", change]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, timeout=300, check=False)
+    assert json.loads(done.stdout)["verdict"] == verdict, done.stdout

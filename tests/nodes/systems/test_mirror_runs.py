@@ -1,0 +1,100 @@
+"""The file mirror as a system under test, on local machines."""
+
+import json
+import sqlite3
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from nodes.mirror.bugs import BUGS
+from nodes.systems import planting
+from tests.support.effort import sample
+
+pytestmark = pytest.mark.needs("power cuts", "FUSE")
+
+
+def acked(folder: Path, *arguments: str) -> dict[str, Any]:
+    argv = [sys.executable, "-m", "harness", *arguments, "--json"]
+    result: dict[str, Any] = json.loads(
+        subprocess.run(argv, cwd=folder, stdout=subprocess.PIPE, check=False).stdout
+    )
+    return result
+
+
+def cell(folder: Path, mode: str, failure: str, **settings: object) -> dict[str, Any]:
+    changes = (f"--set=settings.{name}={value}" for name, value in settings.items())
+    options = f"--mode={mode}", f"--failure={failure}", "--no-shrink"
+    (found,) = acked(folder, "verify", "--system=mirror", *options, *changes)["cells"]
+    return dict(found["example"])
+
+
+@pytest.mark.main_job
+def test_a_synchronous_mirror_keeps_every_commit(tmp_path: Path) -> None:
+    run = cell(tmp_path, "sync", "flush-pending", application="sqlite")
+    assert (run["verdict"], run["lost"]) == ("holds", 0), run
+    assert "integrity" in {check["checker"] for check in run["checks"]}
+
+
+def test_commits_that_the_mirror_acknowledges_alone_count_as_degraded(tmp_path: Path) -> None:
+    run = cell(tmp_path, "sync", "replicas-down", alone_after_ms=200)
+    assert (run["verdict"], run["lost"] > 0) == ("holds", True), run
+    (results,) = tmp_path.glob("runs/2*/cells/sync-replicas-down/results.json")
+    (figures,) = (
+        each["figures"]
+        for each in json.loads(results.read_text())["checks"]
+        if each["checker"] == "durability"
+    )
+    assert figures["lost"] <= figures["degraded"] < figures["acknowledged"]
+
+
+BY_THE_MATRIX = {
+    "flush-returns-before-the-other-disk": "flush-pending",
+    "alone-without-the-witness": "logs-diverge",
+}
+
+
+@pytest.mark.parametrize("bug", sample(BY_THE_MATRIX, ["flush-returns-before-the-other-disk"]))
+def test_the_matrix_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
+    run = cell(tmp_path, "sync", BY_THE_MATRIX[bug], bug=bug, **BUGS[bug].where.settings)
+    assert (run["verdict"], run["forbidden"] > 0) == ("violated", True), run
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bug", [bug for bug in BUGS if bug not in BY_THE_MATRIX])
+def test_the_search_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
+    options = ("--system=mirror", f"--bug={bug}", "--no-shrink", "--seeds=3", "--time=1800", "--json")
+    argv = [
+        sys.executable,
+        "-m",
+        "tests.support.campaigns.planted_bugs",
+        *options,
+        f"--results={tmp_path}/runs",
+    ]
+    result = json.loads(subprocess.check_output(argv, cwd=Path(__file__).parents[3]))
+    assert (result["found"], result["accused"]) == (1, 0)
+
+
+@pytest.mark.parametrize("name", BUGS)
+def test_the_edit_of_each_planted_mirror_bug_applies_to_the_source(name: str) -> None:
+    (edit,) = BUGS[name].edits
+    assert edit.after in Path(planting.code_of(name), "nodes", "mirror", edit.module).read_text()
+
+
+def test_sqlite_loses_its_last_commit_without_any_mirror(tmp_path: Path) -> None:
+    result = acked(tmp_path, "run", "24a-sqlite-rollback-journal-full")
+    assert (result["verdict"], result["lost"] > 0) == ("violated", True)
+
+
+def test_the_check_of_sqlite_finds_an_index_that_lacks_rows(tmp_path: Path) -> None:
+    database = sqlite3.connect(tmp_path / "acked.db", isolation_level=None)
+    database.execute("CREATE TABLE t (a PRIMARY KEY)")
+    before = (tmp_path / "acked.db").read_bytes()
+    database.execute("INSERT INTO t VALUES ('x')")
+    database.close()
+    argv = [sys.executable, "-m", "nodes.systems.sqlite.server", "check"]
+    assert subprocess.check_output(argv, cwd=tmp_path) == b""
+    (tmp_path / "acked.db").write_bytes((tmp_path / "acked.db").read_bytes()[:-4096] + before[-4096:])
+    assert b"missing from index" in subprocess.check_output(argv, cwd=tmp_path)

@@ -1,0 +1,1 @@
+"""Helpers that tests, benchmarks and the targets of the Makefile import."""

@@ -1,0 +1,1 @@
+"""Helpers for tests of the local, SSH and Vagrant backends."""

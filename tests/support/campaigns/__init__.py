@@ -1,0 +1,1 @@
+"""Long self-tests of Acked, which the targets of the Makefile run as programs."""

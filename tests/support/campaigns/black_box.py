@@ -1,0 +1,231 @@
+"""Judges simulated runs twice, and prints the tables of docs/explanation/verdicts.md.
+
+    python -m tests.support.campaigns.black_box RUNS [FIRST_SEED]
+
+The *truth* judges with the nodes' reports, whose copies on disk come from the simulated disks. The *blind* judge
+gets only what the adapter of a real database gives: a history without log positions, samples of the roles, the
+evidence of faults, and the final reads.
+"""
+
+import sys
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ProcessPoolExecutor
+from unittest import mock
+
+import numpy as np
+from msgspec import Struct
+from msgspec.structs import replace
+
+from checkers.durability.classification import Breach, LossStatus
+from checkers.durability.classifier import LossClassifier
+from checkers.evidence.copy_holders import count_copies
+from checkers.evidence.facts import RunFacts
+from harness.analysis import checking, run_analysis
+from harness.api import Mode, RecordedRun, Verdict
+from harness.api.checker import Limits
+from harness.files import Scratch, in_memory
+from harness.history.history import History, without_positions
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.history.record.run_state import RunState
+from harness.randomness import Draws, derive
+from harness.run import lifecycle
+from harness.run.context import RunContext
+from harness.scenario.generated import scenarios, target
+from harness.scenario.generated.scenarios import Aim
+from harness.scenario.scenario import FaultStep, Scenario
+from nodes.reference.bugs import BUGS
+
+SPAN_S = 6.0
+
+
+def scenario(seed: int) -> Scenario:
+    """Return the scenario of a seed. Even seeds run the correct store, and odd seeds take turns with the bugs.
+
+    The search's own plans seldom lose a write of a synchronous mode. So most scenarios also get an accident.
+    All get a hold of flushes. Half of the runs of the correct store end with a power cut, if they have recovered.
+    """
+    draws = Draws(derive(seed, "blind"))
+    aim = target.planted(tuple(BUGS.values())[seed // 2 % len(BUGS)]) if seed % 2 else Aim()
+    if not aim.modes:
+        aim = replace(aim, modes=(draws.choice(tuple(Mode)),))
+    if draws.chance(0.3) and "give_up_after_ms" not in aim.settings:
+        aim = replace(aim, settings={"failover": "manual", **aim.settings})
+    drawn = scenarios.scenario(seed, replace(aim, span_s=SPAN_S, last_s=1.0))
+    added = _accident(draws) if draws.chance(0.7) else ()
+    faults = tuple(sorted((*drawn.faults, *added, _hold(draws)), key=lambda step: step.at_s))
+    return replace(drawn, faults=faults, time_limit_s=SPAN_S, final_power_cut=seed % 4 == 0)
+
+
+def _hold(draws: Draws) -> FaultStep:
+    target, at_s = draws.choice(("primary", "replica", "replicas", "all")), round(0.1 + 4 * draws.unit(), 3)
+    return FaultStep(fault="flush-hold", target=target, at_s=at_s, for_s=draws.choice((0.1, 0.3, 1.5)))
+
+
+def _accident(draws: Draws) -> list[FaultStep]:
+    """Draw a cut, then the end of the primary and perhaps of a holder, and perhaps an operator's promotion."""
+    at_s = round(0.3 + 2.5 * draws.unit(), 3)
+    end_s = round(at_s + draws.choice((0.2, 0.5, 1.5)), 3)
+    shape = draws.choice(("isolated", "isolated", "primary-isolated"))
+    target = "replica" if shape == "isolated" else "primary"
+    fault = draws.choice(("kill", "power-cut", "disk-loss", "disk-loss"))
+    victims = draws.choice(("primary", "primary+holder"))
+    steps = [
+        FaultStep(
+            fault="partition", target=target, at_s=at_s, for_s=end_s - at_s + 0.2, options={"shape": shape}
+        ),
+        FaultStep(fault=fault, target=victims, at_s=end_s, for_s=draws.choice((0.3, 1.5))),
+    ]
+    if draws.chance(0.6):
+        chosen = draws.choice(("most-advanced", "least-advanced", "n2", "slowest"))
+        steps.append(FaultStep(fault="promote", target=chosen, at_s=end_s + 0.25, options={"force": True}))
+    return steps
+
+
+def simulate(drawn: Scenario) -> RecordedRun:
+    """Return the run of a scenario. The harness asks the simulated nodes as it asks real ones."""
+
+    def unjudged(recording: Recording, live: bool) -> RunResult:
+        recovered = recording.state is not None and recording.state.survivor and not recording.state.unsettled
+        return run_analysis.unjudged(
+            recording.scenario, RunState(), Verdict.HOLDS if recovered else Verdict.INCONCLUSIVE
+        )
+
+    with (
+        Scratch(in_memory()) as folder,
+        mock.patch.object(RunContext, "observed", True),
+        mock.patch.object(lifecycle, "analyse", unjudged),
+    ):
+        lifecycle.perform(Recording(folder, drawn))
+        recording = Recording(folder)
+        assert recording.state is not None, "the run has saved its state"
+        return replace(
+            run_analysis.for_checkers(recording, recording.state, Limits()), statuses=recording.statuses
+        )
+
+
+def blinded(run: RecordedRun, *, named: bool) -> RecordedRun:
+    """Return a run without reports and log positions. Unless `named`, no reply to a write names its node."""
+    history = without_positions(run.history)
+    if not named:
+        history = History.of(replace(op, node=None) if run.workload.writes(op) else op for op in history)
+    return replace(run, history=history, events=(), reports=False)
+
+
+class Comparison(Struct, frozen=True, kw_only=True):
+    """Both judgements of one run.
+
+    `losses` counts the lost writes by their true status, their blind status, and their true breach or permit.
+    `short` counts the writes with too few copies by the truth, and `found` those of them that the blind judge
+    finds. `accusations` are blind findings that the truth contradicts, and all against the correct store.
+    """
+
+    seed: int
+    named: bool
+    losses: Counter[tuple[LossStatus, LossStatus, str]]
+    short: int
+    found: int
+    accusations: tuple[str, ...]
+
+    @property
+    def undecided(self) -> bool:
+        """Whether the blind judge calls the run's losses inconclusive."""
+        blind = {status for _, status, _ in self.losses}
+        return LossStatus.UNPROVED in blind and LossStatus.FORBIDDEN not in blind
+
+    @property
+    def missed(self) -> set[str]:
+        """The breaches that the blind judge permits."""
+        return {how for *both, how in self.losses if both == [LossStatus.FORBIDDEN, LossStatus.PERMITTED]}
+
+
+def compare(drawn: Scenario) -> list[Comparison]:
+    """Judge a run write by write: by the truth, and blind with and without names in the replies."""
+    run, seed = simulate(drawn), drawn.seed
+    # The truth must not rest on the evidence of holds, or it could never contradict that evidence.
+    plain = [
+        replace(each, injected=tuple(replace(p, hold=None) for p in each.injected)) for each in run.episodes
+    ]
+    facts = RunFacts(replace(run, statuses=(), episodes=plain))
+    rows, copies = np.flatnonzero(facts.ledger.lost()).tolist(), count_copies(facts)
+    truth = {lost.write.row: lost.classification for lost in LossClassifier(facts).classify(rows)}
+    compared = []
+    for named in (True, False):
+        blind = RunFacts(blinded(run, named=named))
+        pairs = [
+            (truth[lost.write.row], lost.classification) for lost in LossClassifier(blind).classify(rows)
+        ]
+        short = count_copies(blind).short
+        accusations = {
+            own.reason
+            for true, own in pairs
+            if (true.status, own.status) == (LossStatus.PERMITTED, LossStatus.FORBIDDEN)
+        }
+        # With a cut in one direction, a bug may acknowledge copies that exist but were never confirmed.
+        unconfirmed = seed % 2 and any("one-way" in each.detail for each in run.episodes)
+        if (short & ~copies.short & ~copies.unproved).any() and not unconfirmed:
+            accusations.add("too few copies")
+        if rows and named and not seed % 2:
+            accusations.update(true.reason for true, _ in pairs if true.status is LossStatus.FORBIDDEN)
+            checks = checking.judge_run(blind.run, (), ())
+            accusations.update(each.summary for each in checks if each.verdict is Verdict.VIOLATED)
+        compared.append(
+            Comparison(
+                seed=seed,
+                named=named,
+                losses=Counter((true.status, own.status, true.how) for true, own in pairs),
+                short=int(copies.short.sum()),
+                found=int((short & copies.short).sum()),
+                accusations=tuple(sorted(accusations)),
+            )
+        )
+    return compared
+
+
+def tables(compared: Sequence[Comparison]) -> Iterator[str]:
+    """Yield the lines of the tables in Markdown."""
+    yield "| node is named | runs | with losses | undecided | lost writes | undecided | missed | accused |"
+    yield "| --- " * 8 + "|"
+    for named in (True, False):
+        yield _row("yes" if named else "no", [each for each in compared if each.named == named])
+    some = [each for each in compared if each.named]
+    yield "\n| breach | runs | runs with a missed write | seeds |\n| --- | --- | --- | --- |"
+    for breach in Breach:
+        if true := [each for each in some if any(how == breach for _, _, how in each.losses)]:
+            seeds = [str(each.seed) for each in true if breach in each.missed]
+            yield f"| `{breach}` | {len(true)} | {len(seeds)} | {', '.join(seeds[:3])} |"
+    found, short = (
+        sum(map(bool, counts)) for counts in zip(*((each.found, each.short) for each in some), strict=True)
+    )
+    yield f"\nToo few copies, with or without a loss: in {short} runs. The blind judge finds {found} of these."
+    yield from (f"seed {each.seed}: FALSE: {text}" for each in compared for text in each.accusations)
+
+
+def _row(title: str, compared: Sequence[Comparison]) -> str:
+    lossy = [each for each in compared if each.losses]
+    undecided, writes = sum(each.undecided for each in lossy), Counter[str]()
+    for each in lossy:
+        for (true, own, _), count in each.losses.items():
+            if LossStatus.UNPROVED in (true, own):
+                writes["undecided"] += count
+            else:
+                writes["same" if true is own else "missed" if own is LossStatus.PERMITTED else "false"] += (
+                    count
+                )
+    cells = (len(compared), len(lossy), f"{undecided} ({undecided / max(1, len(lossy)):.0%})", writes.total())
+    kinds = (writes[kind] for kind in ("undecided", "missed", "false"))
+    return f"| {title} | {' | '.join(map(str, (*cells, *kinds)))} |"
+
+
+def main(count: str, first: str = "0") -> int:
+    """Compare `count` seeds on all cores. Return 1 if the blind judge made a false accusation."""
+    with ProcessPoolExecutor() as pool:
+        seeds = range(int(first), int(first) + int(count))
+        compared = [each for both in pool.map(compare, map(scenario, seeds), chunksize=10) for each in both]
+    print(*tables(compared), sep="\n")
+    return int(any(each.accusations for each in compared))
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

@@ -1,0 +1,88 @@
+"""Measures how well the keys of causes group the findings of each planted bug, and prints a Markdown table.
+
+    python -m tests.support.campaigns.grouping FOLDER [BUG ...]
+
+The violated runs stay in FOLDER. A later call only judges them again, so a change of the keys is cheap to measure.
+"""
+
+import shutil
+import sys
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from harness.analysis.run_analysis import analyse
+from harness.batch import attempts, simulation
+from harness.fuzz.search import Search
+from harness.history.record.recording import Recording
+from harness.history.record.result import RootCause
+from harness.history.record.summary import summarise
+from harness.run import lifecycle
+from harness.scenario import scenario_file
+from harness.scenario.generated import target
+from harness.verdict import Verdict
+
+RUNS = 10
+SEEDS = 100
+"""The search for a bug ends after `RUNS` violated runs, or after `SEEDS` seeds."""
+
+GOAL = 0.95
+
+Runs = Sequence[Sequence[RootCause]]
+
+
+def violated_runs(bug: str, folder: Path, runs: int = RUNS) -> Runs:
+    """Return the violated causes of each run in `folder`/`bug`. Search for such runs if that folder is missing."""
+    if not (folder / bug).exists():
+        search, unfinished = (
+            Search(target.planted(target.of(bug)), first=1, limit=SEEDS),
+            folder / f"{bug}.part",
+        )
+        shutil.rmtree(unfinished, ignore_errors=True)
+        unfinished.mkdir(parents=True)
+        while runs and (planned := search.next()):
+            (run := unfinished / planned.name).mkdir()
+            (run / "scenario.yaml").write_text(scenario_file.dump(planned.scenario))
+            summary = summarise(lifecycle.perform(recording := Recording(run, planned.scenario)), folder=None)
+            entry = attempts.entry_of(planned, summary, run, 0.0)
+            search.take(planned, replace(entry, features=simulation.features_of(recording)))
+            if summary.verdict is Verdict.VIOLATED:
+                runs -= 1
+            else:
+                shutil.rmtree(run)
+        unfinished.rename(folder / bug)
+    results = (analyse(Recording(run)) for run in sorted((folder / bug).iterdir()))
+    causes = ([each for each in result.causes if each.verdict is Verdict.VIOLATED] for result in results)
+    return list(filter(None, causes))
+
+
+def largest_group(runs: Runs) -> tuple[str, float]:
+    """Return the key with the most findings, and its share of all findings."""
+    findings = Counter(cause.key for causes in runs for cause in causes for _ in cause.findings)
+    ((key, count),) = findings.most_common(1)
+    return key, count / findings.total()
+
+
+def table(folder: Path, bugs: Sequence[str]) -> Iterator[str]:
+    """Yield the lines of the table, with the bugs of one group next to each other."""
+    found = {bug: runs for bug in bugs if (runs := violated_runs(bug, folder))}
+    groups = {bug: largest_group(runs) for bug, runs in found.items()}
+    yield "| largest group | bug | findings in it | runs with no other cause |"
+    yield "| --- | --- | ---: | ---: |"
+    for bug, (key, share) in sorted(groups.items(), key=lambda item: (item[1][0], item[0])):
+        alone = sum([cause.key for cause in causes] == [key] for causes in found[bug])
+        mark = "**" * (share < GOAL)
+        yield f"| `{key}` | `{bug}` | {mark}{int(100 * share)} %{mark} | {alone} of {len(found[bug])} |"
+    yield ""
+    for what, full in ((f"{RUNS} violated runs", True), ("fewer runs", False)):
+        shares = [share for bug, (_, share) in groups.items() if (len(found[bug]) >= RUNS) is full]
+        yield f"Of the {len(shares)} bugs with {what}, {sum(share >= GOAL for share in shares)} reach the goal."
+    yield f"The largest groups have {len({key for key, _ in groups.values()})} different keys."
+    if missing := [f"`{bug}`" for bug in bugs if bug not in found]:
+        yield f"No violation within {SEEDS} seeds: {', '.join(missing)}."
+
+
+if __name__ == "__main__":
+    print(*table(Path(sys.argv[1]), sys.argv[2:] or list(target.bugs())), sep="\n")

@@ -1,0 +1,157 @@
+"""Run each fault scenario of the matrix against the known-bad configurations of a system.
+
+Each configuration runs as the test case that `acked verify` would run. If it passes, its scenario can pass without
+testing anything, and the exit code is 1. The other codes are those of `acked`.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+
+import click
+from msgspec.structs import asdict, replace
+
+from harness.batch import conclusion
+from harness.batch.records import Batch, JournalEntry, by_cell
+from harness.batch.suite import ListedRuns, PlannedRun
+from harness.cli import batch_options, batches, options
+from harness.cli.batch_options import BatchOptions
+from harness.cli.batches import SuiteDefaults
+from harness.errors import UsageError
+from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
+from harness.history.record.summary import RunSummary
+from harness.scenario import assembly, overrides, scenario
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.matrix import Plan
+from harness.scenario.overrides import Override
+from harness.text import plural
+from harness.verdict import Verdict
+from harness.verify.verification import Verification
+from tests.support.campaigns import suite_command
+from tests.support.campaigns.known_bad_configurations import BY_SYSTEM, KnownBad
+
+COLUMNS = ("failure", "control", "caught", "inconclusive", "ticked")
+
+_WORDS = {CellState.PASSING: "caught", CellState.FAILING: "got a tick"}
+
+
+class ControlOutcome(CellResult, frozen=True, kw_only=True):
+    """How the runs of a control came out. Those that were skipped or ended in an error are in no count."""
+
+    failure: str
+    control: str
+    caught: int
+    inconclusive: int
+    ticked: int
+
+
+class ControlsResult(BatchResult, frozen=True, kw_only=True):
+    """The result of a system's controls. It holds if each of their runs was caught."""
+
+    cells: tuple[ControlOutcome, ...]
+
+
+class ControlRuns(ListedRuns):
+    """Runs the controls of the plan's system and failures, `repeat` times each. Raises UsageError."""
+
+    def __init__(self, plan: Plan, changes: Sequence[Override] = (), *, repeat: int = 1) -> None:
+        declared = BY_SYSTEM.get(plan.system)
+        if not declared:
+            raise UsageError(f"--system {plan.system}: it has no controls")
+        if missing := set(plan.failures) - {each.failure for each in declared}:
+            raise UsageError(f"--failure {min(missing)}: {plan.system} has no control for that")
+        self._repeat = repeat
+        self._controls = {
+            f"{number:02}-{each.mode}-{each.failure}": each
+            for number, each in enumerate(declared, 1)
+            if each.failure in plan.failures or not plan.failures
+        }
+        super().__init__(
+            _plan_run(name, control, replace(plan, seed=seed), changes)
+            for seed in range(plan.seed, plan.seed + repeat)
+            for name, control in self._controls.items()
+        )
+
+    def conclude(self, batch: Batch) -> ControlsResult:
+        """Judge Acked: it fails if a control got a tick."""
+        runs = by_cell(batch.runs)
+        cells = [self._outcome(name, runs[name]) for name in self._controls]
+        result = conclusion.conclude_batch(batch, cells)
+        caught = sum(cell.state is CellState.PASSING for cell in cells)
+        headline = f"{caught} of {plural(len(cells), 'control')} caught in every run"
+        rows = tuple(tuple(str(getattr(cell, column)) for column in COLUMNS) for cell in cells)
+        result = replace(
+            result,
+            headline="; ".join((headline, *result.gaps[:1])),
+            warnings=(),  # the weaknesses cause them
+            sections=(Section("Controls", columns=COLUMNS, rows=rows),),
+        )
+        return ControlsResult(**asdict(result))
+
+    def _outcome(self, name: str, runs: Sequence[JournalEntry]) -> ControlOutcome:
+        control = self._controls[name]
+        states = [(_state(control, run.summary), run.summary) for run in runs]
+        unmade = [(CellState.NOT_REACHED, None)] * (self._repeat - len(runs))
+        state, example = min((*states, *unmade), key=lambda each: each[0].rank())
+        counts = Counter(each for each, _ in states)
+        found = example and f"{_WORDS.get(state, 'not caught')}: {example.skipped or example.headline}"
+        return ControlOutcome(
+            name=name,
+            group="controls",
+            state=state,
+            headline=found or f"only {len(runs)} of {plural(self._repeat, 'run')} were made",
+            runs=len(runs),
+            alike=counts[state],
+            seconds=round(sum(run.seconds for run in runs), 1),
+            example=example,
+            failure=control.failure,
+            control=str(control),
+            caught=counts[CellState.PASSING],
+            inconclusive=counts[CellState.INCONCLUSIVE],
+            ticked=counts[CellState.FAILING],
+        )
+
+
+@click.command("python -m tests.support.campaigns.known_bad", help=__doc__)
+@click.option("--failure", "failures", multiple=True, metavar="NAME", help="Only this scenario (repeatable).")
+@click.option("--seed", type=options.SEED, default=1, help="The first seed.")
+@options.repeat
+@batch_options.add()
+def command(*, batch: BatchOptions, failures: tuple[str, ...], seed: int, repeat: int) -> int:
+    matrix.refuse_changes(batch.changes)
+    system = batch.system or scenario.DEFAULT_SYSTEM
+    usual = scenario.SIMULATOR if assembly.can_simulate(system) else scenario.DEFAULT_BACKEND
+    kind = batch.one_kind or (scenario.HOSTS_BACKEND if batch.hosts else usual)
+    plan = matrix.Plan(system=system, machines=(kind,), failures=failures, seed=seed)
+    suite, jobs = ControlRuns(plan, batch.changes, repeat=repeat), matrix.usual_jobs(plan, options.cpus())
+    return batches.execute(suite, batch, SuiteDefaults("controls", seed, suite.runs, len(suite.runs), jobs))
+
+
+def _plan_run(name: str, control: KnownBad, plan: Plan, changes: Sequence[Override]) -> PlannedRun:
+    plan = replace(plan, modes=(control.mode,), failures=(control.failure,), expect_no_loss=control.loses)
+    plan, _ = matrix.fit_to_machines(plan, configured=False)
+    weakness = overrides.of_value(f"the control {name}", "settings", control.settings)
+    (cell,) = Verification(plan, (weakness, *changes)).runs
+    return replace(
+        cell,
+        name=f"{name}-s{plan.seed}",
+        cell=name,
+        title="",
+        fault=None,
+        guards="",
+        subject=None,
+        provoked=True,
+    )
+
+
+def _state(control: KnownBad, run: RunSummary) -> CellState:
+    """Return PASSING if the control was caught, and FAILING for a tick. Another violation is neither."""
+    if run.lost if control.loses else run.verdict is Verdict.VIOLATED:
+        return CellState.PASSING
+    if run.skipped and run.applies:
+        return CellState.SKIPPED
+    states = {Verdict.HOLDS: CellState.FAILING, Verdict.ERROR: CellState.ERROR}
+    return states.get(run.verdict, CellState.INCONCLUSIVE)
+
+
+if __name__ == "__main__":
+    suite_command.main(command)

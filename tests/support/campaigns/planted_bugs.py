@@ -1,0 +1,342 @@
+"""Search for each planted bug with its hints, and check that the correct store passes.
+
+The search for a bug ends at the first violation. The canary repeats the search for the first bug without that bug,
+and must find nothing. Finally, the correct store is searched without hints.
+
+The exit code is 1 if a bug is missed or if there is a false positive. The other codes are those of `acked`.
+"""
+
+import math
+from collections.abc import Collection, Iterator, Sequence
+from typing import Any, Final
+
+import click
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from harness import plugins
+from harness.api.planning import BUG, Bug
+from harness.batch import availability, conclusion
+from harness.batch.records import Batch, JournalEntry, by_cell
+from harness.batch.suite import PlannedRun
+from harness.cli import batch_options, batches, options
+from harness.cli.batch_options import BatchOptions
+from harness.cli.batches import SuiteDefaults
+from harness.errors import UsageError
+from harness.fuzz.search import Search
+from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
+from harness.scenario import assembly, scenario
+from harness.scenario.generated import fault_steps, scenarios, target
+from harness.scenario.generated.scenarios import Aim
+from harness.text import plural
+from harness.verdict import Verdict
+from tests.support.campaigns import suite_command
+from tests.support.campaigns.rehearsal import Rehearsal
+
+CANARY: Final = "canary"
+CORRECT: Final = "correct-store"
+
+HOPELESS: Final = 20
+"""A hunt gives up when this many runs from its start have all ended in an error."""
+
+CANARY_SEEDS: Final = 40
+REAL_CANARY_SEEDS: Final = 12
+
+REAL_SHARE: Final = 0.9
+"""The share of the bugs that Acked must find with real processes, where a seed does not determine the run."""
+
+SPAN_S: Final = 4.0
+LAST_S: Final = 1.2
+"""In a real run the clients work for `SPAN_S`, and no fault begins in the last `LAST_S`."""
+
+RATE: Final = 300.0
+"""Operations per second in a real run. At a high rate, more operations meet a fault."""
+
+LOST_NAME: Final = "lost-name"
+"""A power cut that loses a file's new name although another file was flushed later.
+
+Only simulated disks do this. On ext4, flushing any new file makes all earlier names durable.
+"""
+
+SPECIAL_FAULTS: Final = {
+    "wall-clock-lease": "clock-jump",
+    "segment-without-directory-fsync": LOST_NAME,
+    "fsync-error-swallowed": "flush-error",
+    "short-write-acknowledged": "disk-full",
+    "log-trusted-after-a-failed-flush": "flush-error",
+}
+"""The bugs that need a fault which not every real backend can inject."""
+
+_COLUMNS = ("bug", "found by", "seeds", "seconds", "faults", "operations")
+
+
+class Hunt(CellResult, frozen=True, kw_only=True):
+    """The hunt for one bug. `checker` found it after `seeds` seeds, or is None.
+
+    The harness failed in `errors` runs. `faults` and `operations` give the size of the counterexample. A skipped
+    hunt `needs` a fault that the machines lack.
+    """
+
+    checker: str | None = None
+    seeds: int = 0
+    errors: int = 0
+    faults: int | None = None
+    operations: int | None = None
+    needs: str | None = None
+
+
+class SelfTest(BatchResult, frozen=True, kw_only=True):
+    """The result of a self-test, which had to find `needed` of the `bugs`.
+
+    The other cells are the canary and the correct store. `accused` of their runs were violated.
+    """
+
+    machines: str
+    blind: tuple[str, ...]
+    needed: int
+    found: int
+    accused: int
+    bugs: tuple[Hunt, ...]
+
+
+class SelfTestPlan(Struct, frozen=True, kw_only=True):
+    """The limits of a self-test, in which every search starts at the seed `first`.
+
+    Each bug gets `time_s` and `bug_seeds`, the canary `canary` seeds, and the correct store `silence` seeds. The
+    time is a sum over the runs, so neither shrinking nor a resume changes what a hunt gets.
+
+    The test must find `share` of the bugs. It ignores the checkers in `blind`, which shows whether a bug depends
+    on one checker. With `bugs_only`, the canary and the correct store do not run.
+    """
+
+    aim: Aim
+    bugs: tuple[str, ...]
+    time_s: float
+    bug_seeds: int | None = None
+    canary: int
+    silence: int
+    first: int = 1
+    share: float = 1.0
+    blind: tuple[str, ...] = ()
+    bugs_only: bool = False
+
+
+class _Seeds:
+    """The search of one cell, and what ends it."""
+
+    def __init__(self, name: str, aim: Aim, first: int, seeds: int | None, time_s: float | None) -> None:
+        self.name, self.source = name, new_search(aim, first=first, limit=seeds)
+        self.running = self.runs = self.errors = 0
+        self.found = False
+        self.left_s = time_s or math.inf
+
+    def is_over(self) -> bool:
+        hopeless = self.errors == self.runs >= HOPELESS
+        return self.found or hopeless or self.left_s <= 0
+
+
+class SelfTesting:
+    """Hunts each bug that the machines can expose, and then searches the canary and the correct store."""
+
+    def __init__(self, plan: SelfTestPlan) -> None:
+        self._plan = plan
+        self._bugs = [target.of(name, plan.aim.system) for name in plan.bugs]
+        hunted = {bug.name: self._aim_at(bug) for bug in self._bugs if not missing_fault(bug, plan.aim)}
+        first = next(iter(hunted.values()), plan.aim)
+        canary = replace(
+            first, settings={name: value for name, value in first.settings.items() if name != BUG}
+        )
+        searches = [
+            _Seeds(name, aim, plan.first, plan.bug_seeds, plan.time_s) for name, aim in hunted.items()
+        ]
+        if not plan.bugs_only:
+            searches.append(_Seeds(CANARY, canary, plan.first, plan.canary, plan.time_s))
+            searches.append(_Seeds(CORRECT, plan.aim, plan.first, plan.silence, None))
+        self._searches, self._left = {each.name: each for each in searches}, searches
+        self.scenarios = [scenarios.scenario(plan.first, aim) for aim in (*hunted.values(), plan.aim)]
+
+    def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
+        """Return the next run of the first search that is not over."""
+        while self._left:
+            search = self._left[0]
+            if not search.is_over():
+                if planned := search.source.next():
+                    search.running += 1
+                    return replace(
+                        planned,
+                        name=f"{search.name}-{planned.name}",
+                        cell=search.name,
+                        subject=None if self._plan.blind else search.name,
+                        provoked=search.name not in (CANARY, CORRECT),
+                    )
+                if search.running:
+                    return None
+            self._left.pop(0)
+        return None
+
+    def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
+        """Learn how a run ended. A violation that only blinded checkers see becomes inconclusive."""
+        search, summary = self._searches[planned.cell], entry.summary
+        if summary.verdict is Verdict.VIOLATED and self._plan.blind and not self._checker(entry):
+            entry = replace(entry, summary=replace(summary, verdict=Verdict.INCONCLUSIVE, causes=()))
+        search.running -= 1
+        search.left_s -= entry.seconds
+        if planned.counts:
+            search.runs += 1
+            search.errors += entry.summary.verdict is Verdict.ERROR
+            search.found |= entry.summary.verdict is Verdict.VIOLATED and planned.cell != CORRECT
+        return search.source.take(planned, entry)
+
+    def conclude(self, batch: Batch) -> SelfTest:
+        """Judge Acked. It fails if it accuses the correct store, or if it misses more bugs than it may."""
+        plan, runs = self._plan, by_cell(batch.runs)
+        hunts = [self._hunt(bug, runs[bug.name], batch) for bug in self._bugs]
+        controls = [self._control(name, runs[name]) for name in (CANARY, CORRECT) if name in self._searches]
+        wanted = sum(hunt.state is not CellState.SKIPPED for hunt in hunts)
+        needed = max(1, math.ceil(plan.share * wanted))
+        found = sum(hunt.state is CellState.PASSING for hunt in hunts)
+        accused = sum(
+            run.summary.verdict is Verdict.VIOLATED for name in (CANARY, CORRECT) for run in runs[name]
+        )
+        silence = f"{plural(accused, 'accusation')} in {plural(sum(each.runs for each in controls), 'run')}"
+        result = conclusion.conclude_batch(batch, [*hunts, *controls])
+        result = replace(
+            result,
+            verdict=conclusion.conclude_batch(batch, [*_deciding(hunts, needed), *controls]).verdict,
+            headline="; ".join(
+                (
+                    f"{found} of {plural(wanted, 'planted bug')} found",
+                    "the correct store was not run" if plan.bugs_only else f"{silence} without a bug",
+                    *result.gaps[:1],
+                )
+            ),
+            certainty={},
+            warnings=(),  # the bugs cause them
+            sections=(Section("Planted bugs", columns=_COLUMNS, rows=tuple(_rows(hunts))),),
+        )
+        return SelfTest(
+            **asdict(result),
+            machines=plan.aim.machines,
+            blind=plan.blind,
+            needed=needed,
+            found=found,
+            accused=accused,
+            bugs=tuple(hunts),
+        )
+
+    def _aim_at(self, bug: Bug) -> Aim:
+        aim, hints = self._plan.aim, target.planted(bug)
+        return replace(
+            aim,
+            modes=hints.modes,
+            faults=hints.faults,
+            nodes=hints.nodes,
+            settings={**hints.settings, **aim.settings},
+            workload=hints.workload,
+        )
+
+    def _checker(self, run: JournalEntry) -> str | None:
+        violated = (each.checker for each in run.summary.checks if each.verdict is Verdict.VIOLATED)
+        return next((checker for checker in violated if checker not in self._plan.blind), None)
+
+    def _control(self, name: str, runs: Sequence[JournalEntry]) -> CellResult:
+        cell = conclusion.conclude_cell(name, runs, group="controls")
+        if cell.state.verdict is Verdict.HOLDS and self._searches[name] in self._left:
+            return replace(
+                cell, state=CellState.NOT_REACHED, headline=f"cut short after {plural(len(runs), 'run')}"
+            )
+        return cell
+
+    def _hunt(self, bug: Bug, runs: Sequence[JournalEntry], batch: Batch) -> Hunt:
+        cell = conclusion.conclude_cell(bug.name, runs, group="planted bugs")
+        errors = sum(run.summary.verdict is Verdict.ERROR for run in runs)
+        hunt = Hunt(**asdict(cell), seeds=len(runs), errors=errors)
+        if fault := missing_fault(bug, self._plan.aim):
+            return replace(hunt, state=CellState.SKIPPED, headline=f"it needs {fault}", needs=fault)
+        if cell.state is not CellState.PASSING:
+            cut_short = self._searches[bug.name] in self._left or not runs
+            return hunt if cut_short or errors == len(runs) else replace(hunt, state=CellState.FAILING)
+        first = min(
+            (run for run in runs if run.summary.verdict is Verdict.VIOLATED), key=lambda run: run.summary.seed
+        )
+        if assembly.is_simulator(self._plan.aim.machines):  # later seeds ran only because workers were free
+            hunt = replace(hunt, seeds=first.summary.seed - self._plan.first + 1)
+        saved = [each for each in batch.shortest if each.cell == bug.name]
+        if shortest := min(saved, key=lambda each: each.size, default=None):
+            hunt = replace(hunt, faults=shortest.faults, operations=shortest.operations)
+        return replace(hunt, checker=self._checker(first))
+
+
+@click.command("python -m tests.support.campaigns.planted_bugs", help=__doc__)
+@click.option("--bug", "names", multiple=True, metavar="NAME", help="Only this planted bug (repeatable).")
+@click.option(
+    "--time", "time_s", type=options.SECONDS, default=600.0, metavar="S", help="Seconds of runs for each bug."
+)
+@click.option("--bug-seeds", type=options.COUNT, help="Number of seeds for each bug. [default: no limit]")
+@click.option(
+    "--seeds", "silence", type=options.COUNT, default=200, help="Number of seeds for the correct store."
+)
+@click.option("--bugs-only", is_flag=True, help="Do not run the canary and the correct store.")
+@click.option("--seed", "first", type=options.SEED, default=1, help="The first seed.")
+@click.option(
+    "--blind", multiple=True, metavar="CHECKER", help="Ignore this checker's findings (repeatable)."
+)
+@batch_options.add()
+def command(*, batch: BatchOptions, names: tuple[str, ...], **given: Any) -> int:
+    system = batch.system or scenario.DEFAULT_SYSTEM
+    bugs = tuple(target.of(name, system).name for name in dict.fromkeys(names)) or tuple(target.bugs(system))
+    if not bugs:
+        raise UsageError(f"--system {system}: it has no planted bugs")
+    for checker in given["blind"]:
+        target.one_of(checker, plugins.installed("acked.checkers"), "--blind")
+    aim = target.aim(system=system, machines=batch.one_kind, changes=batch.changes)
+    # Many bugs prevent recovery, so these runs do not get the long waits that `acked fuzz` gives real servers.
+    kept = {
+        name: value for name, value in aim.kept.items() if (name, value) not in target.REAL_PATIENCE.items()
+    }
+    batches.check_kind(aim.machines, batch)
+    simulated = assembly.is_simulator(aim.machines)
+    plan = SelfTestPlan(
+        aim=availability.fit(replace(aim, kept=kept)),
+        bugs=bugs,
+        canary=CANARY_SEEDS if simulated else REAL_CANARY_SEEDS,
+        share=1.0 if simulated else REAL_SHARE,
+        **given,
+    )
+    chosen = SuiteDefaults("planted-bugs", plan.first, plan, shrink=simulated)
+    return batches.execute(SelfTesting(plan), batch, chosen)
+
+
+def missing_fault(bug: Bug, aim: Aim) -> str | None:
+    """Return the fault that the bug needs and the aim's machines lack, if there is one."""
+    fault = SPECIAL_FAULTS.get(bug.name)
+    return (
+        None if assembly.is_simulator(aim.machines) or fault in fault_steps.possible(aim.lacking) else fault
+    )
+
+
+def new_search(aim: Aim, *, first: int, limit: int | None) -> Search | Rehearsal:
+    """Return the search of one test case. Real machines get short runs, and rehearsals of the bugs."""
+    if assembly.is_simulator(aim.machines):
+        return Search(aim, first=first, limit=limit)
+    faults = tuple(name for name in aim.faults if name in fault_steps.possible(aim.lacking))
+    aim = replace(aim, faults=faults, span_s=SPAN_S, last_s=LAST_S, rate=RATE)
+    rehearsed = BUG in aim.settings and assembly.can_simulate(aim.system)
+    return (Rehearsal if rehearsed else Search)(aim, first=first, limit=limit)
+
+
+def _deciding(hunts: Sequence[Hunt], needed: int) -> Sequence[Hunt]:
+    """Return the hunts that decide the verdict: the `needed` ones with the best results."""
+    tried = [hunt for hunt in hunts if hunt.state is not CellState.SKIPPED]
+    return sorted(tried or hunts, key=lambda hunt: hunt.state.rank())[-needed:]
+
+
+def _rows(hunts: Sequence[Hunt]) -> Iterator[tuple[str, ...]]:
+    for hunt in hunts:
+        found = hunt.checker or (f"waits for {hunt.needs}" if hunt.needs else "not found")
+        figures = (hunt.seeds, hunt.seconds, hunt.faults, hunt.operations)
+        yield hunt.name, found, *("-" if each is None else str(each) for each in figures)
+
+
+if __name__ == "__main__":
+    suite_command.main(command)

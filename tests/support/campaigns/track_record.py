@@ -1,0 +1,299 @@
+"""Reproduce the known issues of real databases.
+
+A CASE is a row number of the track record, a system, a name or a pattern; the default is all cases. --system keeps
+only the cases of that system. Each case runs until it gives its documented result or has used its tries.
+
+The exit code is 0 if every case gave its documented result, and 1 if a case did not. The other codes are those of
+`acked`.
+"""
+
+import fnmatch
+import statistics
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+
+import click
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from harness.api.contract import Promise
+from harness.batch import conclusion
+from harness.batch.availability import require_host
+from harness.batch.records import Batch, JournalEntry
+from harness.batch.suite import PlannedRun
+from harness.cli import batch_options, batches, options
+from harness.cli.batch_options import BatchOptions
+from harness.cli.batches import SuiteDefaults
+from harness.cli.display import say
+from harness.errors import UsageError
+from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
+from harness.history.record.summary import RunSummary
+from harness.scenario import overrides
+from harness.scenario.builtin.known_issues import KnownBehaviour, catalogue, load
+from harness.scenario.overrides import Override
+from harness.scenario.scenario import Scenario
+from harness.scenario.yaml_document import hint
+from harness.text import plural
+from harness.verdict import Verdict, merge
+from nodes.systems import installing
+from tests.support.campaigns import suite_command
+
+COLUMNS = (
+    "case",
+    "version",
+    "promise",
+    "expected",
+    "found",
+    "lost of acknowledged",
+    "as expected",
+    "seconds",
+)
+
+_PROMISES = {None: "contract", Promise.NO_LOSS: "no loss", Promise.READS_LAST: "reads last"}
+
+
+class CalibrationCase(Struct, frozen=True, kw_only=True):
+    """A row of the track record. Only an open case may lack a scenario."""
+
+    name: str
+    known: KnownBehaviour
+    scenario: Scenario | None = None
+
+
+class CaseOutcome(CellResult, frozen=True, kw_only=True):
+    """How a case came out. It passes if it was as documented. `row` has the `COLUMNS`."""
+
+    row: Mapping[str, str]
+
+
+class TrackRecord(BatchResult, frozen=True, kw_only=True):
+    """The result of a calibration."""
+
+    cells: tuple[CaseOutcome, ...]
+    repeat: int
+
+
+class Calibration:
+    """The runs that `repeat` repetitions of the cases need.
+
+    A repetition tries one seed after the other, until a run is as expected or the case's `tries` are used up.
+    """
+
+    def __init__(self, cases: Iterable[CalibrationCase], *, repeat: int) -> None:
+        self._cases, self._repeat = tuple(cases), repeat
+        self.scenarios = [case.scenario for case in self._cases if case.scenario]
+        self._started: set[str] = set()
+        self._runs: dict[str, JournalEntry] = {}
+
+    def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
+        """Return the next try of the first repetition that waits for one."""
+        for planned in self._due():
+            if planned.name not in self._started and planned.scenario.machines not in busy:
+                self._started.add(planned.name)
+                return planned
+        return None
+
+    def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
+        """Learn how a try ended."""
+        self._runs[planned.name] = entry
+        return entry
+
+    def conclude(self, batch: Batch) -> TrackRecord:
+        """Judge Acked: it fails if a case came out otherwise than documented. Open cases do not count."""
+        # A resumed batch that ends early has not asked for all runs of its journal.
+        self._runs |= {run.summary.name: run for run in batch.runs if not run.summary.interrupted}
+        cells = [self._outcome(case) for case in self._cases]
+        counted = [cell for cell, case in zip(cells, self._cases, strict=True) if not case.known.open]
+        agreed = sum(cell.state is CellState.PASSING for cell in counted)
+        result = conclusion.conclude_batch(batch, cells)
+        headline = f"{agreed} of {plural(len(counted), 'case')} came out as documented"
+        rows = tuple(tuple(cell.row.values()) for cell in cells)
+        result = replace(
+            result,
+            verdict=conclusion.conclude_batch(batch, counted).verdict,
+            headline="; ".join((headline, *result.gaps[:1])),
+            certainty={},  # the cases have different settings, and many are built to lose writes
+            sections=(Section("Track record", columns=COLUMNS, rows=rows),),
+        )
+        return TrackRecord(**asdict(result), repeat=self._repeat)
+
+    def _due(self) -> Iterator[PlannedRun]:
+        for number in range(self._repeat):
+            for case in self._cases:
+                if case.scenario and (seed := self._repetition(case, number)[1]) is not None:
+                    provoked = case.known.verdict is Verdict.VIOLATED
+                    yield PlannedRun(
+                        name=f"{case.name}-s{seed}",
+                        cell=case.name,
+                        scenario=replace(case.scenario, seed=seed),
+                        provoked=provoked,
+                        subject=None if provoked else "",
+                    )
+
+    def _repetition(self, case: CalibrationCase, number: int) -> tuple[list[JournalEntry], int | None]:
+        """Return the tries so far, and the next seed unless the repetition is finished."""
+        first = (case.scenario.seed if case.scenario else 0) + number * case.known.tries
+        tries: list[JournalEntry] = []
+        for seed in range(first, first + case.known.tries):
+            if (run := self._runs.get(f"{case.name}-s{seed}")) is None:
+                return tries, seed
+            tries.append(run)
+            if shown_by(case.known, run.summary) or contradicted_by(case.known, run.summary):
+                break
+        return tries, None
+
+    def _outcome(self, case: CalibrationCase) -> CaseOutcome:
+        repetitions = [self._repetition(case, number) for number in range(self._repeat)]
+        states = [
+            (_agreement(case, tries) if seed is None else CellState.NOT_REACHED, tries)
+            for tries, seed in repetitions
+        ]
+        state, worst = min(states, key=lambda each: each[0].rank())
+        row = dict(zip(COLUMNS, _row(case, [tries for tries, _ in repetitions if tries]), strict=True))
+        example = worst[-1].summary if worst else None
+        found = f"found {example.verdict}: {example.headline}" if example else "not run"
+        runs = [run for tries, _ in repetitions for run in tries]
+        return CaseOutcome(
+            name=case.name,
+            group=case.scenario.system if case.scenario else "",
+            state=CellState.WAITING if case.known.open and state is not CellState.PASSING else state,
+            headline=f"expected {row['expected']}; {found}",
+            why=case.known.open or "",
+            runs=len(runs),
+            alike=sum(len(tries) for each, tries in states if each is state),
+            seconds=round(sum(run.seconds for run in runs), 1),
+            example=example,
+            row=row,
+        )
+
+
+@click.command("python -m tests.support.campaigns.track_record", help=__doc__)
+@click.argument("wanted", metavar="[CASE]...", nargs=-1)
+@click.option("--short", is_flag=True, help="Only the cases that CI runs.")
+@click.option("--install", is_flag=True, help="First fetch the exact releases that the cases need.")
+@click.option(
+    "--third-party", is_flag=True, help="Accept third parties' wheels, as `acked system install` does."
+)
+@click.option("--soak", type=options.SECONDS, metavar="S", help="Run each safe configuration for this long.")
+@options.repeat
+@batch_options.add()
+def command(
+    *,
+    batch: BatchOptions,
+    wanted: tuple[str, ...],
+    short: bool,
+    install: bool,
+    third_party: bool,
+    soak: float | None,
+    repeat: int,
+) -> int:
+    if third_party and not install:
+        raise UsageError("--third-party needs --install")
+    chosen = cases(wanted, short=short, soak_s=soak, changes=batch._replace(system=None).all_changes())
+    if batch.system:
+        chosen = tuple(case for case in chosen if case.scenario and case.scenario.system == batch.system)
+        if not chosen:
+            raise UsageError(f"--system {batch.system}: none of these cases has that system")
+    suite = Calibration(chosen, repeat=repeat)
+    if install:
+        require_host((each.machines for each in suite.scenarios), batch.results)
+        pins = {
+            (each.system, version) for each in suite.scenarios if (version := each.settings.get("version"))
+        }
+        for system, version in sorted(pins):
+            say(installing.install(system, version, third_party=third_party), err=batch.as_json)
+    return batches.execute(suite, batch, SuiteDefaults("track-record", 0, chosen))
+
+
+def cases(
+    wanted: Sequence[str] = (),
+    *,
+    short: bool = False,
+    soak_s: float | None = None,
+    changes: Sequence[Override] = (),
+) -> tuple[CalibrationCase, ...]:
+    """Return the installed cases that are named by number, system, name or pattern; raises UsageError."""
+    index = dict(sorted(catalogue(), key=lambda entry: entry[0].name))
+    for word in wanted:
+        if not any(_matches(path, word) for path in index):
+            systems = sorted({path.parent.name for path in index})
+            raise UsageError(f"no case matches {word!r} (`acked list cases` lists all){hint(word, systems)}")
+    soak = [overrides.of_set(f"time_limit_s={soak_s:g}")] if soak_s else []
+    return tuple(
+        CalibrationCase(
+            name=path.stem, known=known, scenario=load(path, known, [*(soak if known.soak else ()), *changes])
+        )
+        for path, known in index.items()
+        if (known.ci or not short) and any(_matches(path, word) for word in wanted or ("*",))
+    )
+
+
+def shown_by(known: KnownBehaviour, result: RunSummary) -> bool:
+    """Return whether a run has the expected verdict, from the expected checker, with the expected loss."""
+    violated = {check.checker for check in result.checks if check.verdict is Verdict.VIOLATED}
+    return (
+        result.verdict is known.verdict
+        and (known.checker is None or known.checker in violated)
+        and (known.loses is None or (result.lost is not None and (result.lost > 0) == known.loses))
+    )
+
+
+def contradicted_by(known: KnownBehaviour, result: RunSummary) -> bool:
+    """Return whether a run shows harm that the case rules out. No further try can make up for that."""
+    accused = result.verdict is Verdict.VIOLATED and known.verdict is not Verdict.VIOLATED
+    return accused or (known.loses is False and bool(result.lost))
+
+
+def _matches(path: Path, word: str) -> bool:
+    row = word.lstrip("0")
+    patterns = (row, f"{row}-*", f"{row}[a-z]-*")
+    return word == path.parent.name or any(fnmatch.fnmatch(path.stem.lstrip("0"), each) for each in patterns)
+
+
+def _agreement(case: CalibrationCase, tries: Sequence[JournalEntry]) -> CellState:
+    """Return the state of a finished repetition."""
+    if (last := tries[-1].summary).skipped:
+        return CellState.SKIPPED
+    if shown_by(case.known, last):
+        return CellState.PASSING
+    undecided = {run.summary.verdict for run in tries} & {Verdict.INCONCLUSIVE, Verdict.ERROR}
+    if undecided and not contradicted_by(case.known, last):
+        return CellState.of(merge(undecided))
+    return CellState.FAILING
+
+
+def _row(case: CalibrationCase, repetitions: Sequence[Sequence[JournalEntry]]) -> tuple[str, ...]:
+    known, ends = case.known, [tries[-1].summary for tries in repetitions]
+    seconds = [
+        sum(run.seconds for run in tries) for tries in repetitions if shown_by(known, tries[-1].summary)
+    ]
+    losses = sorted((run.lost, run.acknowledged) for run in ends if run.lost is not None)
+    return (
+        case.name,
+        ", ".join(sorted({run.version for run in ends} - {""})) or "-",
+        _PROMISES[case.scenario.promise if case.scenario else None],
+        known.verdict + {True: ", a loss", False: ", no loss", None: ""}[known.loses],
+        _verdicts(ends),
+        "{} of {}".format(*losses[len(losses) // 2]) if losses else "-",
+        f"{len(seconds)} of {len(ends)}" + (", open" if known.open else "") + (", new" if known.new else ""),
+        _spread(seconds),
+    )
+
+
+def _verdicts(runs: Sequence[RunSummary]) -> str:
+    counts = Counter(run.verdict for run in runs)
+    if len(counts) > 1:
+        return ", ".join(f"{count} × {verdict}" for verdict, count in counts.most_common())
+    return next(iter(counts), "not run")
+
+
+def _spread(seconds: list[float]) -> str:
+    if len(seconds) < 2:
+        return f"{seconds[0]:.0f}" if seconds else "-"
+    low, median, high = statistics.quantiles(seconds, method="inclusive")
+    return f"{median:.0f} ({low:.0f} to {high:.0f})"
+
+
+if __name__ == "__main__":
+    suite_command.main(command)

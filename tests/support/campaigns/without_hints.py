@@ -1,0 +1,62 @@
+"""Measures whether Acked finds the losses of the track record without its scenarios, and prints a Markdown table.
+
+    python -m tests.support.campaigns.without_hints FOLDER [CASE ...]
+
+`acked verify` gets only the system, the mode, the number of nodes and the settings of a case. If that loses no
+write, `acked fuzz` gets them for three minutes. The runs stay in FOLDER, and a later call goes on with them.
+"""
+
+import json
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from harness import interpreter
+from harness.history.record.batch_result import BATCH_FILE, BatchResult
+from tests.support.campaigns import track_record
+from tests.support.campaigns.track_record import CalibrationCase
+
+LOSING = ("05a", "06a", "08c", "10a", "12a", "13b", "14b", "16a", "17a", "24a")
+"""These were named before the first measurement."""
+SAFE = ("05b", "12b", "15b", "18a")
+
+
+def row(case: CalibrationCase, folder: Path) -> str:
+    """Return what `verify` found, and what `fuzz` found if `verify` missed a loss."""
+    verified = _ask(case, folder, "verify", "--expect-no-loss")
+    runs = [cell.example for cell in verified.cells if cell.example]
+    found = ", ".join(f"{run.fault or run.name} ({run.lost})" for run in runs if run.lost)
+    if case.known.loses and not found:
+        fuzzed = _ask(case, folder, "fuzz", "--budget=3m", "--set=expect.loss=none")
+        lost = sum(finding.lost for finding in fuzzed.findings)
+        found = f"only `fuzz` ({lost})" if lost else f"**missed**, also by {fuzzed.runs} runs of `fuzz`"
+    return f"| {case.name} | {verified.verdict} | {found or 'none'} |"
+
+
+def _ask(case: CalibrationCase, folder: Path, command: str, *options: str) -> BatchResult:
+    assert case.scenario is not None, "none of these cases is open"
+    scenario, batch = case.scenario, folder / f"{case.name}-{command}"
+    settings = (f"--set=settings.{name}={json.dumps(value)}" for name, value in scenario.settings.items())
+    cluster = (
+        f"--system={scenario.system}",
+        f"--mode={scenario.mode}",
+        f"--nodes={scenario.nodes}",
+        *settings,
+    )
+    arguments = (command, *cluster, *options, "--no-shrink", f"--resume={batch}")
+    subprocess.run(interpreter.command("-m", "harness", *arguments), stdout=sys.stderr, check=False)
+    return msgspec.json.decode((batch / BATCH_FILE).read_bytes(), type=BatchResult)
+
+
+def main(folder: Path, wanted: Sequence[str]) -> None:
+    """Print the table."""
+    print("| case | `verify` | failures that lost writes, and how many |\n| --- | --- | --- |")
+    for case in track_record.cases(wanted or (*LOSING, *SAFE)):
+        print(row(case, folder), flush=True)
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), sys.argv[2:])

@@ -1,0 +1,1 @@
+"""Scripted runs and independent models for tests of the checkers."""

@@ -1,0 +1,1 @@
+"""Fake systems, clusters, runs and batches."""

@@ -1,0 +1,109 @@
+"""A batch whose runs are processes of `run_process.py`. Each behaves as its name says.
+
+`batch.py FOLDER NAME...` runs one in a process of its own, which can get real signals.
+"""
+
+import asyncio
+import json
+import sys
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from harness import files
+from harness.api.contract import Mode
+from harness.batch.attempts import Attempts
+from harness.batch.batch_directory import save_record
+from harness.batch.records import Batch, BatchRecord, JournalEntry
+from harness.batch.runner import Runner, RunnerSettings
+from harness.batch.suite import ListedRuns, PlannedRun
+from harness.history.record.batch_result import BatchResult
+from harness.history.record.result import RunResult
+from harness.history.record.summary import summarise
+from harness.run import signals
+from harness.run.interrupts import Interrupts
+from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
+
+FAKE = Path(__file__).with_name("run_process.py")
+NOW = datetime(2026, 1, 31, tzinfo=UTC)
+
+
+class Watched:
+    """Remembers the runs in the order of their starts, and which runs were in progress at each start."""
+
+    def __init__(self) -> None:
+        self.begun: dict[str, set[str]] = {}
+        self.done: list[str] = []
+
+    def started(self, planned: PlannedRun) -> None:
+        self.begun[planned.name] = self.begun.keys() - self.done
+
+    def ended(self, planned: PlannedRun, entry: JournalEntry, spent_s: float) -> None:
+        self.done.append(planned.name)
+
+    def note(self, text: str) -> None:
+        pass
+
+
+def record(**fields: Any) -> BatchRecord:
+    return BatchRecord(command="run", harness="0.1", started=NOW, updated=NOW, **{"budget_s": None, **fields})
+
+
+def planned(name: str, machines: str = "local", **fields: Any) -> PlannedRun:
+    scenario = Scenario(name=name, mode=Mode.ASYNC, seed=1, machines=machines)
+    return PlannedRun(name=name, cell=name, scenario=scenario, **fields)
+
+
+def entry(name: str, verdict: Verdict = Verdict.HOLDS, **fields: Any) -> JournalEntry:
+    """Return the entry of a run that never took place. `fields` are those of its result."""
+    summary = summarise(RunResult(name=name, verdict=verdict, mode="async", seed=1, **fields), folder=None)
+    return JournalEntry(cell=name, started=NOW, seconds=6.12, summary=summary)
+
+
+def batch(*runs: JournalEntry, **fields: Any) -> Batch:
+    """Return a finished batch. `fields` are those of its record."""
+    return Batch(name="x", record=record(**{"finished": True, **fields}), runs=runs)
+
+
+EMPTY = ListedRuns(()).conclude(batch())
+
+
+def command(scenario: Path, folder: Path) -> Sequence[str]:
+    return (sys.executable, str(FAKE), folder.name.removesuffix("-again"), str(folder))
+
+
+def work(
+    folder: Path,
+    *runs: str | PlannedRun,
+    jobs: int = 2,
+    watcher: Watched | None = None,
+    maker: Attempts | None = None,
+    **fields: Any,
+) -> BatchResult:
+    """Run a batch, or go on with it. `fields` are those of its record."""
+    files.begin(folder)
+    save_record(folder, record(**fields))
+    suite = ListedRuns(planned(each) if isinstance(each, str) else each for each in runs)
+    runner = Runner(
+        suite,
+        folder,
+        record(**fields),
+        settings=RunnerSettings(jobs=jobs),
+        maker=maker or Attempts(Interrupts(), command=command),
+        watcher=watcher or Watched(),
+    )
+    return suite.conclude(asyncio.run(runner.work()))
+
+
+def states(result: BatchResult) -> dict[str, str]:
+    return {cell.name: cell.state for cell in result.cells}
+
+
+if __name__ == "__main__":
+    signals.take()
+    interrupts = Interrupts()
+    signals.give(interrupts.notice)
+    result = work(Path(sys.argv[1]), *sys.argv[2:], maker=Attempts(interrupts, command=command))
+    print(json.dumps([result.interrupted, result.verdict, states(result)]))

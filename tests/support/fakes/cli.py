@@ -1,0 +1,79 @@
+"""Replaces the plugins and the runs behind the command line with fakes."""
+
+import functools
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness import files, plugins
+from harness.api.backend import MachineKind
+from harness.batch.attempts import Attempts
+from harness.cli import batches
+from harness.errors import UsageError
+from harness.history.record.recording import Recording
+from harness.history.record.result import RunResult
+from harness.run import lifecycle
+from harness.scenario.builtin import matrix
+from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
+from tests.support.fakes import batch
+from tests.support.fakes.store import StubSystem
+
+TEXTBOOK = "name: textbook-tail\nmode: async\n"
+
+SCENARIO = "name: tail\nmode: async\nseed: 3\ntime_limit_s: 2\nfaults:\n  - {kill: {}, target: n1, at_s: 1}\n"
+
+
+class Kind(MachineKind):
+    """A kind of machines that needs no preparation."""
+
+    entered = 0
+
+    def cluster(self, config: Any) -> Any: ...
+
+    def enter(self) -> None:
+        Kind.entered += 1
+
+
+def install(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Put stand-ins in the place of the machines and the systems."""
+    real = plugins.lookup
+
+    def load(group: str, name: str) -> Any:
+        if group in ("acked.faults", "acked.workloads", "acked.checkers"):
+            return real(group, name)
+        if (group, name) in (("acked.backends", "sim"), ("acked.systems", "mysql")):
+            raise UsageError(f"no {plugins.GROUPS[group]} is called '{name}' (installed: local)")
+        return {"acked.backends": Kind, "acked.systems": StubSystem}[group]
+
+    monkeypatch.setattr(plugins, "lookup", load)
+    monkeypatch.setattr(matrix, "textbook_texts", lambda system: iter([("t.yaml", TEXTBOOK)]))
+
+
+def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scenario, Path]]:
+    """Let runs end with a result of these fields; returns the list of what was run."""
+    ran = []
+
+    def execute(recording: Recording, **_: object) -> RunResult:
+        scenario, folder = recording.scenario, recording.folder
+        ran.append((scenario, folder))
+        values = {"verdict": Verdict.HOLDS, "acknowledged": 812, **fields}
+        result = RunResult(name=scenario.name, mode=scenario.mode, seed=scenario.seed, **values)
+        files.write_json(folder / "results.json", result)
+        return result
+
+    monkeypatch.setattr(lifecycle, "perform", execute)
+    return ran
+
+
+def behave(monkeypatch: pytest.MonkeyPatch, behaviours: Mapping[str, str]) -> None:
+    """Let each run of a batch behave as said by name; those not named hold."""
+
+    def command(scenario: Path, folder: Path) -> tuple[str, ...]:
+        behaviour = behaviours.get(folder.name.removesuffix("-again"), "holds")
+        return sys.executable, str(batch.FAKE), behaviour, str(folder)
+
+    monkeypatch.setattr(batches, "Attempts", functools.partial(Attempts, command=command))

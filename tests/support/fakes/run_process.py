@@ -1,0 +1,111 @@
+"""Stands in for the process of a cell: `run_process.py BEHAVIOUR FOLDER`."""
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from harness import files
+from harness.verdict import Verdict
+
+BEHAVIOUR, FOLDER = sys.argv[1], Path(sys.argv[2])
+
+
+def write(verdict: Verdict, *, skipped: str | None = None, forbidden: int = 0, cut: bool = False) -> None:
+    # Imported late: they load numpy, and a cell that hangs must get there before its deadline.
+    import msgspec
+
+    from harness.api.checker import CheckResult
+    from harness.history.record.result import RunResult
+
+    result = RunResult(
+        name=FOLDER.name,
+        verdict=verdict,
+        mode="async",
+        seed=1,
+        acknowledged=812,
+        looked_for=812,
+        lost=forbidden,
+        forbidden=forbidden,
+        skipped=skipped,
+        interrupted=cut,
+        checks=(CheckResult(checker="durability", verdict=verdict, summary=""),) if cut else (),
+    )
+    files.claim(FOLDER / "results.json").write_bytes(msgspec.json.encode(result))
+
+
+def note(number: int, frame: object) -> None:
+    with (FOLDER / "signals").open("a") as file:
+        file.write(f"{signal.Signals(number).name}\n")
+    if BEHAVIOUR.startswith("polite"):
+        write(Verdict.HOLDS)
+        os._exit(0)
+    if BEHAVIOUR.startswith("cut-"):
+        write(Verdict(BEHAVIOUR.removeprefix("cut-")), cut=True)
+        os._exit(130)
+
+
+def write_pid() -> None:
+    (FOLDER / ".pid").write_text(str(os.getpid()))
+    (FOLDER / ".pid").rename(FOLDER / "pid")
+
+
+FOLDER.mkdir(parents=True)
+files.begin(FOLDER)
+if BEHAVIOUR.startswith("starved"):
+    import msgspec
+
+    from harness.history.record import starvation
+
+    starved = starvation.Starved(from_ns=5, until_ns=9, late_s=0.4, waiting=1.0)
+    (FOLDER / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b"\n")
+match BEHAVIOUR:
+    case "starved-once" | "starved-crash" if FOLDER.name.endswith("-again"):
+        write(Verdict.HOLDS)
+    case "starved-once" | "starved-always" | "doubtful":
+        write(Verdict.INCONCLUSIVE)
+        sys.exit(2)
+    case "starved-crash":
+        raise RuntimeError("no answer in time")
+    case "starved-loss":
+        write(Verdict.INCONCLUSIVE, forbidden=1)
+        sys.exit(2)
+    case "starved-violated":
+        write(Verdict.VIOLATED)
+        sys.exit(1)
+    case "holds":
+        write(Verdict.HOLDS)
+    case "slow-holds":
+        time.sleep(0.3)
+        write(Verdict.HOLDS)
+    case "skipped":
+        write(Verdict.INCONCLUSIVE, skipped="kill needs a machine")
+        sys.exit(2)
+    case "violated":
+        write(Verdict.VIOLATED)
+        sys.exit(1)
+    case "violated-then-crash":
+        write(Verdict.VIOLATED)
+        sys.exit(77)
+    case "crash":
+        raise RuntimeError("the worker fell over")
+    case "killed":
+        os.kill(os.getpid(), signal.SIGKILL)
+    case "liar":
+        write(Verdict.HOLDS)
+        sys.exit(3)
+    case "garbage":
+        (FOLDER / "results.json").write_text('{"name": 1}')
+    case "hang":
+        child = subprocess.Popen(["sleep", "600"])
+        (FOLDER / "grandchild").write_text(str(child.pid))
+        time.sleep(600)
+    case _:
+        signal.signal(signal.SIGTERM, note)
+        if BEHAVIOUR.startswith("done"):
+            write(Verdict.HOLDS)
+        write_pid()
+        while True:
+            signal.pause()

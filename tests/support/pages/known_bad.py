@@ -1,0 +1,88 @@
+"""Measures the controls on real processes, and writes their table into a page, for `make controls`.
+
+python -m tests.support.pages.known_bad PAGE FOLDER [quiet] [busy] [SYSTEM...]
+
+Each system has a batch in FOLDER for each kind of host. A second call resumes those that have not finished.
+"""
+
+import contextlib
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import msgspec
+
+from harness.history.record.batch_result import BATCH_FILE
+from harness.scenario.builtin import fault_scenarios
+from tests.support.campaigns.known_bad import ControlOutcome, ControlsResult
+from tests.support.campaigns.known_bad_configurations import BY_SYSTEM
+from tests.support.pages.marked_parts import replace_part
+
+SYSTEMS = {"reference": (5, 3), "redis": (2, 1), "postgresql": (2, 1), "mariadb": (2, 1), "galera": (2, 1)}
+"""The runs of each control on each of the `HOSTS`."""
+
+HOSTS = {"quiet": 0, "busy": 4}
+"""The busy loops beside the runs."""
+
+_BUSY_LOOP = ("setpriv", "--pdeathsig", "KILL", "sh", "-c", "while :; do :; done")
+
+
+def measure(folder: Path, chosen: Sequence[str]) -> None:
+    """Run the unfinished batches of the chosen hosts and systems. To choose none means all."""
+    if unknown := set(chosen) - {*HOSTS, *SYSTEMS}:
+        sys.exit(f"{min(unknown)} is none of {', '.join((*HOSTS, *SYSTEMS))}")
+    for host in [each for each in HOSTS if each in chosen] or HOSTS:
+        for system in [each for each in SYSTEMS if each in chosen] or SYSTEMS:
+            if not _finished(batch := folder / f"{system}-{host}"):
+                repeat = SYSTEMS[system][list(HOSTS).index(host)]
+                command = [sys.executable, "-m", "tests.support.campaigns.known_bad", "--machines=local"]
+                with contextlib.ExitStack() as loops:
+                    for _ in range(HOSTS[host]):
+                        loops.callback(loops.enter_context(subprocess.Popen(_BUSY_LOOP)).kill)
+                    subprocess.call(
+                        [*command, f"--system={system}", f"--repeat={repeat}", f"--resume={batch}"]
+                    )
+            if not _finished(batch):
+                sys.exit(f"{batch} did not finish, so the page is left as it was")
+
+
+def write(page: Path, folder: Path) -> None:
+    """Put a row for each control into the page, with the figures of the finished batches in the folder."""
+    rows = sorted(_rows(folder), key=lambda row: row[0])
+    lines = ("| failure | control | quiet | busy |", "| --- " * 4 + "|", *(line for _, line in rows), "")
+    page.write_text(replace_part(page.read_text("utf-8"), "make controls", "\n".join(lines)), "utf-8")
+
+
+def _rows(folder: Path) -> Iterator[tuple[int, str]]:
+    for system in SYSTEMS:
+        measured = [_finished(folder / f"{system}-{host}") for host in HOSTS]
+        for control in BY_SYSTEM[system]:
+            figures = " | ".join(_figure(cells.get((control.failure, str(control)))) for cells in measured)
+            place = list(fault_scenarios.of_system(system)).index(control.failure)
+            yield place, f"| `{control.failure}` | {system}: `{control}` | {figures} |"
+
+
+def _finished(batch: Path) -> dict[tuple[str, str], ControlOutcome]:
+    """Return the cells of a batch by failure and control, or none unless the batch has run to its end."""
+    if not (batch / BATCH_FILE).is_file():
+        return {}
+    result = msgspec.json.decode((batch / BATCH_FILE).read_bytes(), type=ControlsResult)
+    return {
+        (cell.failure, cell.control): cell for cell in result.cells if not (result.interrupted or result.gaps)
+    }
+
+
+def _figure(cell: ControlOutcome | None) -> str:
+    if cell is None:
+        return "not measured"
+    others = {"inconclusive": cell.inconclusive, "**ticked**": cell.ticked}
+    others["without a verdict"] = cell.runs - cell.caught - sum(others.values())
+    return ", ".join(
+        (f"{cell.caught} of {cell.runs}", *(f"{count} {how}" for how, count in others.items() if count))
+    )
+
+
+if __name__ == "__main__":
+    measure(Path(sys.argv[2]), sys.argv[3:])
+    write(Path(sys.argv[1]), Path(sys.argv[2]))

@@ -1,0 +1,59 @@
+"""Writes the result of a self-test into docs/explanation/planted-bugs.md, for `make planted-bugs`.
+
+python -m tests.support.campaigns.planted_bugs --json | python -m tests.support.pages.planted_bugs PAGE
+"""
+
+import sys
+from collections import defaultdict
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+from harness.history.record.batch_result import CellState
+from harness.text import plural
+from tests.support.campaigns.planted_bugs import CANARY, CORRECT, SelfTest
+from tests.support.pages.marked_parts import replace_part
+
+_HEAD = ("| found by | bugs, with the seeds that each took |", "| --- | --- |")
+
+
+def write(page: Path, printed: bytes) -> None:
+    """Put the table into the page. Exits with a message if the self-test did not print a complete result."""
+    try:
+        result = msgspec.json.decode(printed, type=SelfTest)
+    except msgspec.DecodeError:
+        sys.exit(f"the self-test gave no result, so {page} is left as it was")
+    if result.interrupted or result.gaps or any(cell.state is CellState.NOT_REACHED for cell in result.cells):
+        sys.exit(f"the self-test did not finish, so {page} is left as it was")
+    mark = f"make planted-bugs: {result.machines}"
+    page.write_text(replace_part(page.read_text("utf-8"), mark, table(result)), "utf-8")
+
+
+def table(result: SelfTest) -> str:
+    """Return the table of the bugs, followed by the results of the canary and the correct store."""
+    return "\n".join((*_HEAD, *_rows(result), "", *_summary(result))) + "\n"
+
+
+def _rows(result: SelfTest) -> Iterator[str]:
+    rows = defaultdict(list)
+    for hunt in sorted(result.bugs, key=lambda hunt: (hunt.needs or "", not hunt.checker, hunt.checker)):
+        if hunt.needs:
+            rows[f"waits for `{hunt.needs}`"].append(hunt.name)
+        else:
+            rows[hunt.checker or "**not found**"].append(f"{hunt.name} ({hunt.seeds})")
+    return (f"| {checker} | {', '.join(bugs)} |" for checker, bugs in rows.items())
+
+
+def _summary(result: SelfTest) -> Iterator[str]:
+    waiting = sum(bool(hunt.needs) for hunt in result.bugs)
+    found = f"{result.found} of {plural(len(result.bugs) - waiting, 'bug')} found"
+    yield f"{found}; {waiting} wait for a fault." if waiting else f"{found}."
+    titles = {CANARY: "The canary, which has no bug", CORRECT: "The correct store"}
+    for cell in (each for each in result.cells if each.name in titles):
+        runs = f"{cell.alike} of {plural(cell.runs, 'run')}"
+        yield f"{titles[cell.name]}: {cell.state.outcome} in {runs}, of {cell.seconds:.0f} s together."
+
+
+if __name__ == "__main__":
+    write(Path(sys.argv[1]), sys.stdin.buffer.read())

@@ -1,0 +1,125 @@
+"""Probes every shipped system, and writes the table of docs/explanation/probe.md.
+
+    python -m tests.support.pages.probe FOLDER [NAME...]
+
+Each row is one `acked verify --probe` in a folder of its own, so the same command goes on after an interrupt. A
+row without a verdict runs again. If a row is violated, a power cut must confirm that. A NAME is the beginning of
+the folders to run, such as `redis`.
+"""
+
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from harness.api import Mode, Verdict
+from harness.history.record.batch_result import BATCH_FILE, BatchResult
+
+PAGE = Path(__file__).parents[3] / "docs/explanation/probe.md"
+HEAD = ("system", "settings", "the primary's disk", "a replica's memory", "a replica's disk", "result")
+
+
+class Row(NamedTuple):
+    """A system with the `options` of the command, or with a file of the `config`'s name and text."""
+
+    system: str
+    label: str
+    options: tuple[str, ...] = ()
+    config: tuple[str, str] | None = None
+
+    @property
+    def name(self) -> str:
+        """The name of the row's folder."""
+        return "-".join(re.findall(r"\w+", f"{self.system} {self.label}"))
+
+
+def presets(system: str, *modes: str) -> Iterator[Row]:
+    """Yield a row for each mode."""
+    return (Row(system, f"`{mode}`", ("--mode", mode)) for mode in modes)
+
+
+USUAL = ("async", "semi_sync_memory", "semi_sync")
+BOTH, ALONE = "preset and defaults", ("--nodes=1", "--mode=async")
+ROWS = (
+    *presets("reference", *Mode),
+    *presets("mirror", "async", "semi_sync_memory", "sync"),
+    *presets("postgresql", *USUAL, "quorum", "sync"),
+    Row(
+        "postgresql",
+        "`semi_sync`, `fsync = off`",
+        ("--mode=semi_sync", "--set=settings.parameters.fsync=off"),
+    ),
+    Row("postgresql", "defaults", config=("postgresql.conf", "max_connections = 100\n")),
+    *presets("patroni", *USUAL),
+    Row("patroni", "defaults", config=("patroni.yml", "scope: main\nbootstrap: {dcs: {ttl: 30}}\n")),
+    *presets("mysql", *USUAL),
+    Row("mysql", "defaults", config=("my.cnf", "[mysqld]\nmax_connections = 151\n")),
+    *presets("mariadb", *USUAL),
+    Row("mariadb", "defaults, `log_bin`", config=("my.cnf", "[mysqld]\nlog_bin\n")),
+    Row("galera", BOTH),
+    *presets("redis", *USUAL[:2]),
+    Row("redis", "defaults", config=("redis.conf", "appendonly no\n")),
+    *presets("valkey", *USUAL[:2]),
+    Row("valkey", "defaults", config=("valkey.conf", "appendonly no\n")),
+    Row("etcd", BOTH),
+    Row("zookeeper", BOTH),
+    Row("nats", BOTH, ("--mode=quorum",)),
+    Row("sqlite", "preset", ALONE),
+    Row("sqlite", "defaults", (*ALONE, "--set=settings.journal=delete", "--set=settings.synchronous=full")),
+    Row("litestream", BOTH, (*ALONE, "--set=workload.rate=20")),
+)
+
+
+def verify(row: Row, failure: str, root: Path, *, run: bool) -> BatchResult | None:
+    """Return the result of one cell if it has a verdict. Otherwise `run` it first."""
+    folder = root / row.name / failure
+    for path in folder.glob(f"*/{BATCH_FILE}"):
+        result = msgspec.json.decode(path.read_bytes(), type=BatchResult)
+        if result.verdict in (Verdict.HOLDS, Verdict.VIOLATED):
+            return result
+    if not run:
+        return None
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir(parents=True)
+    options = [f"--system={row.system}", f"--failure={failure}", f"--results={folder}", *row.options]
+    if row.config:
+        (file := folder.parent / row.config[0]).write_text(row.config[1])
+        options.append(f"--config={file}")
+    print(f"== {row.name}: {failure}", flush=True)
+    subprocess.run([sys.executable, "-m", "harness", "verify", *options], check=False)
+    return verify(row, failure, root, run=False)
+
+
+def cells(row: Row, root: Path, *, run: bool) -> tuple[str, ...]:
+    """Return one row of the table."""
+    result = verify(row, "probe", root, run=run)
+    if not result or not (probed := result.cells[0].example) or not (found := probed.measurement):
+        return row.system, row.label, "", "", "", "not measured"
+    outcome = "more than promised" if found.exceeds else "as promised"
+    if result.verdict is Verdict.VIOLATED:
+        crash = verify(row, "all-lose-power", root, run=run)
+        cut = crash.cells[0].example if crash else None
+        lost = f"a power cut lost {cut.lost} of {cut.looked_for}" if cut and cut.lost else "not confirmed"
+        outcome = f"**violated**; {lost}"
+    waits = [each.behaviour.removeprefix("waits for ") for each in found.copies]
+    version = re.search(r"\d+(\.\d+)+", probed.version) if row.system not in ("reference", "mirror") else None
+    return row.system + (f" {version[0]}" if version else ""), row.label, *(*waits, "", "")[:3], outcome
+
+
+def main(folder: str, *names: str) -> int:
+    """Run what is missing, and write the table. Return 1 if it has a gap."""
+    rows = [cells(row, Path(folder), run=row.name.startswith(names or "")) for row in ROWS]
+    table = "\n".join(f"| {' | '.join(row)} |" for row in (HEAD, ("---",) * len(HEAD), *rows))
+    PAGE.write_text(
+        re.sub(r"(?s)(<!-- make measured -->).*?(<!-- end -->)", rf"\1\n\n{table}\n\n\2", PAGE.read_text())
+    )
+    return int("not measured" in table or "not confirmed" in table)
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

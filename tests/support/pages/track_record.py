@@ -1,0 +1,55 @@
+"""Writes the result of a calibration into docs/explanation/track-record.md, for `make track-record`.
+
+python -m tests.support.campaigns.track_record --json | python -m tests.support.pages.track_record PAGE
+"""
+
+import os
+import re
+import sys
+from collections.abc import Iterator
+from datetime import date
+from pathlib import Path
+
+import msgspec
+
+from harness.history.record.batch_result import CellState
+from harness.scenario.builtin import known_issues
+from harness.text import escape_invisible
+from tests.support.campaigns.track_record import COLUMNS, TrackRecord
+from tests.support.pages.marked_parts import replace_part
+
+_SHOWN = [column for column in COLUMNS if column not in ("case", "expected")]
+_FOLDER = Path(__file__).parents[3] / "docs/explanation"
+
+
+def write(page: Path, printed: bytes) -> None:
+    """Put the table into the page. Exits with a message if the calibration did not print a complete result."""
+    try:
+        result = msgspec.json.decode(printed, type=TrackRecord)
+    except msgspec.DecodeError:
+        sys.exit(f"the calibration gave no result, so {page} is left as it was")
+    if result.interrupted or result.gaps or any(cell.state is CellState.NOT_REACHED for cell in result.cells):
+        sys.exit(f"the calibration did not finish, so {page} is left as it was")
+    table = "\n".join(_lines(result)) + "\n"
+    page.write_text(replace_part(page.read_text("utf-8"), "make track-record", table), "utf-8")
+
+
+def _lines(result: TrackRecord) -> Iterator[str]:
+    yield f"`make databases` with `--repeat {result.repeat}` measured this table on {date.today()}.\n"
+    yield f"| case | {' | '.join(_SHOWN)} |"
+    yield "| --- |" + " --- |" * len(_SHOWN)
+    catalogue = {path.stem: (path, known) for path, known in known_issues.catalogue()}
+    for case in result.cells:
+        path, known = catalogue[case.name]
+        name = f"[{case.name}]({os.path.relpath(path, _FOLDER)})" if path.exists() else case.name
+        about = _escaped(f"{known.setting}; {known.fault}")
+        cells = (_escaped(case.row[column]) for column in _SHOWN)
+        yield f"| {name}: {about} ([source]({known.source})) | {' | '.join(cells)} |"
+
+
+def _escaped(text: str) -> str:
+    return re.sub(r"([|<\[\\])", r"\\\1", escape_invisible(text))
+
+
+if __name__ == "__main__":
+    write(Path(sys.argv[1]), sys.stdin.buffer.read())

@@ -1,0 +1,129 @@
+"""The page of a run, as a reader sees it in a browser."""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from urllib.parse import unquote
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from harness.history.record.recording import Recording
+from harness.report import run_page
+
+SCENARIO = Path(__file__).parents[3] / "docs/examples/lagging-replica.yaml"
+HOSTILE = "</script><img src=x onerror=alert(1)>\u202egnp.\x1b[2J"
+ESCAPED = r"</script><img src=x onerror=alert(1)>\u202egnp.\x1b[2J"
+
+Visit = Callable[..., Page]
+
+
+def acked(*arguments: object, cwd: Path | None = None) -> int:
+    return subprocess.run(
+        [sys.executable, "-m", "harness", *map(str, arguments)], cwd=cwd, check=False
+    ).returncode
+
+
+@pytest.fixture(scope="module")
+def violated(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("a violated run")
+    bug = "--set=settings.bug=promote-the-shortest-log"
+    assert acked("run", SCENARIO, "--machines=sim", bug, "--set=workload.rate=80", "--folder", folder) == 1
+    return folder / "report.html"
+
+
+def test_the_first_screen_shows_the_promise_the_finding_and_one_cause(visit: Visit, violated: Path) -> None:
+    page, result = visit(violated), json.loads(violated.with_name("results.json").read_text())
+    finding = f"{result['lost']} of {result['acknowledged']} acknowledged writes were lost"
+    expect(page.get_by_role("heading", name=f"{finding}, and semi_sync forbids it")).to_be_in_viewport()
+    expect(page.locator(".verdict p")).to_contain_text("n3")
+    expect(page.get_by_text("The promise:")).to_be_in_viewport()
+    expect(page.locator(".cause")).to_be_in_viewport(ratio=1)
+    assert page.locator(".finding").count() > 10
+    assert page.locator(".finding:visible").count() == 0
+
+
+def test_the_keyboard_expands_the_findings_and_the_page_stays_accessible(
+    visit: Visit, audit: Callable, violated: Path
+) -> None:
+    page = visit(violated)
+    for summary in page.locator(".cause .more > summary").all():
+        summary.press("Enter")
+    expect(page.locator(".finding").first).to_be_visible()
+    audit(page)
+
+
+def test_a_check_links_to_its_meaning_and_one_that_did_not_apply_has_no_tick(
+    visit: Visit, violated: Path
+) -> None:
+    page = visit(violated)
+    row = page.locator(".checks tr", has_text="staleness")
+    expect(row.locator(".badge")).to_have_text(re.compile("^[^✔]*not judged$"))
+    row.get_by_role("link").click()
+    expect(page.locator(":target + dd")).to_be_in_viewport()
+    expect(page.locator(":target + dd")).to_contain_text("bound")
+    assert page.locator(".checks td:first-child a").count() == page.locator(".checks tbody tr").count()
+
+
+def test_every_link_of_the_run_page_resolves_and_every_command_works(
+    visit: Visit, violated: Path, tmp_path: Path
+) -> None:
+    page = visit(violated)
+    targets = set(page.locator("a").evaluate_all("links => links.map(link => link.getAttribute('href'))"))
+    assert targets >= {"history.jsonl", "scenario.yaml"}
+    for target in targets:
+        assert page.locator(target).count() if target[0] == "#" else (violated.parent / target).is_file(), (
+            target
+        )
+    commands = [shlex.split(text)[1:] for text in page.locator("#reproduce ~ pre").all_inner_texts()]
+    codes = {command[0]: acked(*command, cwd=tmp_path) for command in commands}
+    assert codes == {"run": 1, "check": 1}
+
+
+@pytest.mark.needs("pdftotext")
+def test_the_printed_run_page_is_complete_without_javascript(visit: Visit, violated: Path) -> None:
+    pdf = visit(violated, java_script_enabled=False, color_scheme="dark").pdf(format="A4")
+    text = " ".join(subprocess.check_output(["pdftotext", "-raw", "-", "-"], input=pdf).decode().split())
+    for part in (
+        "semi_sync forbids it", "Timeline", "the fault that matters", "the lost write",
+        "the last row before the loss became certain", "neither a pass nor a failure", "acked run",
+    ):  # fmt: skip
+        assert part in text
+
+
+def test_the_run_page_escapes_hostile_text(visit: Visit, violated: Path, tmp_path: Path) -> None:
+    folder = shutil.copytree(violated.parent, tmp_path / "run")
+    result = json.loads((folder / "results.json").read_text())
+    result["version"] = result["episodes"][0]["fault"] = result["checks"][0]["summary"] = HOSTILE
+    result["causes"][0] |= {"title": HOSTILE, "sentence": HOSTILE, "steps": [{"at_ns": 1, "text": HOSTILE}]}
+    (folder / "results.json").write_text(json.dumps(result))
+    log = folder / "logs/n1" / os.fsdecode(b'"><b>#?\xff.log')
+    log.parent.mkdir(parents=True, exist_ok=True)
+    log.touch()
+    run_page.write_run(Recording(folder))
+    page = visit(folder / "report.html")
+    text = page.locator("main").inner_text()
+    assert text.count(ESCAPED) >= 6
+    assert not re.search("[\u202e\x1b]", text + page.title())
+    assert page.locator("img").count() == 0
+    href = page.get_by_role("link", name="<b>").get_attribute("href")
+    assert folder / unquote(href, errors="surrogateescape") == log
+
+
+def test_the_page_of_a_passing_cell_names_its_permitted_losses_and_links_to_the_batch(
+    visit: Visit, audit: Callable, tmp_path: Path
+) -> None:
+    case = SCENARIO.parents[2] / "nodes/systems/textbook/01-async-failover.yaml"
+    assert acked("verify", case, "--machines=sim", "--results", tmp_path) == 0
+    page = visit(next(tmp_path.glob("latest/cells/*/report.html")))
+    expect(page.locator(".verdict h2")).to_have_text(re.compile(r"HOLDS: \d+ of [\d,]+ .* lost.*permit"))
+    expect(page.locator("#certainty ~ ul").first).to_contain_text("did not apply")
+    audit(page)
+    page.get_by_role("link", name="all cells").click()
+    expect(page).to_have_url((tmp_path / "latest/report.html").resolve().as_uri())

@@ -1,0 +1,151 @@
+"""One simulated verification with every kind of outcome: its page in a browser, and its outputs for programs."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+from urllib.parse import unquote
+from xml.etree import ElementTree as ET
+
+import jsonschema
+import msgspec
+import pytest
+from msgspec.structs import replace
+from playwright.sync_api import expect
+
+from harness.cli.catalog import RECORDS
+from harness.cli.command_line import main
+from harness.history.record.batch_result import CellState
+from harness.history.record.summary import FirstTry
+from harness.report import batch_report, junit, markdown
+from harness.verdict import Verdict
+from harness.verify.verification import VerifyResult
+
+SCHEMAS = Path(__file__).parents[3] / "docs" / "schemas"
+HOSTILE = "</td><img src=x onerror=alert(1)>\"'|\u202e\x1b[2J"
+COMMON = "mode: async\nmachines: sim\nworkload: {name: append, rate: 40}\n"
+SCENARIOS = {
+    "lossy": "promise: no acknowledged write is lost\nfaults: [{partition: {shape: primary-isolated}, at_s: 1}]",
+    "doubtful": "time_limit_s: 1\nexpect: {failover: shown}",
+}
+
+
+def acked(*args, cwd):
+    done = subprocess.run(
+        [sys.executable, "-m", "harness", *args, "--json"], cwd=cwd, capture_output=True, check=False
+    )
+    return json.loads(done.stdout)
+
+
+def validate(name, output):
+    jsonschema.validate(output, json.loads((SCHEMAS / f"{name}.json").read_text()))
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    home = tmp_path_factory.mktemp("verify")
+    for name, text in SCENARIOS.items():
+        (home / f"{name}.yaml").write_text(f"name: {name}\n{COMMON}{text}")
+    options = ("--machines=sim", "--mode=async", "--mode=sync", "--failure=none", "--time-limit=1")
+    return Path(acked("verify", "lossy.yaml", "doubtful.yaml", *options, cwd=home)["folder"])
+
+
+@pytest.fixture
+def result(folder):
+    return msgspec.json.decode((folder / "batch.json").read_bytes(), type=VerifyResult)
+
+
+def test_the_first_screen_has_the_counts_and_the_finding_even_without_script(folder, result, visit):
+    page = visit(folder / "report.html", java_script_enabled=False)
+    banner = page.locator(".verdict")
+    assert "VIOLATED: 0 of 2 runs kept their promise; 1 run broke its promise" in banner.inner_text()
+    assert page.get_by_text(result.cells[0].headline).first.bounding_box()["y"] < 600
+    assert page.locator("#list tbody tr:visible").count() == 4
+    assert page.locator("#filter").is_hidden()
+    assert (
+        page.get_by_role("link", name="3 of 3 disks").get_attribute("href") == "cells/sync-none/report.html"
+    )
+    banner.get_by_role("link", name="doubtful").click()
+    page.wait_for_url("**/cells/doubtful/report.html")
+
+
+def test_cells_are_filtered_by_verdict_and_text(folder, visit, audit):
+    page = visit(folder / "report.html")
+    shown = page.locator("#list tbody tr:visible td > a")
+    page.get_by_label("Verdict").select_option("holds")
+    expect(shown).to_have_text(["async-none", "sync-none"])
+    page.get_by_label("Verdict").press("Tab")
+    page.keyboard.type("LOST async")
+    expect(shown).to_have_text(["async-none"])
+    page.get_by_label("Verdict").select_option("")
+    expect(shown).to_have_text(["lossy", "async-none"])
+    expect(page.locator("output")).to_have_text("2 of 4 shown")
+    audit(page)
+    assert page.pdf().startswith(b"%PDF")
+
+
+def test_the_batch_page_escapes_hostile_text_and_a_skipped_cell_has_no_tick(result, visit, tmp_path):
+    first = FirstTry(verdict=Verdict.ERROR, why=HOSTILE, folder=HOSTILE)
+    cell = replace(result.cells[-1], name=HOSTILE, headline=HOSTILE)
+    run = replace(cell.example, **dict.fromkeys(("name", "headline", "variant", "system"), HOSTILE))
+    cells = (
+        replace(cell, state=CellState.FLAKY, example=replace(run, first_try=first, flaky=True)),
+        replace(
+            cell, state=CellState.SKIPPED, example=replace(run, verdict=Verdict.INCONCLUSIVE, skipped=HOSTILE)
+        ),
+    )
+    result = replace(result, cells=cells, headline=HOSTILE)
+    (tmp_path / "page.html").write_text(batch_report.render(result, None, {HOSTILE}))
+    page = visit(tmp_path / "page.html")
+    assert page.locator("img").count() == 0
+    link = page.get_by_role("link", name="See the first try").first
+    assert unquote(link.get_attribute("href")) == f"{HOSTILE}/report.html"
+    assert ["✔" in text for text in page.locator(".tile").all_inner_texts()] == [True, False]
+    flaky = ET.fromstring(junit.of_batch(result)).find(".//flakyError").get("message")
+    for text in (page.inner_text("main"), flaky, markdown.of_batch(result).decode()):
+        assert "\\u202e" in text and not {"\u202e", "\x1b"} & set(text)
+
+
+def test_junit_and_markdown_report_the_finding(folder, result):
+    assert (
+        result.headline
+        == "0 of 2 runs kept their promise; 1 run broke its promise: lossy; 1 run could not be judged: doubtful; "
+        "only simulated machines ran (`acked doctor` says what real processes need)"
+    )
+    lossy = result.cells[0].example
+    assert lossy.headline.startswith(f"{lossy.lost} of {lossy.acknowledged} acknowledged writes were lost")
+    for place in (folder, folder / "cells" / "lossy"):
+        failure = ET.parse(place / "junit.xml").find(".//testcase[@name='lossy']/failure")
+        assert failure.get("message").startswith(lossy.headline)
+        assert lossy.headline in (place / "summary.md").read_text()
+
+
+def test_a_check_that_did_not_apply_never_holds(folder, result):
+    (check,) = (each for each in result.cells[-1].example.checks if each.checker == "truncation")
+    assert (check.verdict, check.applies) == (None, False)
+    assert "truncation: not judged: no node" in (folder / "cells/sync-none/junit.xml").read_text()
+    assert "| truncation | not judged |" in (folder / "cells/sync-none/summary.md").read_text()
+
+
+def test_real_outputs_match_the_published_schemas(folder, tmp_path):
+    run = folder / "cells" / "lossy"
+    printed = json.loads(run.with_suffix(".stdout").read_text())
+    validate("verify", json.loads((folder / "batch.json").read_text()))
+    validate("run", printed)
+    validate("run", acked("run", "--bogus", cwd=tmp_path))
+    for name, key, *args in (
+        ("run", "runs", run.with_suffix(".yaml"), "--repeat=2"),
+        ("check", "acknowledged", run),
+    ):
+        output = acked(name, *args, cwd=tmp_path)
+        assert output[key]
+        validate(name, output)
+    with pytest.raises(jsonschema.ValidationError):
+        validate("run", printed | {"lost": "many"})
+
+
+@pytest.mark.parametrize("name", RECORDS)
+def test_the_published_schemas_are_current(name, capsys):
+    assert main(["list", "schemas", name]) == 0
+    published = json.loads((SCHEMAS / f"{name}.json").read_text())
+    assert json.loads(capsys.readouterr().out) == published, "run `make schemas`"

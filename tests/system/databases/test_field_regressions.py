@@ -1,0 +1,51 @@
+"""Scenarios from the field on real databases. Acked once got each of these verdicts wrong."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness.history.record.recording import Recording
+from tests.support.effort import sample
+
+pytestmark = pytest.mark.needs("redis-server", "power cuts", "PostgreSQL", "mariadbd")
+
+CASES = (
+    ("earlier-promotion", "durability", ("violated",)),
+    ("acknowledged-alone", "copies", ("violated",)),
+    ("standstill-under-a-primary", "liveness", ("violated",)),
+    ("isolated-standby-promoted", "durability", ("holds",)),
+    ("standby-shows-a-waiting-commit", "dirty-read", ("holds",)),
+    ("replicas-merely-behind", "liveness", ("holds", "inconclusive")),
+    ("power-cut-in-a-handshake", "liveness", ("holds",)),
+)
+
+
+@pytest.mark.parametrize(("case", "checker", "right"), sample(CASES, CASES[3:4]))
+def test_a_once_misjudged_scenario_gets_the_right_verdict(
+    tmp_path: Path, case: str, checker: str, right: tuple[str, ...]
+) -> None:
+    scenario = Path(__file__).with_name("field") / f"{case}.yaml"
+    command = [
+        sys.executable,
+        "-m",
+        "harness",
+        "run",
+        str(scenario),
+        "--json",
+        "--folder",
+        str(tmp_path / "run"),
+    ]
+    result = json.loads(subprocess.run(command, capture_output=True, timeout=600, check=False).stdout)
+    checks = {check["checker"]: check for check in result["checks"]}
+    assert result["verdict"] in right and checks[checker]["verdict"] in right, result["causes"]
+    if case == "isolated-standby-promoted":
+        assert result["permitted"] > 0
+        recording = Recording(tmp_path / "run")
+        (promotion,) = (each for each in recording.episodes if each.fault == "promote")
+        read = next(
+            each for each in recording.history if each.process < 0 and each.call_ns >= promotion.injected_ns
+        )
+        assert (read.f, read.node, read.call_ns < promotion.healing_ns) == ("peek", "n3", True)

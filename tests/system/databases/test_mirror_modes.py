@@ -1,0 +1,49 @@
+"""Tests of each mode of the file mirror with a real application."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.effort import sample
+
+pytestmark = pytest.mark.needs("power cuts", "FUSE")
+
+
+def acked(folder: Path, *arguments: str) -> dict[str, Any]:
+    argv = [sys.executable, "-m", "harness", *arguments, "--json"]
+    result: dict[str, Any] = json.loads(
+        subprocess.run(argv, cwd=folder, stdout=subprocess.PIPE, check=False).stdout
+    )
+    return result
+
+
+def cell(folder: Path, mode: str, failure: str, **settings: object) -> dict[str, Any]:
+    changes = (f"--set=settings.{name}={value}" for name, value in settings.items())
+    options = f"--mode={mode}", f"--failure={failure}", "--no-shrink"
+    (found,) = acked(folder, "verify", "--system=mirror", *options, *changes)["cells"]
+    return dict(found["example"])
+
+
+@pytest.mark.needs("PostgreSQL")
+@pytest.mark.parametrize(
+    "mode,failure,application,loses",
+    sample(
+        [
+            ("sync", "all-lose-power", "postgresql", False),
+            ("semi_sync_memory", "flush-pending", "sqlite", True),
+            ("async", "primary-cut-off", "sqlite", True),
+            ("async", "primary-cut-off", "postgresql", True),
+        ],
+        [("async", "primary-cut-off", "postgresql", True)],
+    ),
+)
+def test_each_mirror_mode_loses_only_the_writes_that_it_may_lose(
+    tmp_path: Path, mode: str, failure: str, application: str, loses: bool
+) -> None:
+    run = cell(tmp_path, mode, failure, application=application)
+    assert (run["verdict"], run["lost"] > 0) == ("holds", loses), run
+    assert "integrity" in {check["checker"] for check in run["checks"]}

@@ -1,0 +1,48 @@
+"""The short form of the track record: documented losses are found, and safe configurations are not accused."""
+
+import json
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.support.effort import size
+from tests.support.pages import track_record
+
+pytestmark = pytest.mark.needs("power cuts", "PostgreSQL", "mariadbd", "redis-server", "nats-server", "etcd")
+
+ROOT = Path(__file__).parents[3]
+TRACK_RECORD = (sys.executable, "-m", "tests.support.campaigns.track_record")
+SAMPLE = ("02a-*", "07a-*", "10a-*", "20a-*")
+
+
+def test_the_short_calibration_gives_the_documented_results_and_a_resume_repeats_nothing(
+    tmp_path: Path,
+) -> None:
+    command = [*TRACK_RECORD, *size(SAMPLE, ["--short"]), "--jobs=1", "--json", f"--resume={tmp_path}/batch"]
+    printed = [subprocess.check_output(command, cwd=ROOT) for _ in range(2)]
+    first, resumed = ({cell["name"]: cell for cell in json.loads(each)["cells"]} for each in printed)
+    assert {int(name[:2]) for name in first} >= size({2, 7, 10, 20}, {1, 2, 7, 10, 13, 14, 20})
+    assert resumed == first
+    (tmp_path / "page.md").touch()
+    track_record.write(tmp_path / "page.md", printed[1])
+    assert all(f"| [{name}]" in (tmp_path / "page.md").read_text() for name in first)
+
+
+def test_mysql_from_conda_forge_loses_writes_after_its_time_out_and_refuses_a_misspelt_option(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with tempfile.TemporaryDirectory(dir="/opt") as releases:  # a server that gives up root must reach it
+        Path(releases).chmod(0o755)
+        monkeypatch.setenv("ACKED_RELEASES", releases)
+        case = [*TRACK_RECORD, "--install", "10c-*", "--json", f"--results={tmp_path}/runs"]
+        (cell,) = json.loads(subprocess.check_output(case, cwd=ROOT))["cells"]
+        (tmp_path / "my.cnf").write_text("[mysqld]\nloose-of_a_plug_in = a\ndatdir = /made-up")
+        verify = [sys.executable, "-m", "harness", "verify", "--system", "mysql", "--config", "my.cnf"]
+        refused = subprocess.run(verify, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (cell["example"]["verdict"], cell["row"]["version"]) == ("violated", "8.4.2")
+    assert refused.stderr.startswith(
+        "acked: my.cnf:3: the server refuses that: unknown variable 'datdir'. Acked ran mysql 8.4.2."
+    )

@@ -1,0 +1,182 @@
+"""The failover helper and the operator methods, on real servers of PostgreSQL and MariaDB."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+from harness.api import Mode, NodeError, OperationFailed, Role, SystemConfig, together
+from harness.api.system import set_up
+from nodes.systems.mysql.galera import GaleraSystem
+from nodes.systems.mysql.system import MariaDBSystem
+from nodes.systems.postgresql.system import PostgresSystem
+from tests.support.backends.local_cluster import on_cluster, until
+
+pytestmark = pytest.mark.needs("power cuts", "PostgreSQL", "mariadbd")
+
+
+@contextlib.asynccontextmanager
+async def running(kind, cluster, mode=Mode.SEMI_SYNC, **settings):
+    settings["ports"] = {"server": 15000}  # the cases of the track record have the default port
+    system = kind(SystemConfig(mode=mode, nodes=tuple(cluster.machines), settings=settings, seed=0))
+    await set_up(system, cluster)
+    try:
+        await together(system.start(machine) for machine in cluster.machines.values())
+        await system.form()
+        yield system
+    finally:
+        await system.disconnect()
+
+
+async def call(system, method, *args, node=None):
+    client = system.client(node) if node else system.routed_client(0)
+    try:
+        return await getattr(client, method)(*args)
+    finally:
+        await client.close()
+
+
+async def joined(system, node, role, elements):
+    """Wait until a node has caught up in this role, and shows these elements."""
+
+    async def condition():
+        await asyncio.sleep(0.1)
+        try:
+            status, read = await system.status(node), await call(system, "peek", ["key"], node=node)
+        except (NodeError, OperationFailed):
+            return False
+        return (status.role, status.counts, read.value) == (role, True, [elements])
+
+    await until(condition, f"{node} as {role} with {elements}", deadline_s=120)
+
+
+async def failover_waits_for_the_holder_and_fences_a_paused_primary(cluster, deaths):
+    n1, n2, n3 = cluster.machines.values()
+    async with running(PostgresSystem, cluster, failover="automatic") as system:
+        await n2.kill()
+        await call(system, "append", "key", 1)
+        await n3.kill()
+        await n1.pause()
+        await system.start(n2)
+        await joined(system, "n2", Role.REPLICA, [])
+        await asyncio.sleep(5)  # two chances to promote n2, which lacks the write
+        assert (await system.status("n2")).role is Role.REPLICA
+        assert not await n3.alive()
+
+        await system.start(n3)
+        await joined(system, "n3", Role.PRIMARY, [1])
+        assert not await n1.find_processes("postgres: ")
+        assert await n1.stopped()
+        assert (await call(system, "append", "key", 2)).node == "n3"
+
+        await n1.resume()
+        await joined(system, "n1", Role.REPLICA, [1, 2])
+        assert not deaths
+
+
+async def restore_clone_and_promote(system, cluster):
+    await call(system, "append", "key", 1)
+    with pytest.raises(OperationFailed, match="no backup"):
+        await system.restore_backup("n1")
+    await system.back_up("n1")
+    await call(system, "append", "key", 2)
+    assert set(await system.restore_backup("n1")) == set(cluster.machines)
+    await joined(system, "n1", Role.PRIMARY, [1])
+    await joined(system, "n2", Role.REPLICA, [1])
+
+    await call(system, "append", "key", 3)
+    await system.reclone("n2")
+    await joined(system, "n2", Role.REPLICA, [1, 3])
+    with pytest.raises(OperationFailed, match=r"read.only"):
+        await call(system, "append", "key", 4, node="n2")
+
+    # A primary without its disk must not come back empty.
+    await cluster.machines["n1"].wipe()
+    await system.start(cluster.machines["n1"])
+    assert await system.compare("n1", "n2") is None
+    await system.promote("n2")
+    await joined(system, "n1", Role.REPLICA, [1, 3])
+
+    for successor, old in (("n1", "n2"), ("n2", "n1")):
+        await system.switch_over(successor)
+        assert (await call(system, "append", "moves", 0)).node == successor
+        await joined(system, old, Role.REPLICA, [1, 3])
+
+
+async def a_commit_waits_on_after_the_clients_time_out(cluster):
+    waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+    async with running(PostgresSystem, cluster) as system:
+        admin = system._servers["n1"].admin
+        keys = [f"{number:01000}" for number in range(8000)]  # more than a socket takes at once
+        assert (await call(system, "peek", keys)).value == [[]] * len(keys)
+        await cluster.machines["n2"].kill()
+        write = asyncio.create_task(call(system, "append", "key", 1))
+        await admin.wait_for("the commit to wait", waiting)
+        write.cancel()
+        await asyncio.wait([write])
+        assert write.cancelled()
+        assert (await call(system, "get", "key")).value == []
+        assert await admin.value(waiting) == 1
+
+
+async def postgresql_operator(cluster):
+    async with running(PostgresSystem, cluster) as system:
+        await restore_clone_and_promote(system, cluster)
+        with pytest.raises(OperationFailed, match="no commit waited"):
+            await system.cancel_waits("n2")
+
+        await cluster.machines["n1"].kill()
+        waiting = asyncio.create_task(call(system, "append", "key", 5))
+        while not waiting.done():
+            await asyncio.sleep(0.1)
+            with contextlib.suppress(OperationFailed):
+                await system.cancel_waits("n2")
+        assert waiting.result().degraded
+
+        # The harness's time-out must not cancel the wait, which would make the commit visible.
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(call(system, "append", "key", 6), 2)
+        assert (await call(system, "get", "key")).value == [1, 3, 5]
+
+        await system.empty_standby_names("n2")
+        assert not (await call(system, "append", "other", 7)).degraded
+        assert (await system.status("n2")).degraded
+
+
+async def mariadb_operator(cluster):
+    async with running(MariaDBSystem, cluster) as system:
+        await restore_clone_and_promote(system, cluster)
+
+
+async def galera_answers_without_a_quorum(cluster, deaths):
+    async with running(
+        GaleraSystem, cluster, Mode.SEMI_SYNC_MEMORY, parameters={"wsrep_sync_wait": 15}
+    ) as system:
+        await call(system, "append", "key", 1)
+        assert (await call(system, "get_within", "key", 0)).value == [1]
+        await cluster.machines["n2"].kill()
+
+        async def needs_operator():
+            await asyncio.sleep(0.1)
+            with contextlib.suppress(NodeError):
+                return (await system.status("n1")).needs_operator
+
+        await until(needs_operator, "n1 to miss its quorum", deadline_s=120)
+
+
+def test_a_failover_waits_for_the_holder_and_fences_a_paused_primary(tmp_path):
+    on_cluster(failover_waits_for_the_holder_and_fences_a_paused_primary, tmp_path, timeout_s=400)
+
+
+def test_a_clients_time_out_does_not_cancel_its_commit(tmp_path):
+    on_cluster(a_commit_waits_on_after_the_clients_time_out, tmp_path, machines=2, timeout_s=400)
+
+
+@pytest.mark.parametrize("steps", [postgresql_operator, mariadb_operator])
+def test_an_operator_restores_clones_and_promotes(steps, tmp_path):
+    on_cluster(steps, tmp_path, machines=2, ip=6, timeout_s=400)
+
+
+@pytest.mark.long
+def test_galera_tells_its_status_although_all_statements_wait_for_a_quorum(tmp_path):
+    on_cluster(galera_answers_without_a_quorum, tmp_path, machines=2, ip=6, timeout_s=400)

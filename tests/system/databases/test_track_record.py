@@ -1,0 +1,122 @@
+"""A calibration agrees only with what is documented, counts its tries, and resumes."""
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from harness.api import Mode, UsageError, Verdict
+from harness.batch import attempts
+from harness.batch.records import Batch, BatchRecord
+from harness.batch.simulation import unjudged
+from harness.history.record.batch_result import CellState
+from harness.history.record.summary import CheckLine, summarise
+from harness.scenario.builtin.known_issues import KnownBehaviour
+from harness.scenario.scenario import Scenario
+from tests.support.campaigns.track_record import Calibration, CalibrationCase, TrackRecord, cases
+from tests.support.pages import track_record
+
+HOLDS, INCONCLUSIVE, ERROR, VIOLATED = Verdict
+LOSS, SAFE = {"verdict": VIOLATED, "loses": True}, {"verdict": HOLDS, "loses": False}
+CASE = "01-postgresql-async-failover"
+
+Results = Sequence[tuple[Verdict, int | None]]
+
+
+def suite_of(repeat: int = 1, **known: Any) -> Calibration:
+    entry = KnownBehaviour(setting="s", fault="f", documented="d", source="u", **known)
+    case = CalibrationCase(name=CASE, known=entry, scenario=Scenario(name="x", mode=Mode.ASYNC))
+    return Calibration([case], repeat=repeat)
+
+
+def answer_requests(suite: Calibration, results: Results, **fields: Any) -> Batch:
+    """Answer each request of the suite with the next verdict and number of lost writes."""
+    runs, now = [], datetime.now(UTC)
+    for verdict, lost in results:
+        planned = suite.next(60, ())
+        checks = (CheckLine(checker="durability", verdict=verdict, summary=""),)
+        summary = summarise(unjudged(planned.scenario), folder=None)
+        summary = replace(summary, verdict=verdict, lost=lost, checks=checks, version="1|<b>", **fields)
+        runs.append(suite.take(planned, attempts.entry_of(planned, summary, Path("absent"), 10)))
+    record = BatchRecord(harness="test", started=now, updated=now, budget_s=None, finished=True)
+    return Batch(name="batch", record=record, runs=tuple(runs))
+
+
+def calibrate(results: Results, repeat: int = 1, **known: Any) -> TrackRecord:
+    suite = suite_of(repeat, **known)
+    batch = answer_requests(suite, results)
+    assert suite.next(60, ()) is None
+    return suite.conclude(batch)
+
+
+@pytest.mark.parametrize(
+    "known,results,verdict",
+    [
+        (LOSS, [(VIOLATED, 3)], HOLDS),
+        (LOSS, [(VIOLATED, 0)], VIOLATED),
+        (LOSS, [(HOLDS, 3)], VIOLATED),
+        (LOSS, [(ERROR, None)], ERROR),
+        ({**LOSS, "checker": "dirty-read"}, [(VIOLATED, 3)], VIOLATED),
+        ({**LOSS, "tries": 3}, [(HOLDS, 0), (VIOLATED, 1)], HOLDS),
+        ({**LOSS, "open": "tried"}, [(HOLDS, 0)], INCONCLUSIVE),
+        (SAFE, [(HOLDS, 0)], HOLDS),
+        (SAFE, [(HOLDS, None)], VIOLATED),
+        (SAFE, [(INCONCLUSIVE, 0)], INCONCLUSIVE),
+        ({**SAFE, "tries": 3}, [(VIOLATED, 0)], VIOLATED),
+        ({**SAFE, "tries": 3}, [(INCONCLUSIVE, 2)], VIOLATED),
+    ],
+)
+def test_a_calibration_holds_only_if_the_runs_agree_with_the_documented_outcome(
+    known: dict[str, Any], results: Results, verdict: Verdict
+) -> None:
+    assert calibrate(results, **known).verdict is verdict
+
+
+def test_a_skipped_run_agrees_with_nothing() -> None:
+    suite = suite_of(verdict=INCONCLUSIVE)
+    result = suite.conclude(answer_requests(suite, [(INCONCLUSIVE, None)], skipped="no server"))
+    assert (result.verdict, result.cells[0].state) == (INCONCLUSIVE, CellState.SKIPPED)
+
+
+def test_a_case_with_an_unfinished_repetition_does_not_pass() -> None:
+    suite = suite_of(2, **SAFE)
+    result = suite.conclude(answer_requests(suite, [(HOLDS, 0)]))
+    assert (result.verdict, result.cells[0].state) == (INCONCLUSIVE, CellState.NOT_REACHED)
+
+
+def test_a_resumed_calibration_counts_recorded_runs_that_it_did_not_request_again() -> None:
+    batch = answer_requests(suite_of(2, **SAFE), [(HOLDS, 0), (VIOLATED, 1)])
+    assert suite_of(2, **SAFE).conclude(replace(batch, runs=batch.runs[1:])).verdict is VIOLATED
+
+
+def test_the_time_to_find_includes_failed_tries(tmp_path: Path) -> None:
+    missed, found = (HOLDS, 0), (VIOLATED, 7)
+    result = calibrate([found, missed, found, missed, missed, found], 3, tries=3, **LOSS)
+    (tmp_path / "page.md").write_text("before\n<!-- make track-record -->\nstale\n<!-- end -->\nafter\n")
+    track_record.write(tmp_path / "page.md", msgspec.json.encode(result))
+    page = (tmp_path / "page.md").read_text()
+    assert r"| 1\|\<b> | contract | violated | 7 of 0 | 3 of 3 | 20 (15 to 25) |" in page
+    assert f"/{CASE}.yaml): " in page
+    assert page.startswith("before\n") and page.endswith("after\n") and "stale" not in page
+
+
+def test_only_a_complete_result_replaces_the_page(tmp_path: Path) -> None:
+    unfinished = suite_of(**SAFE).conclude(answer_requests(suite_of(**SAFE), []))
+    for printed in (unfinished, replace(calibrate([(HOLDS, 0)], **SAFE), interrupted=True), {"error": "x"}):
+        with pytest.raises(SystemExit, match="left as it was"):
+            track_record.write(tmp_path / "page.md", msgspec.json.encode(printed))
+    assert not (tmp_path / "page.md").exists()
+
+
+def test_all_installed_cases_load_and_can_be_chosen() -> None:
+    assert {int(case.name[:2]) for case in cases()} >= set(range(1, 24))
+    assert {case.name[:2] for case in cases(["2"])} == {"02"}
+    assert {case.scenario.system for case in cases(["mariadb"])} == {"mariadb"}
+    soaked = cases(["postgresql"], soak_s=777)
+    assert all((case.scenario.time_limit_s == 777) is case.known.soak for case in soaked)
+    with pytest.raises(UsageError, match="did you mean 'postgresql'"):
+        cases(["postgres"])

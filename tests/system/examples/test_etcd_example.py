@@ -1,0 +1,25 @@
+"""The example of a system without Python, as the page prints it."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+DOCS = Path(__file__).parents[3] / "docs"
+SECTION = (DOCS / "how-to/write-an-adapter.md").read_text().partition("## Without Python")[2]
+BLOCKS = dict(re.findall(r"```(\w+)\n(.*?)```", SECTION, re.DOTALL))
+
+
+def test_the_page_shows_the_file() -> None:
+    assert BLOCKS["yaml"] == (DOCS / "examples/etcd/etcd.yaml").read_text()
+
+
+@pytest.mark.needs("machines", "go", "etcd")
+def test_etcd_passes_through_its_client_in_go(tmp_path: Path) -> None:
+    folder = shutil.copytree(DOCS / "examples/etcd", tmp_path / "etcd")
+    env = {"GOCACHE": str(tmp_path / "cache"), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    subprocess.run(["sh", "-ec", BLOCKS["sh"]], cwd=folder, env=os.environ | env, timeout=600, check=True)

@@ -1,0 +1,112 @@
+"""The wheel, installed into an environment of its own and used from another folder."""
+
+import shutil
+import subprocess
+import sys
+import sysconfig
+import zipfile
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.slow
+
+ROOT = Path(__file__).parents[3]
+PACKAGES = ("harness", "nodes", "checkers", "faults")
+DATA = (
+    "harness/cli/new_system",
+    "nodes/systems/textbook",
+    "nodes/systems/track_record",
+    "harness/report/templates",
+    "harness/scenario",
+    "nodes/backends/vagrant/project",
+)
+
+
+@pytest.fixture(scope="module")
+def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The Python of an environment that has the wheel, and otherwise this one's packages."""
+    place = tmp_path_factory.mktemp("wheel")
+    source = place / "source"
+    source.mkdir()
+    ignored = shutil.ignore_patterns("__pycache__")
+    for package in PACKAGES:
+        shutil.copytree(ROOT / package, source / package, ignore=ignored)
+    for file in ("pyproject.toml", "README.md", "LICENSE"):
+        shutil.copy(ROOT / file, source)
+    wheel = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation"]
+    run([*wheel, "--wheel-dir", str(place), str(source)], cwd=place)
+    run([sys.executable, "-m", "venv", "--without-pip", str(place / "venv")], cwd=place)
+    made = place / "venv" / "bin" / "python"
+    (found,) = place.glob("*.whl")
+    install = [sys.executable, "-m", "pip", "--quiet", "--python", str(made), "install", "--no-deps"]
+    run([*install, "--no-index", str(found)], cwd=place)
+    site = Path(
+        run([str(made), "-c", "import sysconfig; print(sysconfig.get_path('purelib'))"], cwd=place).strip()
+    )
+    (site / "dependencies.pth").write_text(sysconfig.get_path("purelib") + "\n")
+    shutil.rmtree(source)
+    return made
+
+
+def run(argv: Sequence[str], *, cwd: Path, code: int = 0) -> str:
+    done = subprocess.run(argv, cwd=cwd, capture_output=True, text=True, check=False, timeout=300)
+    assert done.returncode == code, done.stderr
+    return done.stdout
+
+
+def test_the_harness_is_imported_from_the_installed_wheel(python: Path, tmp_path: Path) -> None:
+    where = run([str(python), "-c", "import harness; print(harness.__file__)"], cwd=tmp_path)
+    assert Path(where.strip()).is_relative_to(python.parents[1])
+
+
+def test_the_wheel_is_pure_python(python: Path) -> None:
+    (wheel,) = python.parents[2].glob("*.whl")
+    assert wheel.name.endswith("-py3-none-any.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        assert [name for name in archive.namelist() if name.endswith((".c", ".so"))] == []
+
+
+def test_the_command_answers_from_any_folder(python: Path, tmp_path: Path) -> None:
+    acked = str(python.with_name("acked"))
+    assert "verify" in run([acked, "--help"], cwd=tmp_path)
+    assert run([acked, "--version"], cwd=tmp_path) == run([acked, "--version"], cwd=ROOT)
+    run([acked, "run", "gone.yaml"], cwd=tmp_path, code=64)
+
+
+def test_a_case_runs_by_its_name_in_an_empty_folder(python: Path, tmp_path: Path) -> None:
+    acked = str(python.with_name("acked"))
+    assert "HOLDS" in run([acked, "run", "01-async-restart", "--machines", "sim"], cwd=tmp_path)
+    misspelt = run([acked, "run", "14a-redis-failovr", "--json"], cwd=tmp_path, code=64)
+    assert "did you mean '14a-redis-failover'?" in misspelt
+
+
+def test_the_wheel_contains_all_data_files(python: Path, tmp_path: Path) -> None:
+    site = Path(run([str(python), "-c", "import harness; print(harness.__path__[0])"], cwd=tmp_path).strip())
+    for folder in DATA:
+        wanted = {
+            path.relative_to(ROOT)
+            for path in (ROOT / folder).rglob("*")
+            if path.is_file() and path.suffix != ".pyc"
+        }
+        assert wanted, folder
+        assert {path for path in wanted if not (site.parent / path).is_file()} == set()
+
+
+def test_the_installed_wheel_renders_a_report(python: Path, tmp_path: Path) -> None:
+    (tmp_path / "scenario.json").write_text('{"name":"x","mode":"sync"}')
+    run([str(python.with_name("acked")), "check", "."], cwd=tmp_path, code=2)
+    assert "INCONCLUSIVE" in (tmp_path / "report.html").read_text()
+
+
+def test_every_plug_in_can_be_loaded(python: Path, tmp_path: Path) -> None:
+    code = (
+        "from harness import plugins\n"
+        "for group in plugins.GROUPS:\n"
+        "    names = plugins.installed(group)\n"
+        "    assert names, group\n"
+        "    for name in names: plugins.lookup(group, name)\n"
+        "for name in plugins.BUILTINS: plugins.import_builtin(name)\n"
+    )
+    run([str(python), "-c", code], cwd=tmp_path)

@@ -1,0 +1,42 @@
+"""A host gets a copy of the build that a scenario selects."""
+
+import os
+import shutil
+
+import pytest
+
+from harness.api import ClusterConfig
+from nodes.backends.ssh.cluster import SshCluster
+from nodes.systems.releases import Build
+from tests.support.backends.local_cluster import on_cluster
+from tests.support.backends.ssh_lab import Lab
+
+pytestmark = pytest.mark.needs("SSH hosts")
+
+
+async def copy_runs(local):
+    os.umask(0o027)
+    lab = await Lab.build(local)
+    folder = lab.folder / "my build"
+    for name in ("bin", "conda-meta"):
+        (folder / name).mkdir(parents=True)
+    # As conda leaves them: a text and a program that contain the path of their folder.
+    (folder / "bin/show").write_text(f"#!/bin/sh\ncat '{folder}/data'\n")
+    (folder / "bin/show").chmod(0o750)
+    (folder / "data").write_bytes(bytes(folder / "share").ljust(300, b"\0") + b"end")
+    cluster = SshCluster(ClusterConfig(names=("n1",), folder=lab.folder / "run"), lab.hosts())
+    await cluster.up()
+    try:
+        host, build = cluster.machines["n1"], Build("mine", {"build": str(folder)})
+        program = await build.program(host, "show")
+        shutil.rmtree(folder)
+        done = await host.run(["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups", program])
+        assert done.stdout == f"{host.software}/mine/share".encode().ljust(300, b"\0") + b"end", done.stderr
+        assert (await build.origin("n1")).source == f"the build in {folder}"
+    finally:
+        await cluster.down()
+    assert not await lab.left_behind("n1")
+
+
+def test_every_user_of_a_host_can_run_its_copy_of_a_build(tmp_path):
+    on_cluster(copy_runs, tmp_path, machines=1)

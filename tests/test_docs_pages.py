@@ -1,0 +1,104 @@
+"""The pages agree with the code: generated parts are current, and links, paths, options and names exist."""
+
+import re
+from pathlib import Path
+
+import click
+
+from harness import plugins
+from harness.cli.command_line import cli
+from harness.scenario import scenario_file
+from harness.scenario.builtin.fault_scenarios import FAILURES
+from harness.scenario.scenario import ROLES, Condition
+from tests.support.pages import reference
+
+ROOT = Path(__file__).parents[1]
+PAGES = {path: path.read_text() for path in (ROOT / "README.md", *ROOT.glob("docs/**/*.md"))}
+BLOCK = re.compile(r"^```(\w*)\n(.*?)^```", re.DOTALL | re.MULTILINE)
+
+
+def anchors(page: Path) -> set[str]:
+    headings = re.findall(r"^#+ (.*)", BLOCK.sub("", PAGES[page]), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def code(text: str) -> list[str]:
+    """Return the lines of all blocks of code, and the code within sentences."""
+    lines = [line for _, block in BLOCK.findall(text) for line in block.replace("\\\n", "").splitlines()]
+    return lines + re.findall(r"`([^`]+)`", BLOCK.sub("", text))
+
+
+def test_the_generated_parts_are_current() -> None:
+    for page, text in reference.current_pages().items():
+        assert PAGES[page] == text, f"{page.name} is stale: run `make reference`"
+
+
+def test_every_link_and_anchor_resolves() -> None:
+    links = [
+        (page, link) for page, text in PAGES.items() for link in re.findall(r"]\((?!http)(\S+?)\)", text)
+    ]
+    assert any("#" in link for _, link in links)
+    for page, link in links:
+        path, _, anchor = link.partition("#")
+        target = (page.parent / path).resolve() if path else page
+        assert target.is_file(), f"{page.name}: {link}"
+        assert not anchor or anchor in anchors(target), f"{page.name}: {link}"
+
+
+def test_every_page_that_the_code_names_exists() -> None:
+    folders = ("harness", "nodes", "checkers", "faults", "tests", "vagrant", ".ci", ".github")
+    files = [ROOT / "Makefile", *(path for folder in folders for path in (ROOT / folder).rglob("*"))]
+    named = {
+        (file, page.decode())
+        for file in files
+        if file.is_file() and file.suffix != ".pyc"
+        for page in re.findall(rb"\bdocs/[\w/-]+\.md", file.read_bytes())
+    }
+    assert named
+    assert [each for each in named if ROOT / each[1] not in PAGES] == []
+
+
+def test_every_path_and_make_target_that_a_page_names_exists() -> None:
+    snippets = "\n".join(line for text in PAGES.values() for line in code(text))
+    paths = set(
+        re.findall(r"(?<![\w/.])(?:harness|nodes|checkers|faults|tests|docs|\.ci)/[\w/.-]*", snippets)
+    )
+    assert paths and [path for path in paths if not (ROOT / path).exists()] == []
+    targets = set(re.findall(r"^(?:sudo )?make ([a-z-]+)", snippets, re.MULTILINE))
+    known = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    assert targets and targets <= {*known, "install-databases"}
+
+
+def test_every_command_and_option_that_a_page_names_exists() -> None:
+    pattern = r"(?:^|/bin/|\$ |; )acked ([a-z][^#']*)"
+    texts = [text for page, text in PAGES.items() if page.name != "changelog.md"]
+    calls = [call for text in texts for line in code(text) for call in re.findall(pattern, line)]
+    assert calls
+    for call in calls:
+        command, words = cli, call.split()
+        while isinstance(command, click.Group) and words:
+            command = command.get_command(click.Context(command), words.pop(0))
+            assert command, call
+        options = {name for param in command.params for name in (*param.opts, *param.secondary_opts)}
+        assert {word for word in words if word.startswith("--")} <= options, call
+
+
+def test_every_whole_scenario_on_a_page_is_valid(monkeypatch) -> None:
+    monkeypatch.setenv("DATABASE_URL", "postgresql://db.example.com/test")
+    blocks = [
+        block for text in PAGES.values() for language, block in BLOCK.findall(text) if language == "yaml"
+    ]
+    assert [scenario_file.parse(block, "a page") for block in blocks if block.startswith("name:")]
+
+
+def test_the_written_tables_name_everything_that_the_code_has() -> None:
+    expected = {
+        "checkers.md": plugins.installed("acked.checkers"),
+        "faults.md": plugins.installed("acked.faults"),
+        "matrix.md": FAILURES,
+        "scenarios.md": (*plugins.import_builtin("expectations"), *ROLES, *Condition),
+        "systems.md": plugins.installed("acked.systems"),
+    }
+    for page, names in expected.items():
+        written = re.sub(r"<!-- make.*?end -->", "", PAGES[ROOT / "docs/reference" / page], flags=re.DOTALL)
+        assert set(names) - set(code(written)) == set(), page

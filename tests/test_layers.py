@@ -1,0 +1,199 @@
+"""Imports point down: the folders' names say who may know whom; and only the command line prints."""
+
+import ast
+import functools
+import sys
+from collections.abc import Iterator, Set
+from pathlib import Path
+
+import networkx as nx
+import pytest
+
+ROOT = Path(__file__).parents[1]
+PACKAGES = ("harness", "nodes", "checkers", "faults")
+
+LAYERS = (
+    {"cli", "testing"},
+    {"verify", "fuzz", "nightly"},
+    {"batch"},
+    {"run", "report"},
+    {"analysis"},
+    {"history.record", "scenario"},
+    {"api"},
+    {"history"},
+    {"root files"},
+)
+"""The packages of `harness`, from the top down. Each may import those of its own line and of the lines below."""
+
+PEERS = {"verify", "fuzz", "nightly"}
+"""These packages may not import each other. What two of them share belongs in `batch` or `scenario`."""
+
+FOR_PLUG_INS = ("api", "history", "root files")
+"""What machines, systems, faults and checkers may know of `harness`."""
+
+
+@functools.cache
+def modules() -> dict[str, Path]:
+    """Return all modules of ours, by their dotted names."""
+    found = {}
+    for package in PACKAGES:
+        for path in sorted((ROOT / package).rglob("*.py*")):
+            if path.suffix not in (".py", ".pyi"):
+                continue
+            parts = path.relative_to(ROOT).with_suffix("").parts
+            found[".".join(parts[:-1] if parts[-1] == "__init__" else parts)] = path
+    return found
+
+
+def of_ours(name: str) -> bool:
+    return name.split(".", maxsplit=1)[0] in PACKAGES
+
+
+def within(name: str, allowed: Set[str]) -> bool:
+    return any(name == each or name.startswith(f"{each}.") for each in allowed)
+
+
+def imported(tree: ast.AST, module: str) -> Iterator[str]:
+    """Yield what the statements of a tree import: modules of ours, and the dotted names of others."""
+    for node in ast.walk(tree):
+        names = []
+        if isinstance(node, ast.Import):
+            names = [alias.name for alias in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            base = node.module or ""
+            if node.level:
+                package = (
+                    module.split(".") if modules()[module].stem == "__init__" else module.split(".")[:-1]
+                )
+                base = ".".join([*package[: len(package) - node.level + 1], *filter(None, [base])])
+            names = [f"{base}.{alias.name}" for alias in node.names]
+        for name in names:
+            yield name if name in modules() or not of_ours(name) else name.rpartition(".")[0]
+
+
+@functools.cache
+def imports(module: str) -> tuple[str, ...]:
+    """Return everything that a module imports, also inside its functions."""
+    return tuple(imported(ast.parse(modules()[module].read_text()), module))
+
+
+def folder(module: str) -> str:
+    """Return the folder of `harness` that a module is in."""
+    if within(module, {"harness.history.record"}):
+        return "history.record"
+    parts = module.split(".")
+    inside = len(parts) > 1 and (ROOT / "harness" / parts[1]).is_dir()
+    return parts[1] if inside else "cli" if module == "harness.__main__" else "root files"
+
+
+def below(name: str) -> set[str]:
+    """Return the folders of `harness` that one of them may import."""
+    (height,) = (height for height, line in enumerate(LAYERS) if name in line)
+    return {name} | set[str]().union(*LAYERS[height + (name in PEERS) :])
+
+
+def may_import(module: str, name: str) -> bool:
+    """Return whether the layers allow a module to import another one of ours."""
+    package, other = (each.partition(".")[0] for each in (module, name))
+    if other == "harness":
+        return folder(name) in (below(folder(module)) if package == "harness" else FOR_PLUG_INS)
+    return package == other
+
+
+def test_every_folder_of_the_harness_has_a_layer() -> None:
+    found = {folder(module) for module in modules() if module.startswith("harness.")}
+    assert found == set[str]().union(*LAYERS)
+
+
+def test_imports_point_down() -> None:
+    found = [
+        f"{module} imports {name}"
+        for module in modules()
+        for name in imports(module)
+        if of_ours(name) and not may_import(module, name)
+    ]
+    assert found == []
+
+
+def import_cycles() -> list[str]:
+    """Return the modules that import each other, even inside functions or only for types."""
+    graph = nx.DiGraph(
+        (module, name) for module in modules() for name in imports(module) if of_ours(name) and name != module
+    )
+    return sorted(
+        ", ".join(sorted(circle)) for circle in nx.strongly_connected_components(graph) if len(circle) > 1
+    )
+
+
+def test_no_module_imports_itself_by_way_of_others() -> None:
+    assert import_cycles() == []
+
+
+def test_the_reference_store_imports_only_the_standard_library() -> None:
+    """The planted bugs are descriptions of edits, and are never copied to a machine."""
+    bugs = "nodes.reference.bugs"
+    folder, optional = "nodes.reference", {"uvloop", "google_crc32c", "crc32c", "msgspec"}
+    found = [
+        f"{module} imports {name}"
+        for module in modules()
+        if within(module, {folder}) and not within(module, {bugs})
+        for name in imports(module)
+        if within(name, {bugs})
+        or (not within(name, {folder}) and name.split(".")[0] not in sys.stdlib_module_names | optional)
+    ]
+    assert found == []
+
+
+def test_the_mirror_imports_only_fuse_and_the_framing_of_the_store() -> None:
+    known = {
+        "nodes.mirror",
+        "nodes.reference.wire",
+        "mfusepy",
+        *sys.stdlib_module_names,
+    }
+    modules_of_it = [module for module in modules() if within(module, {"nodes.mirror"})]
+    modules_of_it.remove("nodes.mirror.bugs")
+    assert [name for module in modules_of_it for name in imports(module) if not within(name, known)] == []
+
+
+def test_code_sent_to_machines_imports_only_the_standard_library() -> None:
+    """It runs with Python alone; of ours, all that it imports is sent along."""
+    folders = {"nodes.agent"}
+    sent = {"harness.randomness", "harness.errors", "harness.interpreter", "harness.tasks"} | folders
+    found = [
+        f"{module} imports {name}"
+        for module in modules()
+        if within(module, folders)
+        for name in imports(module)
+        if not within(name, sent) and name.split(".")[0] not in sys.stdlib_module_names
+    ]
+    assert found == []
+
+
+@pytest.mark.parametrize(
+    ("backend", "also"), [("sim", ()), ("local", ()), ("ssh", ()), ("vagrant", ("ssh", "local.namespaces"))]
+)
+def test_backends_do_not_import_each_other(backend: str, also: tuple[str, ...]) -> None:
+    """What they share is in the agent and in the modules beside them. A virtual machine is also an SSH host."""
+    packages = {f"nodes.backends.{name}" for name in ("sim", "local", "ssh", "vagrant")} | {"nodes.systems"}
+    allowed = {f"nodes.backends.{name}" for name in (backend, *also)}
+    found = [
+        f"{module} imports {name}"
+        for module in modules()
+        if within(module, {f"nodes.backends.{backend}"})
+        for name in imports(module)
+        if within(name, packages) and not within(name, allowed)
+    ]
+    assert found == []
+
+
+def test_only_the_command_line_prints() -> None:
+    printing = []
+    for module, path in modules().items():
+        if within(module, {"harness.cli", "nodes.reference", "nodes.backends.vagrant.commands"}):
+            continue
+        for node in ast.walk(ast.parse(path.read_text())):
+            called = ast.unparse(node.func) if isinstance(node, ast.Call) else None
+            if called in ("print", "click.echo", "click.secho"):
+                printing.append(f"{module}:{node.lineno}")
+    assert printing == []

@@ -1,0 +1,139 @@
+"""Every command runs in a folder full of other people's modules, and afterwards its results can be pruned."""
+
+import ast
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from importlib import metadata
+from pathlib import Path
+
+import pytest
+
+from harness.cli.command_line import cli
+from harness.files import Manifest
+
+pytestmark = pytest.mark.slow
+
+ROOT = Path(__file__).parents[1]
+ACKED = Path(sys.executable).with_name("acked")
+OURS = ("harness", "nodes", "checkers", "faults")
+
+SCENARIO = """
+{name: s, mode: async, machines: sim, time_limit_s: 0.3, workload: {rate: 30}, settings: {bug: BUG},
+ faults: [{power-cut: {}, target: all, at_s: 0.2, for_s: 0.05}]}
+""".replace("BUG", "ack-before-local-flush")
+
+PLAN = (
+    "{budget: 1h, seeds: {new: 0}, matrix: [{scenarios: s.yaml}], keep: {passed: 0s, failed: 0s, nights: 0s}}"
+)
+
+LINES = {
+    "run s.yaml": 1,
+    "export runs/latest --to edn --out h.edn": 0,
+    "run runs/latest --shrink": 1,
+    "check runs/latest": 1,
+    "fuzz --seeds 1 --jobs 1 --mode async": 0,
+    "verify --machines sim --mode async --fault kill:primary --time-limit 1": 0,
+    "nightly plan.yaml --night 1": 1,
+    "nightly plan.yaml --night 2": 1,
+    "system new mine": 0,
+    "list schemas run": 0,
+    **dict.fromkeys(("list checkers", "list faults", "list modes"), 0),
+    **dict.fromkeys(("system client", "cluster ssh", "system install none 1"), 64),
+    "list cases none": 64,
+}
+"""Commands with their exit codes. They start workers, cells and a shrinker.
+
+A command that takes long, or needs a server or a download, runs only until it refuses its arguments.
+"""
+
+
+ON_MACHINES = ("doctor", "system check none", "run s.yaml")
+
+
+@pytest.fixture
+def hostile(tmp_path: Path) -> Path:
+    """A folder with a module for each name that Python could import. Each one leaves a trace."""
+    installed = metadata.packages_distributions()
+    for name in {*sys.stdlib_module_names, *installed, *OURS, "sitecustomize", "usercustomize"}:
+        if name.isidentifier():
+            (tmp_path / f"{name}.py").write_text(f"open({str(tmp_path / f'ran-{name}')!r}, 'w')")
+    (tmp_path / "s.yaml").write_text(SCENARIO)
+    return tmp_path
+
+
+def acked(folder: Path, line: str, **env: str) -> subprocess.CompletedProcess[str]:
+    argv = [ACKED, *line.split()]
+    done = subprocess.run(argv, cwd=folder, env=os.environ | env, capture_output=True, text=True, check=False)
+    assert [path.name for path in folder.glob("ran-*")] == [], line
+    return done
+
+
+def assert_no_foreign_files(folder: Path) -> None:
+    """Assert that each run's manifest lists all its files. Otherwise pruning would keep such a run."""
+    runs = list(folder.glob("runs/2*"))
+    assert runs and [path for run in runs for path in Manifest(run).foreign(run)] == []
+
+
+def test_no_command_runs_a_module_of_the_folder_and_all_results_can_be_pruned(hostile: Path) -> None:
+    assert {line.split()[0] for line in (*LINES, *ON_MACHINES)} == set(cli.commands)
+    (hostile / "plan.yaml").write_text(PLAN)
+    for line, code in LINES.items():
+        done = acked(hostile, line)
+        assert done.returncode == code, line + done.stdout + done.stderr
+    assert_no_foreign_files(hostile)
+    assert [path.name for path in hostile.glob("nights/[12]")] == ["2"]
+    assert list(hostile.glob("nights/2/cells/*")) == []
+
+
+@pytest.mark.needs("machines")
+def test_local_machines_run_no_module_of_the_folder(hostile: Path) -> None:
+    (hostile / "s.yaml").write_text(
+        "{name: s, mode: async, nodes: 2, time_limit_s: 0.3, workload: {rate: 30}}"
+    )
+    *_, run = [acked(hostile, line) for line in ON_MACHINES]
+    assert run.returncode in (0, 2), run.stderr  # a starved run is inconclusive
+    assert_no_foreign_files(hostile)
+
+
+@pytest.mark.parametrize("name", OURS[1:])
+def test_a_module_that_shadows_ours_is_named_in_one_line(tmp_path: Path, name: str) -> None:
+    (tmp_path / f"{name}.py").touch()
+    done = acked(tmp_path, "list faults", PYTHONPATH=str(tmp_path))
+    assert done.returncode == 64
+    assert re.fullmatch(rf"acked: '{tmp_path}/{name}.py' shadows Acked's package {name}: .*\n", done.stderr)
+
+
+def test_there_is_no_second_way_to_start_python() -> None:
+    """This covers the commands and children that the tests above do not start."""
+    starts = re.compile(
+        r"sys\.executable|\w+\.python|'python[\d.]*'|(\w+\.)?(get_context|set_start_method)\((?!'fork'\)).*"
+        r"|(\w+\.)?ProcessPoolExecutor\(.*|multiprocessing\.(Process|Pool|Manager)"
+    )
+
+    def offences(node: ast.AST) -> Iterator[str]:
+        if isinstance(node, ast.Call) and ast.unparse(node.func) == "interpreter.command":
+            return
+        if isinstance(node, ast.Attribute | ast.Constant | ast.Call) and starts.fullmatch(ast.unparse(node)):
+            yield ast.unparse(node)
+        for child in ast.iter_child_nodes(node):
+            yield from offences(child)
+
+    sources = {path: path.read_text() for package in OURS for path in (ROOT / package).rglob("*.py")}
+    found = {
+        str(path.relative_to(ROOT))
+        for path, source in sources.items()
+        if re.search("executable|python|multiprocessing|ProcessPool", source)
+        and any(offences(ast.parse(source)))
+    }
+    assert found <= {
+        "harness/interpreter.py",
+        "harness/api/backend.py",  # only names the Python of a host
+        "harness/scenario/hosts_file.py",  # the same
+        "nodes/backends/ssh/cluster.py",  # the same
+        "nodes/agent/bootstrap.py",  # stands alone, and passes on the options that it was started with
+        "harness/installation.py",  # only words a command for the user
+        "nodes/backends/local/backend.py",  # only checks that the machines can see it
+    }

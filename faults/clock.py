@@ -44,7 +44,7 @@ class ClockDrift(NodeFault):
 
     needs: tuple[Ability, ...] = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
-    in_search = Drawn(strike=_strike, place=13)
+    in_search = Drawn(strike=_strike)
     in_matrix = Column(
         variants=(
             *aimed_at("primary"),
@@ -93,7 +93,7 @@ class ClockJump(NodeFault):
 
     needs: tuple[Ability, ...] = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
-    in_search = Drawn(strike=_draw_jump, place=14)
+    in_search = Drawn(strike=_draw_jump)
     in_matrix = Column(
         variants=(
             *aimed_at("primary"),

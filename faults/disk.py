@@ -46,8 +46,8 @@ class DiskLoss(NodeFault):
 
     needs: tuple[Ability, ...] = (WipeableDisk,)
     effects = (Effect.KILLED, Effect.DISK_LOST)
-    in_search = Drawn(place=4)
-    in_matrix = Column(usual=True, place=4)
+    in_search = Drawn()
+    in_matrix = Column()
 
     async def suits(self, world: World, name: str) -> bool:
         """Return True: a disk can be lost whatever runs there."""
@@ -98,7 +98,7 @@ class BitRot(NodeFault):
     """
 
     needs: tuple[Ability, ...] = (RottingDisk,)
-    in_search = Drawn(strike=_draw_rot, place=15, covered=False)
+    in_search = Drawn(strike=_draw_rot, covered=False)
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -263,7 +263,7 @@ class FlushError(BrokenDisk):
 
     fault = DiskFault.FLUSH_ERROR
     effects = (Effect.DISK_FAILED,)
-    in_search = Drawn(place=11)
+    in_search = Drawn()
 
 
 def _strike_long(draws: Draws, nodes: int) -> Strike:
@@ -284,7 +284,7 @@ class DiskFull(BrokenDisk):
 
     fault = DiskFault.FULL
     effects = (Effect.DISK_FAILED,)
-    in_search = Drawn(strike=_strike_long, place=12)
+    in_search = Drawn(strike=_strike_long)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         full = _FullOptions.read(options)
@@ -311,7 +311,7 @@ class SlowDisk(BrokenDisk):
 
     fault = DiskFault.SLOW
     effects = (Effect.SLOWED,)
-    in_search = Drawn(strike=_strike_slowly, place=10)
+    in_search = Drawn(strike=_strike_slowly)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._amount = round(_SlowOptions.read(options).delay_ms * _MS)
@@ -333,7 +333,7 @@ class FlushHold(NodeFault):
 
     needs = (HoldsFlushes,)
     effects = (Effect.SLOWED, Effect.FLUSHES_HELD)
-    in_search = Drawn(strike=_draw_hold, place=21)
+    in_search = Drawn(strike=_draw_hold)
     in_matrix = Column()
 
     async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
@@ -364,7 +364,7 @@ class LyingFlush(BrokenDisk):
 
     fault = DiskFault.LYING_FLUSH
     effects = (Effect.FLUSHES_LIED,)
-    in_search = Drawn(place=16, covered=False)
+    in_search = Drawn(covered=False)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         super().__init__(options)

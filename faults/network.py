@@ -211,7 +211,7 @@ class Partition(Fault):
     needs: tuple[Ability, ...] = (Switch,)
     effects = (Effect.NETWORK_CUT,)
     untold = (*Fault.untold, "brief")
-    in_search = Drawn(strike=_strike, place=5, between=_between, isolating={"shape": Shape.ISOLATED.value})
+    in_search = Drawn(strike=_strike, between=_between, isolating={"shape": Shape.ISOLATED.value})
     in_matrix = Column(
         variants=(
             _cut(Shape.PRIMARY_ISOLATED),
@@ -225,8 +225,6 @@ class Partition(Fault):
             _cut(Shape.BRIDGE),
             _cut(Shape.CLIENTS_CUT_OFF, "primary"),
         ),
-        usual=True,
-        place=0,
         seeded=True,
     )
 

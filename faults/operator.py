@@ -59,7 +59,7 @@ class Promote(Fault):
     """Makes the target the primary, as an operator would. The episode ends at once, and undoes nothing."""
 
     needs: tuple[Ability, ...] = (System.promote,)
-    in_search = Drawn(strike=_strike, place=6, operated=True, own_target=True)
+    in_search = Drawn(strike=_strike, operated=True, own_target=True)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._force = _PromoteOptions.read(options).force
@@ -105,7 +105,7 @@ class Switchover(Fault):
 
     needs: tuple[Ability, ...] = (System.switch_over,)
     effects: tuple[Effect, ...] = (Effect.SWITCHED_OVER,)
-    in_search = Drawn(strike=_draw_successor, place=20, own_target=True)
+    in_search = Drawn(strike=_draw_successor, own_target=True)
 
     def target(self) -> str | None:
         return "replica"

@@ -92,7 +92,7 @@ class Flaky(Fault):
 
     needs: tuple[Ability, ...] = (TrafficShaper,)
     effects = (Effect.SLOWED,)
-    in_search = Drawn(strike=_strike, place=7)
+    in_search = Drawn(strike=_strike)
     in_matrix = Column(
         variants=(
             *aimed_at("primary", "replica"),
@@ -202,7 +202,7 @@ class Clog(Fault):
 
     needs: tuple[Ability, ...] = (Cloggable,)
     effects = (Effect.NETWORK_CUT,)
-    in_search = Drawn(strike=_draw_clog, place=8)
+    in_search = Drawn(strike=_draw_clog)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _ClogOptions.read(options)
@@ -268,7 +268,7 @@ class Reset(Fault):
 
     needs: tuple[Ability, ...] = (ResetsConnections,)
     effects = (Effect.NETWORK_CUT,)
-    in_search = Drawn(strike=_draw_reset, place=9)
+    in_search = Drawn(strike=_draw_reset)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._clients = _LinkOptions.read(options).clients

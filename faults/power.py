@@ -37,8 +37,8 @@ class PowerCut(NodeFault):
     """Cuts the power of all targets at the same time, and restores it at the heal."""
 
     effects = (Effect.KILLED, Effect.MEMORY_LOST)
-    in_search = Drawn(strike=base.strike, place=3, crash=True)
-    in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=3)
+    in_search = Drawn(strike=base.strike, crash=True)
+    in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"))
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         checked = _PowerOptions.read(options)

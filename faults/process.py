@@ -67,8 +67,8 @@ class Kill(_ProcessFault, NodeFault):
 
     effects: tuple[Effect, ...] = (Effect.KILLED,)
     untold = (*Fault.untold, "keep_coordinator")
-    in_search = Drawn(strike=base.strike, place=0, crash=True)
-    in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"), usual=True, place=1)
+    in_search = Drawn(strike=base.strike, crash=True)
+    in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"))
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _KillOptions.read(options)
@@ -138,7 +138,7 @@ class Stop(_ProcessFault, NodeFault):
 
     needs: tuple[Ability, ...] = (Killable,)
     effects: tuple[Effect, ...] = (Effect.KILLED, Effect.SHUT_DOWN)
-    in_search = Drawn(strike=_strike_some, place=19)
+    in_search = Drawn(strike=_strike_some)
     in_matrix = Column(variants=aimed_at("primary", "replica", "all"))
     _keep_coordinator = True
 
@@ -203,8 +203,8 @@ class Pause(_ProcessFault, NodeFault):
 
     needs: tuple[Ability, ...] = (Pausable,)
     effects = (Effect.PAUSED,)
-    in_search = Drawn(strike=_strike_some, place=1)
-    in_matrix = Column(usual=True, place=2)
+    in_search = Drawn(strike=_strike_some)
+    in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         Options.read(options)
@@ -262,7 +262,7 @@ class Slow(_ProcessFault):
 
     needs: tuple[Ability, ...] = (Pausable,)
     effects = (Effect.SLOWED,)
-    in_search = Drawn(strike=_strike_slowly, place=2, covered=False)
+    in_search = Drawn(strike=_strike_slowly, covered=False)
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:

@@ -53,7 +53,6 @@ class Convergence(Checker):
     """Checks that the final reads of all data nodes are equal."""
 
     name = "convergence"
-    position = 4
 
     def check(self, run: RecordedRun) -> CheckResult:
         if run.left_down:

@@ -58,7 +58,6 @@ class DirtyReads(Checker):
     """Checks that no read showed a value that was lost later, unless the contract permits that."""
 
     name = "dirty-read"
-    position = 3
 
     def check(self, run: RecordedRun) -> CheckResult:
         facts = RunFacts(run)

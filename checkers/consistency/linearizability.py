@@ -383,7 +383,6 @@ class Linearizable(Checker):
     """
 
     name = "linearizable"
-    position = 11
 
     def check(self, run: RecordedRun) -> CheckResult:
         if why := why_not_ordered(run):

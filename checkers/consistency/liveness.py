@@ -71,7 +71,6 @@ class Liveness(Checker):
     """Checks that a cluster recovers if it can, and reports why if it can't."""
 
     name = "liveness"
-    position = 5
 
     def check(self, run: RecordedRun) -> CheckResult:
         """Judge the end of the run. O(episodes + events)."""

@@ -77,7 +77,6 @@ class Sessions(Checker):
     """Checks session guarantees, such as that a client reads its own writes. O(elements of its keys) per read."""
 
     name = "sessions"
-    position = 10
 
     def check(self, run: RecordedRun) -> CheckResult:
         if result := without_final_state(self.name, run):

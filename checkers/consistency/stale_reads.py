@@ -51,7 +51,6 @@ class Recency(Checker):
     """Checks that reads from the primary miss no earlier write. O(elements of the key) per read."""
 
     name = "recency"
-    position = 6
 
     def check(self, run: RecordedRun) -> CheckResult:
         if run.contract.primary_reads is Reads.STALE:
@@ -117,7 +116,6 @@ class Staleness(Checker):
     """Checks that reads of replicas keep their bound. O(elements of the key) per read."""
 
     name = "staleness"
-    position = 7
 
     def check(self, run: RecordedRun) -> CheckResult:
         answered = run.history.answered("get_within")

@@ -149,7 +149,6 @@ class RunTransactions(Checker):
     """
 
     name = "transactions"
-    position = 12
 
     def __init__(self, options: Mapping[str, Any] = {}) -> None:
         self._options = ModelOptions.read(options)

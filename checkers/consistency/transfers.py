@@ -36,7 +36,6 @@ class Transfers(Checker):
     """Checks that money is conserved in a run of the workload `bank`. O(operations)."""
 
     name = "transfers"
-    position = 13
 
     def __init__(self, options: Mapping[str, Any] = {}) -> None:
         self._options = ModelOptions.read(options)

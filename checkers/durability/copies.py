@@ -55,7 +55,6 @@ class CopiesAtAck(Checker):
     """Checks that each write had the promised copies when it was acknowledged."""
 
     name = "copies"
-    position = 2
     judges_reports = True
 
     def check(self, run: RecordedRun) -> CheckResult:

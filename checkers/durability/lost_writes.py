@@ -49,7 +49,6 @@ class Durability(Checker):
     """Checks that no acknowledged write is lost unless the contract permits it."""
 
     name = "durability"
-    position = 1
 
     def check(self, run: RecordedRun) -> CheckResult:
         """Judge the run in two passes over its history."""

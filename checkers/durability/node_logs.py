@@ -65,7 +65,6 @@ class Retention(Checker):
     """Checks that nodes keep what they reported as durable."""
 
     name = "retention"
-    position = 8
     judges_reports = True
 
     def check(self, run: RecordedRun) -> CheckResult:
@@ -210,7 +209,6 @@ class Truncation(Checker):
     """Checks that no node truncates an acknowledged entry that its primary holds."""
 
     name = "truncation"
-    position = 9
     judges_reports = True
 
     def check(self, run: RecordedRun) -> CheckResult:

@@ -31,6 +31,25 @@ from harness.verdict import Verdict
 
 GROUP = "acked.checkers"
 
+RESULT_ORDER = (
+    "durability",
+    "copies",
+    "dirty-read",
+    "convergence",
+    "liveness",
+    "recency",
+    "staleness",
+    "retention",
+    "truncation",
+    "sessions",
+    "linearizable",
+    "transactions",
+    "transfers",
+    "integrity",
+    "waits",
+)
+"""All built-in checkers, in the order of their results. Third-party checkers follow, sorted by name."""
+
 CHOICE = "choice"
 """The name of the result which says that no checker applies."""
 
@@ -101,8 +120,7 @@ def _check_run(asked: Asked, run: RecordedRun, *, chosen: bool) -> CheckResult:
 def _built_in() -> Sequence[Checker]:
     """Return Acked's own checkers, in the order of their results."""
     names = (name for name in plugins.installed(GROUP) if name not in third_party())
-    checkers = (assembly.checker(Asked(name=name)) for name in names)
-    return sorted(checkers, key=lambda checker: checker.position)
+    return [assembly.checker(Asked(name=name)) for name in sorted(names, key=RESULT_ORDER.index)]
 
 
 def _fits(checker: Checker, run: RecordedRun) -> bool:

@@ -10,7 +10,6 @@ Such a fault may have done anything, so the run is judged twice: once as if the 
 if it had every effect. A violation that appears both times stands. Any other violation becomes inconclusive.
 """
 
-import math
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
@@ -245,9 +244,6 @@ class Checker(Plugin):
 
     name: str
     """The checker's name in results."""
-
-    position: float = math.inf
-    """The place of a built-in checker among a run's results. The others follow, sorted by name."""
 
     judges_reports: bool = False
     """A built-in checker needs only the nodes' reports, and nothing of the run's end."""

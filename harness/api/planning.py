@@ -48,12 +48,10 @@ def strike_one(draws: Draws, nodes: int) -> Strike:
 class Drawn(Struct, frozen=True, kw_only=True):
     """How a search draws a fault.
 
-    `strike` takes the draws and the number of nodes. `place` orders the built-in faults. The scenario of every
-    seed depends on that order, so put a new fault last.
+    `strike` takes the draws and the number of nodes.
     """
 
     strike: Callable[[Draws, int], Strike] = strike_one
-    place: int = 0
     covered: bool = True
     """Contracts cover the fault. They do not cover lying disks, where only other copies can help."""
     crash: bool = False
@@ -111,15 +109,9 @@ def aimed_at(*targets: str) -> tuple[Variant, ...]:
 
 
 class Column(Struct, frozen=True, kw_only=True):
-    """How `acked verify --fault` injects a fault by itself. Each variant gets a cell.
-
-    `--full` includes the `usual` columns, ordered by `place`. Leave `usual` off for a fault that many machines do
-    not support.
-    """
+    """How `acked verify --fault` injects a fault by itself. Each variant gets a cell."""
 
     variants: tuple[Variant, ...] = aimed_at("primary", "replica", "holder")
-    usual: bool = False
-    place: int = 0
     seeded: bool = False
     """The fault has the option `seed`, and each cell draws a value for it."""
 

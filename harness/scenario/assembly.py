@@ -7,7 +7,7 @@ Reads a system that is named as `FILE.yaml`. The file holds the settings of the 
 
 Lists the installed faults that a search can draw, and the faults that have a column in the matrix.
 
-Each fault declares this itself (`harness.api.planning`). Built-in faults come first, in their declared order.
+Each fault declares this itself (`harness.api.planning`).
 """
 
 import functools
@@ -218,13 +218,45 @@ def build(path: Path, changes: Mapping[str, Any], make: Callable[[Mapping[str, A
 
 _GROUP = "acked.faults"
 
+FUZZ_ORDER = (
+    "kill",
+    "pause",
+    "slow",
+    "power-cut",
+    "disk-loss",
+    "partition",
+    "promote",
+    "flaky",
+    "clog",
+    "reset",
+    "slow-disk",
+    "flush-error",
+    "disk-full",
+    "clock-drift",
+    "clock-jump",
+    "bit-rot",
+    "lying-flush",
+    "stop",
+    "switchover",
+    "flush-hold",
+)
+"""All built-in faults that `acked fuzz` can generate.
+
+The scenario that a seed generates depends on this order, so add a new fault at the end.
+"""
+
 Declared = TypeVar("Declared", Drawn, Column)
 
 
 @functools.cache
 def in_search() -> Mapping[str, Drawn]:
-    """Return how a search draws each fault. Raises UsageError or PluginError if a fault can't be loaded."""
-    return _declared("in_search", Drawn)
+    """Return how a search draws each fault. Raises UsageError or PluginError if a fault can't be loaded.
+
+    The built-in faults come first, in `FUZZ_ORDER`. Third-party faults follow, sorted by name.
+    """
+    found = _declared("in_search", Drawn)
+    built_in = sorted(filter(ours, found), key=FUZZ_ORDER.index)
+    return {name: found[name] for name in built_in} | dict(found)
 
 
 @functools.cache
@@ -247,4 +279,4 @@ def _declared(attribute: str, kind: type[Declared]) -> Mapping[str, Declared]:
             found[name] = declared
         elif declared is not None:
             raise UsageError(f"the fault {name}: its {attribute} is {declared!r:.100}, not a {kind.__name__}")
-    return {name: found[name] for name in sorted(found, key=lambda name: (not ours(name), found[name].place))}
+    return found

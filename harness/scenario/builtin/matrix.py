@@ -21,7 +21,7 @@ from harness.api.replica_group import ReplicaGroup
 from harness.api.system import System, shortest_timer_s
 from harness.errors import UsageError
 from harness.scenario import assembly
-from harness.scenario.assembly import in_matrix, ours
+from harness.scenario.assembly import in_matrix
 from harness.scenario.builtin import fault_scenarios, probe, timeouts
 from harness.scenario.builtin.fault_scenarios import FAILURES
 from harness.scenario.builtin.steps import Failure, Pace
@@ -37,6 +37,9 @@ from harness.scenario.scenario import (
     Scenario,
 )
 from harness.scenario.yaml_document import InvalidValue, hint
+
+FULL_MATRIX_FAULTS = ("partition", "kill", "pause", "power-cut", "disk-loss")
+"""The single faults that `acked verify --full` adds, in order. Most backends support all of them."""
 
 ENOUGH_WRITES = 50
 """So many writes precede a failure, unless the user has asked for a low rate."""
@@ -154,8 +157,7 @@ def columns(plan: Plan) -> list[MatrixColumn]:
     found = [
         MatrixColumn(name) for name in (fault_scenarios.usual(offered) if plan.by_default else plan.failures)
     ]
-    usual = (name for name, column in in_matrix().items() if column.usual and ours(name))
-    for fault in usual if plan.by_default and plan.full else plan.faults:
+    for fault in FULL_MATRIX_FAULTS if plan.by_default and plan.full else plan.faults:
         try:
             found += every_variant(fault)
         except InvalidValue as error:

@@ -18,7 +18,7 @@ from harness.api.planning import Column, Drawn, Strike, aimed_at
 
 class OutOfMemory(Kill):
     in_search = Drawn(strike=lambda draws, nodes: Strike(target=f"n{nodes}", for_s=0.7))
-    in_matrix = Column(variants=aimed_at("replica"), usual=True)
+    in_matrix = Column(variants=aimed_at("replica"))
 
 
 class AsKill(Kill):

@@ -75,7 +75,7 @@ async def _release(world: World, name: str) -> Proof:
     if group := ReplicaGroup.of(world.system):
         if await group.take_back(name):
             return Proof(what=f"{stopped}, which is cloned from {group.primary}, not rewound", shown=True)
-    elif world.system.contract().failover is Failover.MANUAL and await _has_rival(world, name):
+    elif world.system.contract().failover.kind is Failover.MANUAL and await _has_rival(world, name):
         downtime = Downtime()
         await downtime.begin(world, name)
         await able(world.machine(name), Killable).kill()

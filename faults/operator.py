@@ -75,7 +75,7 @@ class Promote(Fault):
         replicas are back.
         """
         name = _only(targets)
-        by_hand = self._force or world.system.contract().failover is Failover.MANUAL
+        by_hand = self._force or world.system.contract().failover.kind is Failover.MANUAL
         before = (await _role(world, name))[1] if by_hand else 0
         try:
             await _once_heard(world, name, lambda: world.system.promote(name, force=self._force))

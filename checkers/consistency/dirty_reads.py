@@ -5,8 +5,8 @@ only if the contract permits the loss, even if the writer never got an answer. W
 allowed and only counted. A write with an unknown outcome that becomes visible later is no dirty read.
 
 Eager replicas may show a write that still waits for its copies. That write is judged only if a primary showed
-it, and a replaced primary counts as a replica there. With `eager_peek` it is judged only if another read than
-`peek` showed it. The promise `READS_LAST` forbids every dirty read.
+it, and a replaced primary counts as a replica there. With `peek_shows_pending_writes` it is judged only if
+another read than `peek` showed it. The promise `READS_LAST` forbids every dirty read.
 """
 
 from bisect import bisect_left, bisect_right
@@ -51,7 +51,10 @@ from harness.history.history import INFO, OK
 from harness.text import plural
 
 _UNACKNOWLEDGED = "never-acknowledged"
-_CURE = " Only `peek` showed such writes. If it may show writes that still wait, set `eager_peek` in the contract."
+_CURE = (
+    " Only `peek` showed such writes. If it may show writes that still wait, set `peek_shows_pending_writes` "
+    "(in YAML: `eager_peek`) in the contract."
+)
 
 
 class DirtyReads(Checker):
@@ -72,11 +75,11 @@ class DirtyReads(Checker):
         losses = sorted(_read_and_lost(facts), key=lambda lost: _sighting(facts, lost).return_ns)
         figures = _figures(losses)
         summary = f"reads showed {plural(len(losses), 'element')} that did not last"
-        if run.contract.visibility is Visibility.ON_APPLY and run.promise is not Promise.READS_LAST:
+        if run.contract.reads.visibility is Visibility.ON_APPLY and run.promise is not Promise.READS_LAST:
             return result_of(self.name, f"{summary}, as on_apply allows", figures=figures)
         if not losses:
             if early := len(run.derived(Sightings).absent) - len(run.derived(_judged_sightings)):
-                who = "`peek`" if run.contract.eager_peek else "replicas"
+                who = "`peek`" if run.contract.reads.peek_shows_pending_writes else "replicas"
                 summary = f"only {who} showed {plural(early, 'unacknowledged element')} that did not last"
                 return result_of(self.name, f"{summary}, as the contract allows", figures=figures)
             return result_of(self.name, "every value that a read showed survived", figures=figures)
@@ -122,7 +125,7 @@ def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: Sighting) -> bool
     )
     if any(each.node == seen.node for each in promoted):
         return True
-    if not run.contract.degrades:
+    if not run.contract.copies.degrades:
         return False
     if run.reports:
         return facts.reports.degraded_by(seen.return_ns)
@@ -133,8 +136,9 @@ def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: Sighting) -> bool
 def _judged_sightings(run: RecordedRun) -> dict[Element, Sighting]:
     """Return the lost elements that a read had no right to show early, each with the first such read."""
     facts, sightings = RunFacts(run), run.derived(Sightings)
-    eager_replicas, eager_peek = run.contract.eager_replicas, run.contract.eager_peek
-    if not (eager_replicas or eager_peek) or run.promise is Promise.READS_LAST or not sightings.absent:
+    on_replicas = run.contract.reads.replicas_show_pending_writes
+    in_peek = run.contract.reads.peek_shows_pending_writes
+    if not (on_replicas or in_peek) or run.promise is Promise.READS_LAST or not sightings.absent:
         return sightings.absent
     writes = facts.ledger.absent()
     waiting = {element for element, write in writes.items() if facts.ledger.outcome[write.row] == INFO}
@@ -147,9 +151,9 @@ def _judged_sightings(run: RecordedRun) -> dict[Element, Sighting]:
     for sample in run.statuses:
         samples[sample.node].append(sample)
     for read in facts.run.history.with_ids(sightings.saw_absent):
-        if read.call_ns >= run.stopped_ns or (eager_peek and read.f == "peek"):
+        if read.call_ns >= run.stopped_ns or (in_peek and read.f == "peek"):
             continue
-        if not eager_replicas or _by_primary(
+        if not on_replicas or _by_primary(
             read, samples[read.node or run.contract.nodes[0]], run.derived(Terms)
         ):
             for element in filter(waiting.__contains__, run.workload.sees(read)):

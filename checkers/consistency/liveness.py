@@ -26,8 +26,6 @@ can't happen in a simulation. There such a death is a violation, unless a fault 
 
 from collections.abc import Sequence
 
-from msgspec.structs import replace
-
 from checkers.evidence.text import at, fault_step, names
 from harness.api import (
     Applied,
@@ -144,9 +142,9 @@ def _has_primary(run: RecordedRun) -> bool:
 def _due_contract(run: RecordedRun) -> Contract:
     """Return the contract that says whether the cluster had to recover. A living primary needs no operator."""
     contract = run.contract
-    known = run.rescue is None and contract.reconnect_s is not None
-    if contract.failover is Failover.MANUAL and known and _has_primary(run):
-        return replace(contract, failover=Failover.AUTOMATIC)
+    known = run.rescue is None and contract.failover.reconnect_s is not None
+    if contract.failover.kind is Failover.MANUAL and known and _has_primary(run):
+        return contract.with_failover(kind=Failover.AUTOMATIC)
     return contract
 
 
@@ -155,14 +153,14 @@ def _may_still_recover(run: RecordedRun) -> str | None:
     if run.catching_up:
         return f"{names(run.catching_up)} had not yet caught up"
     healed = [(each, each.until_ns / 1e9) for each in run.episodes if each.until_ns and not each.idle]
-    if not (run.contract.reconnect_s and healed and _has_primary(run)):
+    if not (run.contract.failover.reconnect_s and healed and _has_primary(run)):
         return None
     heard_s = max(
         until_s + each.has_effect(Effect.NETWORK_CUT) * min(until_s - each.from_ns / 1e9, TCP_PAUSE_S)
         for each, until_s in healed
     )
     began_s = max(run.stopped_ns / 1e9, *(until_s for _, until_s in healed))
-    needed_s = heard_s + run.contract.reconnect_s + RESUME_S - began_s
+    needed_s = heard_s + run.contract.failover.reconnect_s + RESUME_S - began_s
     return f"the servers may need {needed_s:.0f} s to reconnect" if needed_s > run.recovery_s else None
 
 
@@ -224,7 +222,9 @@ def _excuse(run: RecordedRun) -> str | None:
         return f"{names(unhealed)} may not have been healed"
     refusing = set(struck(run.episodes, UNSOUND_DISK))
     able = set(contract.nodes) - refusing
-    if refusing and (len(able) < contract.copies or not able.issuperset(contract.members)):
+    if refusing and (
+        len(able) < contract.copies.count or not able.issuperset(contract.copies.required_nodes)
+    ):
         return f"an acknowledgement needs {names(refusing)}, which may refuse its disk"
     return None
 
@@ -253,7 +253,7 @@ def _silent(run: RecordedRun, events: Sequence[NodeEvent]) -> bool:
     """
     left = set(run.contract.nodes) - set(struck(run.episodes, RUINS))
     by_itself = run.rescue is None and run.recovered is not False
-    if by_itself or run.contract.failover is Failover.MANUAL or not run.reports or not left:
+    if by_itself or run.contract.failover.kind is Failover.MANUAL or not run.reports or not left:
         return False
     if run.recovery_s < REPORT_WITHIN_S or run.deaths:
         return False

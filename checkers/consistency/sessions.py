@@ -122,7 +122,7 @@ class _Clients:
     """
 
     def __init__(self, run: RecordedRun, surviving: SurvivingWrites) -> None:
-        self._eager_replicas, self._eager_peek = run.contract.eager_replicas, run.contract.eager_peek
+        self._rules = run.contract.reads
         self._surviving = surviving
         self._last_reads = {key: read.id for read in _reads(run) for key in _keys(read)}
         self._saw: dict[str, dict[int, dict[int, tuple[int, int]]]] = defaultdict(dict)
@@ -135,7 +135,9 @@ class _Clients:
         for breach in (*self._of_session(read, shown), *self._out_of_order(shown)):
             first.setdefault(breach.guarantee, breach)
         now = (read.return_ns or read.call_ns, read.id)
-        may_wait = (self._eager_replicas and read.f != "get") or (self._eager_peek and read.f == "peek")
+        may_wait = (self._rules.replicas_show_pending_writes and read.f != "get") or (
+            self._rules.peek_shows_pending_writes and read.f == "peek"
+        )
         for key, values in shown.items():
             self._seen_by_any[key] |= values
             saw, writes = self._saw[key].setdefault(read.process, {}), self._surviving.of(key).by_value

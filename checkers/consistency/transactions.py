@@ -136,7 +136,7 @@ class ModelOptions(Options, frozen=True):
         """Return the level. The system's own level does not include real time if reads may be stale."""
         if self.consistency:
             return self.consistency
-        level = run.contract.isolation
+        level = run.contract.reads.isolation
         _require_level("isolation", level)
         return "serializable" if level == STRICTEST and RunFacts(run).why_not_linearizable() else level
 

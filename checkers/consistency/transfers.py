@@ -51,7 +51,7 @@ class Transfers(Checker):
         findings = (
             [*_wrong_totals(unbalanced, len(audits))] if audits else [doubt("no audit was acknowledged")]
         )
-        allows_read_skew = not run.contract.snapshot_reads and "G-single" not in FORBIDDEN[model]
+        allows_read_skew = not run.contract.reads.snapshot_reads and "G-single" not in FORBIDDEN[model]
         if unbalanced and allows_read_skew and None not in map(_total, unbalanced):
             summary, findings = f"{summary}, as {model} allows", []
         findings += unanswered_transactions(run)

@@ -65,7 +65,7 @@ class WriteTrace(Struct, frozen=True, kw_only=True):
     @classmethod
     def of(cls, write: LedgerRow, contract: Contract) -> "WriteTrace":
         """Return the trace of an acknowledged write."""
-        return cls(write=write, existed_ns=write.end_ns, degraded=write.degraded and contract.degrades)
+        return cls(write=write, existed_ns=write.end_ns, degraded=write.degraded and contract.copies.degrades)
 
 
 class UnreportedLoss:
@@ -98,8 +98,8 @@ class UnreportedLoss:
     @cached_property
     def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
         """The smallest sets of holders that would have kept the promise, each with its primary."""
-        witnessed = self.contract.witnessed and self.existed_ns >= self.facts.disturbed_ns
-        alone = self.degraded or witnessed or self.shrunk
+        silent = self.contract.copies.degrades_silently and self.existed_ns >= self.facts.disturbed_ns
+        alone = self.degraded or silent or self.shrunk
         return holder_sets(self.facts, self.node, self.call_ns, self.existed_ns, degraded=alone)
 
     def destroyed(self, primary: str | None, until_ns: int | None = None) -> Nodes:
@@ -107,7 +107,7 @@ class UnreportedLoss:
 
         The primary has its copy on disk in every mode. Damage has no horizon: it can make holes in a log.
         """
-        in_memory = self.contract.medium is Medium.MEMORY
+        in_memory = self.contract.copies.replica_storage is Medium.MEMORY
         return frozenset(
             gone.node
             for gone in self.facts.destructions
@@ -271,7 +271,7 @@ def _destroyed(loss: UnreportedLoss) -> Classification:
     if left := _left(loss):
         return unproved(f"{_destruction(gone)}, but {names(left - gone or left)} may have kept a copy")
     disks = {each.node for each in loss.facts.destructions if each.disk and each.until_ns >= loss.call_ns}
-    unflushed = loss.contract.medium is Medium.MEMORY and not gone <= disks
+    unflushed = loss.contract.copies.replica_storage is Medium.MEMORY and not gone <= disks
     permit = Permit.UNFLUSHED_COPIES_LOST if unflushed else Permit.HOLDERS_DISKS_LOST
     return permitted(permit, f"{_destruction(gone)}, and no other node held the write")
 
@@ -408,7 +408,7 @@ def _unseen_takeover(loss: UnreportedLoss) -> str | None:
         for each in active_episodes(run.episodes, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
             if not each.idle and not each.has_effect(Effect.PROMOTED):
                 return f"{each.fault} in episode {each.id} may have led to a failover, but nothing shows one"
-    if loss.contract.failover is Failover.MANUAL or not run.statuses or not loss.deposed:
+    if loss.contract.failover.kind is Failover.MANUAL or not run.statuses or not loss.deposed:
         return None
     first, last = (
         terms.at(loss.node, loss.existed_ns),

@@ -154,7 +154,7 @@ class ReportClassifier:
         )
 
     def _counted(self, copies: tuple[Copy, ...]) -> tuple[Copy, ...]:
-        medium = self._facts.contract.medium
+        medium = self._facts.contract.copies.replica_storage
         return tuple(copy for copy in copies if copy.since_ns(medium) is not None)
 
     def _reason_to_cut(self, write: LedgerRow, copy: Copy, before: Elected) -> Elected | None:
@@ -175,7 +175,7 @@ class ReportClassifier:
 
     def _promised_ns(self, write: LedgerRow) -> int:
         """Return until when a new copy counts as promised: forever, or until a degraded write's return."""
-        if not (write.degraded and self._facts.contract.degrades) or self._covered(write):
+        if not (write.degraded and self._facts.contract.copies.degrades) or self._covered(write):
             return FOREVER
         return write.end_ns + self._facts.tolerance_ns
 
@@ -240,7 +240,7 @@ class DroppedWrite(Struct, frozen=True, kw_only=True):
 
     def since_ns(self, copy: Copy) -> int:
         """Return when a copy reached the promised medium."""
-        since_ns = copy.since_ns(self.contract.medium)
+        since_ns = copy.since_ns(self.contract.copies.replica_storage)
         return NEVER if since_ns is None else since_ns
 
     def promised(self, copies: tuple[Copy, ...]) -> tuple[Copy, ...]:

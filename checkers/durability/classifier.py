@@ -108,7 +108,7 @@ class LossClassifier:
             else black_box.classify_by_holders
         )
         found = rules(loss)
-        if found.status is LossStatus.PERMITTED and loss.node and not facts.contract.stale_reads:
+        if found.status is LossStatus.PERMITTED and loss.node and not facts.contract.reads.stale_reads:
             # The primary's own read may show an earlier loss. It can't prove one, because it may be stale.
             at_ns = loss.lacked_ns(loss.node, loss.existed_ns) or FOREVER
             earlier = rules(UnreportedLoss(facts, trace, at_ns)) if at_ns < loss.successor_ns else found

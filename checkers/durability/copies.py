@@ -135,7 +135,7 @@ def _story(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterator[str]
             yield f"since {at(write.call_ns)}, only {names(holders.unknown)} could store and confirm the write"
         return
     yield f"reported by then: on the disks of {names(holders.disk)}"
-    if contract.medium is Medium.MEMORY:
+    if contract.copies.replica_storage is Medium.MEMORY:
         yield f"and in the memory of {names(holders.memory)}"
     for at_ns, node, medium in late_copies(facts, write, holders):
         delay_ms = (at_ns - returned_ns) / 1e6

@@ -88,7 +88,7 @@ def measure(run: RecordedRun) -> Measurement:
             copies.append(replace(blank, state="impossible", evidence=why))
         else:
             found = (_of_primary if blank.copy is Copy.PRIMARY_DISK else _of_replicas)(blank, own)
-            copies.append(_judged(found, blank, own, run.contract.members))
+            copies.append(_judged(found, blank, own, run.contract.copies.required_nodes))
     caveats = {proof.hold.caveat for each in run.episodes for proof in each.injected if proof.hold}
     return Measurement(
         copies=tuple(copies), behaves_as=_mode(run.contract, copies), caveats=tuple(sorted(caveats - {""}))
@@ -96,11 +96,18 @@ def measure(run: RecordedRun) -> Measurement:
 
 
 def _promises(contract: Contract, primary: str | None) -> Iterator[MeasuredCopy]:
-    own = "yes, or one more replica's" if contract.any_majority else "yes"
+    own = "yes, or one more replica's" if contract.copies.any_majority else "yes"
     yield MeasuredCopy(copy=Copy.PRIMARY_DISK, nodes=1, promised=1, promise=own)
-    replicas, named = len(contract.nodes) - 1, [node for node in contract.members if node != primary]
+    replicas, named = (
+        len(contract.nodes) - 1,
+        [node for node in contract.copies.required_nodes if node != primary],
+    )
     for copy in (Copy.REPLICA_MEMORY, Copy.REPLICA_DISK) if replicas else ():
-        count = 0 if (copy, contract.medium) == (Copy.REPLICA_DISK, Medium.MEMORY) else contract.copies - 1
+        count = (
+            0
+            if (copy, contract.copies.replica_storage) == (Copy.REPLICA_DISK, Medium.MEMORY)
+            else contract.copies.count - 1
+        )
         promise = _which(count, replicas, named) if count else "no"
         yield MeasuredCopy(copy=copy, nodes=replicas, promised=count, promise=promise)
 

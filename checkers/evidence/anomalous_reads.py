@@ -108,7 +108,11 @@ class Sightings:
             for value in absent if read.node else ():
                 shown = self.last_shown.setdefault((key, value), {})
                 shown[str(read.node)] = max(read.call_ns, shown.get(str(read.node), 0))
-        eager = self._run.contract.eager_peek and read.f == "peek" and read.call_ns < self._run.stopped_ns
+        eager = (
+            self._run.contract.reads.peek_shows_pending_writes
+            and read.f == "peek"
+            and read.call_ns < self._run.stopped_ns
+        )
         if refused is not None and not eager and not distinct.isdisjoint(refused):
             _note(self.refused, key, distinct & refused, read)
         if len(distinct) < len(values):
@@ -140,7 +144,11 @@ class _Order:
         final = self._ledger.final.get(key)
         if not self._judged or final is None or key not in self._ledger.lists:
             return None
-        if read.f == "peek" and self._facts.contract.eager_peek and self._facts.primary_may_change:
+        if (
+            read.f == "peek"
+            and self._facts.contract.reads.peek_shows_pending_writes
+            and self._facts.primary_may_change
+        ):
             return None
         if tuple(values) == final[: len(values)]:
             return None
@@ -164,7 +172,7 @@ class _Order:
 
 def _shows_only_what_survives(facts: RunFacts) -> bool:
     return (
-        facts.contract.visibility is Visibility.ON_ACK
+        facts.contract.reads.visibility is Visibility.ON_ACK
         and Permit.FAILOVER_SUFFIX not in facts.contract.permits
         and not facts.operator_promoted
         and not facts.ledger.degraded.any()

@@ -51,7 +51,7 @@ class Reach:
     def __init__(self, run: RecordedRun) -> None:
         self._contract = run.contract
         proved = [(each, *during) for each in run.episodes if (during := proved_during(each))]
-        destroyed = destructions(run.episodes, kills=run.contract.volatile_replicas)
+        destroyed = destructions(run.episodes, kills=run.contract.copies.kill_destroys_replica_copy)
         cuts = {each.id: {link for proof in each.injected for link in proof.cut} for each, _, _ in proved}
         self._machines = frozenset((*run.contract.nodes, *{sample.node for sample in run.statuses}))
         self._machines |= {end for links in cuts.values() for link in links for end in link} - {CLIENTS}
@@ -116,7 +116,8 @@ class Reach:
         held = frozenset({origin}) if origin else data - self._stretches[first].down
         for each in self._stretches[first : last + 1]:
             gone = each.wiped
-            if self._contract.medium is Medium.MEMORY and origin:  # only the primary has flushed for certain
+            if self._contract.copies.replica_storage is Medium.MEMORY and origin:
+                # Only the primary is certain to have flushed.
                 gone |= each.powerless - {origin}
             held |= _descendants(held - each.down - gone, self._machines - gone, each.closed) & data
             held -= gone
@@ -173,7 +174,7 @@ class Holders(Struct, frozen=True, kw_only=True):
         disk, memory = self.disk | (assumed - self.unflushed), self.memory | assumed
         if not self.demand:
             return contract.enough(primary=primary, on_disk=disk, in_memory=memory)
-        held = disk | memory if contract.medium is Medium.MEMORY else disk
+        held = disk | memory if contract.copies.replica_storage is Medium.MEMORY else disk
         return primary in disk and any(nodes <= held for nodes in self.demand)
 
 
@@ -240,10 +241,10 @@ def holder_sets(
     Each set comes with its primary. That is `node`, unless it is unknown.
     """
     contract, reach = facts.contract, facts.run.derived(Reach)
-    copies, members = (1, ()) if degraded else (contract.copies, contract.members)
+    copies, members = (1, ()) if degraded else (contract.copies.count, contract.copies.required_nodes)
     found = []
     for primary in _origins(facts, node, call_ns, until_ns):
-        certain = frozenset(() if contract.any_majority and not degraded else (primary, *members))
+        certain = frozenset(() if contract.copies.any_majority and not degraded else (primary, *members))
         possible = reach.reached(primary, call_ns, until_ns)
         if certain <= possible:
             more = combinations(sorted(possible - certain), max(0, copies - len(certain)))
@@ -350,12 +351,12 @@ def _demands(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Demand]]:
     """Return the demand of each row, as codes and a table of demands."""
     codes = np.zeros(len(rows), dtype=np.int64)
     found: dict[Demand, int] = {(): 0}
-    if facts.contract.witnessed:
+    if facts.contract.copies.degrades_silently:
         codes[facts.ledger.return_ns[rows] >= facts.disturbed_ns] = found.setdefault((frozenset(),), 1)
     for from_ns, until_ns in facts.run.derived(perhaps_alone):
         within = (facts.ledger.return_ns[rows] >= from_ns) & (facts.ledger.call_ns[rows] <= until_ns)
         codes[within] = found.setdefault((frozenset(),), 1)
-    if facts.contract.degrades:
+    if facts.contract.copies.degrades:
         for index in np.flatnonzero(facts.ledger.degraded[rows]).tolist():
             demand = _demand(facts, facts.ledger.write(int(rows[index])))
             codes[index] = found.setdefault(demand, len(found))

@@ -27,7 +27,7 @@ class RunFacts:
         self.run = run
         self.contract = run.contract
         self.tolerance_ns = run.clock_error_ns
-        self.destructions = destructions(run.episodes, kills=run.contract.volatile_replicas)
+        self.destructions = destructions(run.episodes, kills=run.contract.copies.kill_destroys_replica_copy)
         self.lying_disks = lying_disks(run.episodes)
         forced = (each.from_ns for each in run.episodes if each.has_effect(Effect.FORCED))
         self.forced_ns = min(forced, default=FOREVER)

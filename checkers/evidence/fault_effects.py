@@ -96,12 +96,12 @@ def lying_disks(episodes: Iterable[Episode]) -> tuple[LyingDisk, ...]:
 
 
 def perhaps_alone(run: RecordedRun) -> list[tuple[int, int]]:
-    """Return the intervals in which the primary of a system that `shrinks` may rightly be the only member.
+    """Return the intervals in which the primary of a system with `quorum_shrinks` may rightly be the only member.
 
     An interval begins when a member may leave, or when an operator starts the cluster anew.
     It ends once a primary says that it is not alone. A kill or a cut begins none.
     """
-    if not run.contract.shrinks:
+    if not run.contract.copies.quorum_shrinks:
         return []
     joined_ns = [each.at_ns for each in run.statuses if each.role is Role.PRIMARY and not each.degraded]
     # A server leaves before it aborts.

@@ -132,8 +132,8 @@ def why_not_ordered(run: RecordedRun) -> str:
         return NO_RECOVERY
     if excused := RunFacts(run).why_not_linearizable():
         return excused
-    if "txn" in run.history.names and run.contract.isolation != STRICTEST:
-        return f"the transactions need only be {run.contract.isolation}"
+    if "txn" in run.history.names and run.contract.reads.isolation != STRICTEST:
+        return f"the transactions need only be {run.contract.reads.isolation}"
     return unknown_operations(run)
 
 

@@ -71,7 +71,7 @@ def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[StoryStep, Ma
         elif isinstance(event, Degraded):
             end_ns = next((each.at_ns for each in changes[place + 1 :] if each.node == event.node), FOREVER)
             rows, text = since & (ledger.call_ns <= end_ns), f"{event.node} goes on with fewer copies"
-            if facts.contract.degrades:
+            if facts.contract.copies.degrades:
                 yield StoryStep(event.at_ns, text, "degraded-but-not-marked"), rows & ~ledger.degraded
             else:
                 text += ", against its settings"
@@ -109,12 +109,12 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
     elif holders.primary not in holders.perhaps_disk:
         kind, state = "primary-not-flushed", "before the write was on its own disk"
     elif holders.unknown:  # these nodes may have had a copy, so "only" would claim too much
-        on_disk = contract.medium is Medium.DISK
+        on_disk = contract.copies.replica_storage is Medium.DISK
         lacking = set(contract.nodes) - (
             holders.perhaps_disk if on_disk else holders.memory | holders.unknown
         )
         kind, state = "replica-copy-missing", f"before {listed(lacking)} had it{' on disk' * on_disk}"
-    elif contract.medium is Medium.DISK:
+    elif contract.copies.replica_storage is Medium.DISK:
         kind, state = "replica-copy-missing", f"when only {listed(holders.disk)} had it on disk"
     else:
         kind, state = "replica-copy-missing", f"when only {listed(holders.memory)} had it"

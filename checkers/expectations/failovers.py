@@ -144,10 +144,10 @@ def _failover_shown(run: RecordedRun) -> Answer:
         return met(str(counted[-1]), failovers=len(counted))
     if seen:
         return not_shown(f"{seen[-1]}, but {seen[-1].doubt}")
-    if run.contract.failover is Failover.MANUAL:
+    if run.contract.failover.kind is Failover.MANUAL:
         return not_shown("no other node became the primary")
     return not_shown(
-        f"no other node became the primary, though failover is {run.contract.failover} by the contract"
+        f"no other node became the primary, though failover is {run.contract.failover.kind} by the contract"
     )
 
 

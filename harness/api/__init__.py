@@ -70,11 +70,14 @@ from harness.api.configuration import (
 )
 from harness.api.contract import (
     Contract,
+    CopyRules,
     Failover,
+    FailoverRules,
     IsolationLevel,
     Mode,
     Permit,
     Promise,
+    ReadRules,
     Reads,
     Visibility,
     contract_for,

@@ -19,7 +19,7 @@ IsolationLevel = Annotated[
     Literal["read-committed", "repeatable-read", "serializable"],
     Meta(description="the isolation level of transactions"),
 ]
-"""The setting `isolation`. `Contract.isolation` says which model a system promises at that level."""
+"""The setting `isolation`. `ReadRules.isolation` says which model a system promises at that level."""
 
 
 class Mode(enum.StrEnum):
@@ -101,65 +101,123 @@ TEXTS: dict[Permit, str] = {
 }
 
 
+class CopyRules(Struct, frozen=True, kw_only=True):
+    """The copies of a write that must exist when the write is acknowledged."""
+
+    count: int
+    """The minimum number of nodes that have the write, including the primary."""
+    required_nodes: tuple[str, ...] = ()
+    """The nodes that must be among them, such as a fixed set of synchronous replicas. If this is empty, any
+    replicas count."""
+    replica_storage: Medium = Medium.DISK
+    """Whether a replica must have flushed the write to disk, or only needs to have it in memory. This does not
+    apply to the primary, whose copy counts only when it is on disk."""
+    any_majority: bool = False
+    """The primary may acknowledge a write before its own flush if one more replica has flushed the write
+    instead, as Raft and Zab allow."""
+    degrades: bool = False
+    """The system may acknowledge a write with fewer copies, for example when no replica answers. It must then
+    mark the write as degraded in its reply to the client."""
+    degrades_silently: bool = False
+    """After a fault, the system may acknowledge writes with fewer copies without telling the client. It must
+    first record the degraded state in a witness, as Patroni does in etcd."""
+    quorum_shrinks: bool = False
+    """The quorum is a majority of the current members, as in Galera. A node that shuts down cleanly is no longer
+    a member, so the last member may acknowledge writes alone. Its status must then be `degraded`. A cluster that
+    has lost its quorum needs an operator."""
+    kill_destroys_replica_copy: bool = False
+    """A replica keeps its copy in the memory of the server process instead of the page cache, so killing the
+    process destroys the copy."""
+    resync_invalidates_copy: bool = False
+    """A node resynchronizes by overwriting its data in place. It has no usable copy while it catches up, or
+    after a failed flush."""
+
+
+class FailoverRules(Struct, frozen=True, kw_only=True):
+    """How the system replaces a failed primary, and how long it takes to reconnect its nodes."""
+
+    kind: Failover = Failover.AUTOMATIC
+    """Who chooses the new primary: the nodes, an operator, or a pair of nodes together with a witness."""
+    fenced_by_supervisor: bool = False
+    """A former primary does not stop by itself. A separate process, such as Patroni, stops it. If a fault kills,
+    pauses or slows down that process, the former primary may keep answering, so stale reads are permitted."""
+    refuses_lagging_replicas: bool = False
+    """The system does not promote a replica that is far behind the failed primary, and waits for an operator
+    instead. An example is Patroni's `maximum_lag_on_failover`."""
+    reconnect_s: float | None = 0.0
+    """How many seconds the servers may need to detect and replace a broken connection. This is the sum of the
+    timeouts involved, or None if they are unknown."""
+
+
+class ReadRules(Struct, frozen=True, kw_only=True):
+    """What reads and transactions may return. A pending write is one that is still waiting for its copies."""
+
+    visibility: Visibility = Visibility.ON_ACK
+    """Whether a write becomes readable on the primary only when it has its copies, or while it is pending."""
+    stale_reads: bool = False
+    """Any read may return outdated data, even a read from the primary. Set this if a former primary may keep
+    answering after a failover."""
+    replicas_show_pending_writes: bool = False
+    """A read from a replica may return a pending write, regardless of `visibility`."""
+    peek_shows_pending_writes: bool = False
+    """The operation `peek` may return a pending write on any node, even a write that later fails. Other read
+    operations are not affected."""
+    apply_delay_s: float = 0.0
+    """How many seconds a replica may deliberately wait before it applies a write, as with PostgreSQL's
+    `recovery_min_apply_delay`."""
+    isolation: str = "strict-serializable"
+    """The isolation level that transactions are checked against: `strict-serializable`, `serializable`,
+    `snapshot-isolation`, `repeatable-read` or `read-committed`."""
+    snapshot_reads: bool = False
+    """A read-only transaction sees one consistent snapshot, even if `isolation` does not require that."""
+
+
 class Contract(Struct, frozen=True, kw_only=True):
-    """The promise of one mode on one cluster.
+    """The guarantees of one replication mode on one cluster.
 
-    At least `copies` nodes, including the primary and all `members`, hold a write when it is acknowledged.
-    Replicas hold their copies on `medium`, and the primary always holds its copy on disk. If the system
-    `degrades`, it may acknowledge a write with fewer copies, but must mark that write as degraded.
-    With `any_majority`, the copy of one more replica can replace the primary's, as Raft and Zab allow.
-    If it is `witnessed`, it tells no client, and a witness records the degraded state beforehand.
-    If it `shrinks`, only its current members count. A node that shuts down leaves the quorum, so the last member
-    acknowledges alone, and its status is then `degraded`. A cluster that has lost its quorum needs an operator.
-    With `volatile_replicas`, a replica's copy is in its process and not in the page cache, so a kill destroys it.
-    With `stale_reads` the system never promises that a read is up to date. With `eager_replicas` a replica may
-    show a write that still waits for its copies, whatever the `visibility` on the primary. With `eager_peek`,
-    `peek` may show such a write on any node, even one that then fails. The other reads keep their promise.
-
-    If the system is `supervised`, another process stops a former primary, and nothing does if that process fails.
-    If it `repairs_in_place`, a node is no copy while it catches up, nor after a failed flush.
-    If it `limits_lag`, it promotes no replica that is far behind a lost primary, and waits for an operator.
-    `reconnect_s` is the sum of the servers' timers for replacing a broken connection, or None if unknown.
-    Replicas may apply a write up to `apply_delay_s` late by design.
-    `isolation` is the isolation level of transactions, a key of `checkers.consistency.transactions.FORBIDDEN`.
-    With `snapshot_reads`, a transaction that only reads sees one state, whatever that model allows.
+    Create a contract with `contract_for`. Then use `with_copies`, `with_failover` and `with_reads` to describe
+    how your system differs from the defaults.
     """
 
     mode: Mode
+    """The replication mode, which determines when a write is acknowledged."""
     nodes: tuple[str, ...]
-    copies: int
-    members: tuple[str, ...] = ()
-    medium: Medium = Medium.DISK
-    any_majority: bool = False
-    degrades: bool = False
-    witnessed: bool = False
-    shrinks: bool = False
-    volatile_replicas: bool = False
-    visibility: Visibility = Visibility.ON_ACK
-    failover: Failover = Failover.AUTOMATIC
-    stale_reads: bool = False
-    supervised: bool = False
-    eager_replicas: bool = False
-    eager_peek: bool = False
-    repairs_in_place: bool = False
-    limits_lag: bool = False
-    reconnect_s: float | None = 0.0
-    apply_delay_s: float = 0.0
-    isolation: str = "strict-serializable"
-    snapshot_reads: bool = False
+    """The names of the nodes that store data. A witness is not one of them."""
+    copies: CopyRules
+    """The copies that an acknowledged write must have."""
+    failover: FailoverRules
+    """How a failed primary is replaced."""
+    reads: ReadRules
+    """What reads and transactions may return."""
     permits: tuple[Permit, ...]
+    """The events after which the loss of an acknowledged write is permitted."""
     promise: str
+    """The text that completes the sentence "An acknowledged write is ..." in reports."""
+
+    def with_copies(self, **changes: object) -> "Contract":
+        """Return a contract in which the given fields of `CopyRules` are changed."""
+        return replace(self, copies=replace(self.copies, **changes))
+
+    def with_failover(self, **changes: object) -> "Contract":
+        """Return a contract in which the given fields of `FailoverRules` are changed."""
+        return replace(self, failover=replace(self.failover, **changes))
+
+    def with_reads(self, **changes: object) -> "Contract":
+        """Return a contract in which the given fields of `ReadRules` are changed."""
+        return replace(self, reads=replace(self.reads, **changes))
 
     def under(self, episodes: Iterable[Episode]) -> "Contract":
         """Return the contract that applies in a run with these faults."""
-        hindering = (Effect.PARTLY_KILLED, Effect.PAUSED, Effect.SLOWED) if self.supervised else ()
+        hindering = (
+            (Effect.PARTLY_KILLED, Effect.PAUSED, Effect.SLOWED) if self.failover.fenced_by_supervisor else ()
+        )
         unfenced = any(each.has_effect(Effect.UNFENCED, *hindering) for each in episodes)
-        return replace(self, stale_reads=True) if unfenced else self
+        return self.with_reads(stale_reads=True) if unfenced else self
 
     @property
     def fenced(self) -> bool:
         """Whether a primary stops answering before another one takes over, as with leases."""
-        return not self.stale_reads and self.failover is not Failover.MANUAL
+        return not self.reads.stale_reads and self.failover.kind is not Failover.MANUAL
 
     @property
     def spare(self) -> int:
@@ -167,8 +225,8 @@ class Contract(Struct, frozen=True, kw_only=True):
 
         An elected primary may also need a majority to keep its lease.
         """
-        elected = self.failover is Failover.AUTOMATIC and self.copies > 1
-        return len(self.nodes) - max(self.copies, self._majority if elected else 0)
+        elected = self.failover.kind is Failover.AUTOMATIC and self.copies.count > 1
+        return len(self.nodes) - max(self.copies.count, self._majority if elected else 0)
 
     @property
     def primary_reads(self) -> Reads:
@@ -179,7 +237,7 @@ class Contract(Struct, frozen=True, kw_only=True):
         """
         if not self.fenced:
             return Reads.STALE
-        if self.visibility is Visibility.ON_APPLY or self.mode is Mode.ASYNC:
+        if self.reads.visibility is Visibility.ON_APPLY or self.mode is Mode.ASYNC:
             return Reads.RECENT
         return Reads.LINEARIZABLE
 
@@ -191,9 +249,9 @@ class Contract(Struct, frozen=True, kw_only=True):
     @property
     def election(self) -> str:
         """A description of what the cluster needs to elect a primary."""
-        if self.failover is Failover.MANUAL:
+        if self.failover.kind is Failover.MANUAL:
             return "an operator: there are no automatic elections"
-        if self.failover is Failover.WITNESS:
+        if self.failover.kind is Failover.WITNESS:
             needs = ["two votes among the pair and its witness"]
         else:
             needs = [f"a majority ({self._majority} of {len(self.nodes)} nodes)"]
@@ -202,8 +260,8 @@ class Contract(Struct, frozen=True, kw_only=True):
         if self.mode is Mode.SEMI_SYNC_MEMORY:
             needs.append(f"the last primary, or {self._logs} logs that no power cut has shortened")
         if self.mode in (Mode.SYNC, Mode.HYBRID):
-            needs.append(f"a log of {' or '.join(self.members)}")
-        if self.degrades:
+            needs.append(f"a log of {' or '.join(self.copies.required_nodes)}")
+        if self.copies.degrades:
             needs.append("after degraded acknowledgements a node that was in sync")
         return "; ".join(needs)
 
@@ -219,34 +277,34 @@ class Contract(Struct, frozen=True, kw_only=True):
             return False
         logs = set(members).intersection(self.nodes)
         if self.mode in (Mode.SYNC, Mode.HYBRID):
-            return not logs.isdisjoint(self.members)
+            return not logs.isdisjoint(self.copies.required_nodes)
         if self.mode is Mode.SEMI_SYNC_MEMORY:
             return last in members or len(logs.difference(doubtful)) >= self._logs
         return self.mode is not Mode.SEMI_SYNC or len(logs) >= self._logs
 
     def meets_holders(self, logs: Collection[str]) -> bool:
         """Return whether the whole logs of these replicas include every write that was promised a replica."""
-        if self.members:
-            return not set(logs).isdisjoint(self.members)
-        return len(logs) >= (self._logs if self.copies > 1 else 1)
+        if self.copies.required_nodes:
+            return not set(logs).isdisjoint(self.copies.required_nodes)
+        return len(logs) >= (self._logs if self.copies.count > 1 else 1)
 
     @property
     def _majority(self) -> int:
-        witnesses = 1 if self.failover is Failover.WITNESS else 0
+        witnesses = 1 if self.failover.kind is Failover.WITNESS else 0
         return (len(self.nodes) + witnesses) // 2 + 1
 
     @property
     def _logs(self) -> int:
         """The number of logs that is certain to include a holder of every acknowledged write."""
-        return len(self.nodes) - self.copies + 1
+        return len(self.nodes) - self.copies.count + 1
 
     def enough(self, *, primary: str, on_disk: Collection[str], in_memory: Collection[str] = ()) -> bool:
         """Return whether these copies keep the promise for a write that is not degraded."""
         held = set(on_disk)
-        if self.medium is Medium.MEMORY:
+        if self.copies.replica_storage is Medium.MEMORY:
             held |= set(in_memory)
-        own = self.any_majority or primary in on_disk
-        return own and len(held) >= self.copies and held.issuperset(self.members)
+        own = self.copies.any_majority or primary in on_disk
+        return own and len(held) >= self.copies.count and held.issuperset(self.copies.required_nodes)
 
 
 def contract_for(
@@ -254,7 +312,7 @@ def contract_for(
     nodes: tuple[str, ...],
     *,
     k: int = 1,
-    members: tuple[str, ...] = (),
+    required_nodes: tuple[str, ...] = (),
     degrades: bool = False,
     gives_up: bool = False,
     any_majority: bool = False,
@@ -264,51 +322,58 @@ def contract_for(
 ) -> Contract:
     """Return the contract of `mode` on the data nodes `nodes`.
 
-    `k` replicas confirm each write in the semi-sync modes. `members` is the sync set of `sync` (default: all
-    nodes) or the pair of `hybrid` (default: the first two). `gives_up` applies to `semi_sync_memory`: after a
-    time-out, an election proceeds without the old primary, even if no other node is certain to hold every write.
-    A switchover may lose no write, even in `async`. Set `lossy_switchover` if the system's manual says otherwise.
-    `any_majority` applies to `quorum`: the leader may acknowledge a write before its own flush.
+    - `k` is the number of replicas that must confirm each write in the semi-synchronous modes.
+    - `required_nodes` are the nodes that must have each write in the modes `sync` (by default, all nodes) and
+      `hybrid` (by default, the first two).
+    - `gives_up` applies to `semi_sync_memory`. It means that an election stops waiting for the old primary after
+      a timeout, even if no other node is certain to have every write.
+    - `lossy_switchover` permits a planned switchover to lose the last writes. Without it, that is a violation
+      even in `async`.
+    - `degrades` and `any_majority` are described in `CopyRules`. `any_majority` applies only to `quorum` with at
+      least three nodes.
+    - `visibility` is described in `ReadRules`, and `failover` is the `kind` of `FailoverRules`.
     """
     any_majority = any_majority and mode is Mode.QUORUM and len(nodes) > 2
     permits: tuple[Permit, ...]
     match mode:
         case Mode.ASYNC:
-            copies, members, permits = 1, (), (Permit.FAILOVER_SUFFIX, Permit.PRIMARY_DISK_LOST)
+            copies, required_nodes, permits = 1, (), (Permit.FAILOVER_SUFFIX, Permit.PRIMARY_DISK_LOST)
             promise = "on the primary's own disk"
         case Mode.SEMI_SYNC:
-            copies, members, permits = k + 1, (), (Permit.HOLDERS_DISKS_LOST,)
+            copies, required_nodes, permits = k + 1, (), (Permit.HOLDERS_DISKS_LOST,)
             promise = f"on the disks of the primary and any {k} of its replicas"
         case Mode.SEMI_SYNC_MEMORY:
-            copies, members = k + 1, ()
+            copies, required_nodes = k + 1, ()
             permits = (Permit.HOLDERS_DISKS_LOST, Permit.UNFLUSHED_COPIES_LOST)
             if gives_up:
                 permits = (*permits, Permit.GAVE_UP_ON_PRIMARY)
             promise = f"on the primary's disk and in the page cache of any {k} of its replicas"
         case Mode.SYNC:
-            members = members or nodes
-            copies, permits = len(members), (Permit.HOLDERS_DISKS_LOST,)
-            promise = f"on the disks of the primary and of the whole sync set ({', '.join(members)})"
+            required_nodes = required_nodes or nodes
+            copies, permits = len(required_nodes), (Permit.HOLDERS_DISKS_LOST,)
+            promise = f"on the disks of the primary and of the whole sync set ({', '.join(required_nodes)})"
         case Mode.QUORUM:
-            copies, members, permits = len(nodes) // 2 + 1, (), (Permit.HOLDERS_DISKS_LOST,)
+            copies, required_nodes, permits = len(nodes) // 2 + 1, (), (Permit.HOLDERS_DISKS_LOST,)
             promise = f"on the disks of a majority ({copies} of {len(nodes)})"
             promise += "" if any_majority else ", the primary's included"
         case Mode.HYBRID:
-            members = members or nodes[:2]
+            required_nodes = required_nodes or nodes[:2]
             copies, permits = 2, (Permit.HOLDERS_DISKS_LOST,)
-            promise = f"on both disks of the pair ({', '.join(members)})"
+            promise = f"on both disks of the pair ({', '.join(required_nodes)})"
     if lossy_switchover:
         permits = (*permits, Permit.SWITCHOVER_SUFFIX)
     return Contract(
         mode=mode,
         nodes=nodes,
-        copies=copies,
-        members=members,
-        medium=Medium.MEMORY if mode is Mode.SEMI_SYNC_MEMORY else Medium.DISK,
-        any_majority=any_majority,
-        degrades=degrades,
-        visibility=visibility,
-        failover=failover,
+        copies=CopyRules(
+            count=copies,
+            required_nodes=required_nodes,
+            replica_storage=Medium.MEMORY if mode is Mode.SEMI_SYNC_MEMORY else Medium.DISK,
+            any_majority=any_majority,
+            degrades=degrades,
+        ),
+        failover=FailoverRules(kind=failover),
+        reads=ReadRules(visibility=visibility),
         permits=(*permits, Permit.OPERATOR_PROMOTED_NON_HOLDER),
         promise=promise,
     )

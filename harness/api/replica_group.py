@@ -258,7 +258,7 @@ class ReplicaGroup:
             await member.boot()
             if (self._formed or node != self.primary) and not await member.server.has_data():
                 member.needs_clone, member.led = True, 0
-            if member.needs_clone or self._contract.medium is Medium.MEMORY:
+            if member.needs_clone or self._contract.copies.replica_storage is Medium.MEMORY:
                 member.caught_up = False
             if member.stale or not member.needs_clone:
                 await member.launch(self._members[node if member.stale else self.primary].machine)
@@ -268,7 +268,7 @@ class ReplicaGroup:
         """Wait until all replicas follow the first primary, then begin to watch it."""
         await together(member.joining for member in self._members.values() if member.joining)
         self._formed = True
-        if self._contract.failover is Failover.AUTOMATIC:
+        if self._contract.failover.kind is Failover.AUTOMATIC:
             self._watcher = asyncio.create_task(self._watch())
 
     async def compare(self, one: str, other: str) -> int | None:

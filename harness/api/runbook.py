@@ -40,22 +40,22 @@ def reason(
 
     `events` are the reports so far. `counted` are the nodes whose `NodeStatus.counts` is true.
     """
-    if contract.failover is Failover.MANUAL:
+    if contract.failover.kind is Failover.MANUAL:
         return "only an operator makes a primary"
     failed = struck(episodes, (*RUINS, Effect.DISK_FAILED))
-    if contract.shrinks and any(episode.compared for episode in episodes):
+    if contract.copies.quorum_shrinks and any(episode.compared for episode in episodes):
         return "no member had a quorum"
-    if contract.shrinks and (unable := struck(episodes, (Effect.DISK_FAILED,))):
+    if contract.copies.quorum_shrinks and (unable := struck(episodes, (Effect.DISK_FAILED,))):
         return f"the disk of {', '.join(unable)} failed, and a member that can't apply a write leaves the cluster"
-    if contract.repairs_in_place and failed and set(counted).isdisjoint(contract.nodes):
+    if contract.copies.resync_invalidates_copy and failed and set(counted).isdisjoint(contract.nodes):
         return f"faults struck the disk of {', '.join(failed)}, and no node is sure to have a whole copy"
     gone = tuple(node for node in struck(episodes, RUINS) if node not in counted)
     if not gone:
         return None
     left = set(contract.nodes).difference(gone).union(counted)
-    if contract.degrades and not left.issubset(counted):
+    if contract.copies.degrades and not left.issubset(counted):
         return f"faults struck the disk of {', '.join(gone)}, which may have been the only one in sync"
-    if contract.limits_lag:
+    if contract.failover.refuses_lagging_replicas:
         return f"faults struck the disk of {', '.join(gone)}, and the others may lag too far to be promoted"
     if contract.elects(left, last=(last := _last_primary(events))):
         powerless = left.intersection(struck(episodes, (Effect.MEMORY_LOST,))).difference(counted)

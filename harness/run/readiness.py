@@ -168,7 +168,7 @@ async def wait_for_copies(run: RunContext, write: Invocation, primary: str, dead
     Replicas that can't be read, or that apply late by design, are not asked. After the deadline the run goes on
     with a warning, because a write that never arrives is for the checkers to judge.
     """
-    if plugins.implements(run.system, System.open_copy) or run.system.contract().apply_delay_s:
+    if plugins.implements(run.system, System.open_copy) or run.system.contract().reads.apply_delay_s:
         return
     element, lacking = run.workload.writes(write)[0], [node for node in run.nodes if node != primary]
     end = asyncio.get_running_loop().time() + deadline_s
@@ -213,7 +213,7 @@ async def dead_nodes(run: RunContext) -> tuple[str, ...]:
 async def _awaits_operator(run: RunContext, statuses: Mapping[str, NodeStatus]) -> bool:
     """Return whether the primary is dead, and only replicas live, which never promote themselves."""
     others = {node for node in run.nodes if node not in statuses or statuses[node].role is not Role.REPLICA}
-    if not others or run.system.contract().failover is not Failover.MANUAL:
+    if not others or run.system.contract().failover.kind is not Failover.MANUAL:
         return False
     return others.issubset(await dead_nodes(run))
 
@@ -256,7 +256,7 @@ async def settle(system: System, nodes: tuple[str, ...], *, deadline_s: float) -
             return Settling(complaint=None, settled=True if known else None)
         progress.take(statuses, now_s := loop.time())
         complaint = f"after {now_s - began_s:.0f} s {complaint}"
-        if progress.standstill_s() >= deadline_s + contract.apply_delay_s:
+        if progress.standstill_s() >= deadline_s + contract.reads.apply_delay_s:
             return Settling(complaint, settled=False)
         if now_s - began_s >= deadline_s + CATCH_UP_S:
             return Settling(complaint, settled=None, catching_up=progress.out_of_step())

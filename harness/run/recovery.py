@@ -115,7 +115,7 @@ async def _recover(run: RunContext) -> None:
     async with own_session(run) as session:
         try:
             state.survivor, end = await _write_again(run, session)
-            if run.system.contract().degrades:
+            if run.system.contract().copies.degrades:
                 await _await_protection(run, session, end - loop.time())
             settling = await _settle(run, session, max(STILL_S, end - loop.time()))
             state.unsettled, state.settled, state.catching_up = settling
@@ -165,7 +165,7 @@ async def _settle(run: RunContext, session: Session, wait_s: float) -> Settling:
     )
     if dead:
         return Settling(complaint=settling.complaint or f"{', '.join(dead)} stayed down", settled=False)
-    if not run.rejoined_late or settling.complaint is not None or run.system.contract().degrades:
+    if not run.rejoined_late or settling.complaint is not None or run.system.contract().copies.degrades:
         return settling
     try:
         await write_until_acknowledged(run, session, run.last_writes, wait_s)
@@ -201,7 +201,7 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
 
     Raises NodeError if the nodes can't be compared, or if there is a primary by now.
     """
-    from_ns, members = run.clock.now_ns(), run.system.contract().members
+    from_ns, members = run.clock.now_ns(), run.system.contract().copies.required_nodes
     reached = await _reach(run, nodes)
     if (primary := primary_of(reached)) is not None:
         raise NodeError(f"{primary} became the primary in the meantime")

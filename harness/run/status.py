@@ -133,7 +133,7 @@ async def extremes(role: str, system: System, replicas: Mapping[str, NodeStatus]
 async def _difference(system: System, replicas: Mapping[str, NodeStatus], one: str, other: str) -> int | None:
     if plugins.implements(system, System.compare):
         return await system.compare(one, other)
-    if system.contract().medium is Medium.MEMORY:
+    if system.contract().copies.replica_storage is Medium.MEMORY:
         return None  # a replica may have acknowledged more than it has flushed
     return _reached(system, one, replicas[one]) - _reached(system, other, replicas[other])
 

@@ -167,7 +167,10 @@ class Targets:
     async def _unnamed(self) -> tuple[str, ...]:
         """Return the data nodes that no step has named: awaited replicas first, and the primary last."""
         contract, statuses = self._system.contract(), await self.statuses()
-        awaited = {*contract.members, *(node for status in statuses.values() for node in status.awaited)}
+        awaited = {
+            *contract.copies.required_nodes,
+            *(node for status in statuses.values() for node in status.awaited),
+        }
         left = [node for node in contract.nodes if not any(node in each for each in self._bound.values())]
         if not left:
             raise NodeError("earlier steps have named all nodes")
@@ -201,14 +204,17 @@ class Targets:
         if role not in ROLES:
             contract = self._system.contract()
             replicas = sorted(
-                contract.nodes, key=lambda node: (node == primary, node not in contract.members)
+                contract.nodes, key=lambda node: (node == primary, node not in contract.copies.required_nodes)
             )
             roles = numbered_replicas(len(replicas))
             return [node for node, own in zip(replicas, roles, strict=False) if own == role]
         if role in ("spare", "needed"):
             contract = self._system.contract()
             replicas = [node for node in contract.nodes if node != primary]
-            awaited = (*contract.members, *(statuses[primary].awaited if primary in statuses else ()))
+            awaited = (
+                *contract.copies.required_nodes,
+                *(statuses[primary].awaited if primary in statuses else ()),
+            )
             spare = [node for node in replicas if node not in awaited][: contract.spare]
             return [node for node in replicas if (node in spare) is (role == "spare")]
         others = [node for node in self._nodes if node != primary and not _is_witness(statuses.get(node))]
@@ -220,7 +226,7 @@ class Targets:
 
     async def _election_pending(self, role: str, statuses: Mapping[str, NodeStatus]) -> bool:
         """Return whether the last primary is gone and will be replaced. A dead primary is still a target."""
-        if role == "last-primary" or self._system.contract().failover is Failover.MANUAL:
+        if role == "last-primary" or self._system.contract().failover.kind is Failover.MANUAL:
             return False
         assert self.primary is not None, "there was one"
         if self.primary in statuses:
@@ -270,7 +276,7 @@ class Targets:
         if group := ReplicaGroup.of(self._system):
             await group.detach(whole)
         best = await extremes(MOST_ADVANCED, self._system, whole)
-        chosen = draws.choice([node for node in best if node in contract.members] or best)
+        chosen = draws.choice([node for node in best if node in contract.copies.required_nodes] or best)
         return ResolvedTargets(nodes=(chosen,), candidates=tuple(whole))
 
     async def _bound_to(self, name: str) -> tuple[str, ...]:

@@ -191,16 +191,18 @@ async def _cancel(subject: Subject) -> str:
 async def _waiting(subject: Subject) -> str:
     """Stop so many replicas that a write lacks one copy, and look for it with each read that must not show it."""
     contract = subject.system.contract()
-    if contract.copies == 1 or contract.visibility is api.Visibility.ON_APPLY:
+    if contract.copies.count == 1 or contract.reads.visibility is api.Visibility.ON_APPLY:
         return "the contract lets reads show a write that has no other copy"
     await subject.settle()
     primary, element = subject.primary, next(subject.numbers)
-    replicas, running = [node for node in subject.nodes if node != primary], contract.copies - 2
+    replicas, running = [node for node in subject.nodes if node != primary], contract.copies.count - 2
     cures = {("get", primary): "`visibility` to `on_apply`"}
-    if not contract.eager_peek:
-        cures["peek", primary] = "`eager_peek`"
+    if not contract.reads.peek_shows_pending_writes:
+        cures["peek", primary] = "`peek_shows_pending_writes` (in YAML: `eager_peek`)"
         cures |= {
-            ("peek", node): "`eager_replicas`" for node in replicas[:running] if not contract.eager_replicas
+            ("peek", node): "`replicas_show_pending_writes` (in YAML: `eager_replicas`)"
+            for node in replicas[:running]
+            if not contract.reads.replicas_show_pending_writes
         }
 
     async def shows(f: str, node: str) -> bool:
@@ -219,7 +221,7 @@ async def _waiting(subject: Subject) -> str:
         await asyncio.wait({write}, timeout=5 * BRIEF_S * any(shown))  # the answer may be on its way
         ended = write.done()
     await asyncio.wait({write})
-    if (write.exception() is None or contract.degrades) and ended:
+    if (write.exception() is None or contract.copies.degrades) and ended:
         return "the write did not wait for its copies; `acked verify` judges that"
     for (f, node), cure in itertools.compress(cures.items(), shown):
         raise Wrong(
@@ -293,16 +295,16 @@ async def _compare(subject: Subject) -> str:
 async def _fail_over(subject: Subject) -> str:
     system, others = subject.system, [node for node in subject.nodes if node != subject.killed]
     contract = system.contract()
-    if not others or (contract.failover is Failover.AUTOMATIC and not contract.elects(others)):
+    if not others or (contract.failover.kind is Failover.AUTOMATIC and not contract.elects(others)):
         raise _Missing("the other nodes are too few for a failover")
-    if contract.failover is Failover.MANUAL:
+    if contract.failover.kind is Failover.MANUAL:
         if not plugins.implements(system, System.promote):
             raise _Missing("without `promote`, no run can show what a failover loses")
         await system.promote(others[0])
     if subject.is_needed(subject.killed):
         await _restart(subject, subject.killed)
     await subject.eventually(subject.find_primary)
-    if contract.failover is Failover.MANUAL and subject.primary != others[0]:
+    if contract.failover.kind is Failover.MANUAL and subject.primary != others[0]:
         raise Wrong(f"{subject.primary} is the primary after the promotion of {others[0]}")
     await subject.eventually(subject.write)
     return f"{subject.primary} is the primary now, and takes writes"
@@ -359,7 +361,7 @@ async def _timers(subject: Subject) -> str:
     """Compare the declared timers with a failover. A second try allows for a split vote or a busy host."""
     contract = subject.system.contract()
     others = [node for node in subject.cluster.machines if node != subject.primary]
-    if contract.failover is Failover.MANUAL or not contract.elects(others):
+    if contract.failover.kind is Failover.MANUAL or not contract.elects(others):
         return "no time-out replaces the primary"
     took_s = await _time_failover(subject)
     if took_s > subject.failover_s:
@@ -399,7 +401,7 @@ async def _time_failover(subject: Subject) -> float:
 async def _order(subject: Subject) -> str:
     """Let one replica miss a write. If `compare` prefers it, Acked would promote it and lose writes itself."""
     system, cluster = subject.system, subject.cluster
-    manual = system.contract().failover is Failover.MANUAL
+    manual = system.contract().failover.kind is Failover.MANUAL
     replicas = sorted((node for node in subject.nodes if node != subject.primary), key=subject.is_needed)
     if not (manual and plugins.implements(system, System.compare)) or len(replicas) < 2:
         return "`compare` chooses no replica at a failover"

@@ -136,7 +136,7 @@ class Subject:
     def is_needed(self, node: str) -> bool:
         """Return whether no write gets all its copies without a node."""
         contract = self.system.contract()
-        return node in contract.members or contract.copies >= len(self.nodes)
+        return node in contract.copies.required_nodes or contract.copies.count >= len(self.nodes)
 
     async def settle(self) -> None:
         """Wait until all nodes have a new write and a status, and one of them is the primary."""

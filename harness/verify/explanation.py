@@ -163,7 +163,7 @@ class Explainer:
         )
 
     def _failover_by(self) -> str:
-        if self._contract.failover is Failover.MANUAL:
+        if self._contract.failover.kind is Failover.MANUAL:
             return "Acked, as a careful operator"
         return self._system.failover_by or "Acked, which watches the primary"
 
@@ -179,7 +179,7 @@ class Explainer:
     def _assumed(self) -> Iterator[str]:
         yield f"Acked assumed {plural(self._cluster.nodes, 'node')} (--nodes), with the same file on each."
         if self._cluster.nodes > 1 and (
-            self._contract.failover is Failover.MANUAL or not self._system.failover_by
+            self._contract.failover.kind is Failover.MANUAL or not self._system.failover_by
         ):
             yield "Acked detached all replicas and promoted the most advanced one. Your failover may not."
 

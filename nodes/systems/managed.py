@@ -123,7 +123,7 @@ class ManagedSystem(api.System):
     def contract(self) -> api.Contract:
         # MANUAL, because nothing is known about the provider's elections, fencing and timers.
         contract = api.contract_for(self.config.mode, self.config.nodes, failover=api.Failover.MANUAL)
-        contract = replace(contract, eager_replicas=True, reconnect_s=None)
+        contract = contract.with_reads(replicas_show_pending_writes=True).with_failover(reconnect_s=None)
         if contract.mode is Mode.ASYNC:
             return contract
         return replace(contract, promise="on every server that can take over")

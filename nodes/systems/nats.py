@@ -17,7 +17,6 @@ from typing import Annotated, Any
 
 import aiohttp
 from msgspec import Meta
-from msgspec.structs import replace
 from nats.aio.client import Client as Connection
 from nats.errors import Error as NatsError
 from nats.errors import NoRespondersError
@@ -242,7 +241,7 @@ class NatsSystem(SystemWithBuild):
     def contract(self) -> Contract:
         """Promise the disks of a majority. Direct gets may be stale."""
         mode = Mode.QUORUM if len(self.config.nodes) > 1 else Mode.ASYNC
-        return replace(contract_for(mode, self.config.nodes, any_majority=True), stale_reads=True)
+        return contract_for(mode, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
         """Return the settings of `nats.conf`, and of the stream."""

@@ -12,7 +12,6 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import Meta
-from msgspec.structs import asdict, replace
 
 from harness.api import (
     Client,
@@ -64,7 +63,7 @@ class _Options(Options, frozen=True, kw_only=True):
 
 
 class _Promises(Options, frozen=True):
-    """The setting `contract`: the arguments of `contract_for`, and then fields of `Contract`."""
+    """The setting `contract`: arguments of `contract_for`, and fields of `FailoverRules` and `ReadRules`."""
 
     failover: Literal["automatic", "manual"]
     k: Annotated[int, Meta(ge=1)] = 1
@@ -110,16 +109,30 @@ class ProgramSystem(System):
 
     def contract(self) -> Contract:
         try:
-            promises = asdict(_Promises.read(self._options.contract))
+            given = _Promises.read(self._options.contract)
         except SettingError as error:
             raise SettingError(f"contract.{error.field}", str(error), error.allowed) from error
-        arguments = {name: promises.pop(name) for name in ("k", "lossy_switchover", "any_majority")}
-        contract = contract_for(self.config.mode, self.config.nodes, **arguments)
-        if contract.copies > len(contract.nodes):
+        contract = contract_for(
+            self.config.mode,
+            self.config.nodes,
+            k=given.k,
+            degrades=given.degrades,
+            any_majority=given.any_majority,
+            lossy_switchover=given.lossy_switchover,
+            visibility=given.visibility,
+            failover=Failover(given.failover),
+        )
+        if contract.copies.count > len(contract.nodes):
             raise SettingError(
                 "contract.k", f"k must be less than the number of nodes, {len(contract.nodes)}"
             )
-        return replace(contract, failover=Failover(promises.pop("failover")), **promises)
+        return contract.with_failover(reconnect_s=given.reconnect_s).with_reads(
+            stale_reads=given.stale_reads,
+            replicas_show_pending_writes=given.eager_replicas,
+            peek_shows_pending_writes=given.eager_peek,
+            apply_delay_s=given.apply_delay_s,
+            isolation=given.isolation,
+        )
 
     async def setup(self, cluster: Cluster) -> None:
         """Start the client program, and copy the files that `start` names to machines that can't see them."""

@@ -13,7 +13,6 @@ from typing import Annotated, Any
 
 import msgspec
 from msgspec import Meta
-from msgspec.structs import replace
 
 from harness.api import (
     Applied,
@@ -289,14 +288,14 @@ class ReferenceSystem(System):
             self.config.mode,
             self._data,
             k=settings.get("k", 1),
-            members=tuple(settings.get("sync_set", ())),
+            required_nodes=tuple(settings.get("sync_set", ())),
             degrades=settings.get("degrade_after_ms", 0) > 0,
             gives_up=settings.get("give_up_after_ms", 0) > 0,
             visibility=Visibility(settings.get("visibility", "on_ack")),
             failover=self._failover,
         )
         late_ms = settings.get("ship_every_ms", 0) + settings.get("apply_delay_ms", 0)
-        return replace(contract, apply_delay_s=late_ms / 1000)
+        return contract.with_reads(apply_delay_s=late_ms / 1000)
 
     async def setup(self, cluster: Cluster) -> None:
         """Note the nodes' addresses, and install the store where necessary."""

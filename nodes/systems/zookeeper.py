@@ -11,7 +11,6 @@ from typing import Any
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
-from msgspec.structs import replace
 
 from harness.api import (
     Cluster,
@@ -136,7 +135,7 @@ class ZooKeeperSystem(SystemWithBuild):
 
     def contract(self) -> Contract:
         """Promise the disks of a majority. Reads may be stale, even after `sync`."""
-        return replace(contract_for(Mode.QUORUM, self.config.nodes, any_majority=True), stale_reads=True)
+        return contract_for(Mode.QUORUM, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
         """Return the settings of `zoo.cfg`."""

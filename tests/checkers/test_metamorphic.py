@@ -83,9 +83,10 @@ def with_nodes(run: RecordedRun, names: dict[str, str]) -> RecordedRun:
     return replace(
         run,
         contract=replace(
-            run.contract,
+            run.contract.with_copies(
+                required_nodes=tuple(names[node] for node in run.contract.copies.required_nodes)
+            ),
             nodes=tuple(names[node] for node in run.contract.nodes),
-            members=tuple(names[node] for node in run.contract.members),
         ),
         history=History.of(replace(op, node=names.get(op.node)) for op in run.history),
         events=tuple(renamed(event) for event in run.events),

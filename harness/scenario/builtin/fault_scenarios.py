@@ -76,7 +76,9 @@ def of_system(system: str) -> Mapping[str, Failure]:
 
 def _without_lag(contract: Contract) -> str:
     return (
-        "" if contract.spare or contract.degrades else "no replica can lag, because each write waits for all"
+        ""
+        if contract.spare or contract.copies.degrades
+        else "no replica can lag, because each write waits for all"
     )
 
 
@@ -101,7 +103,7 @@ def _alone(pace: Pace, seconds: float) -> Premise:
 
     A primary that needs no replica is only slow if it is silent for a moment. And the store's surely goes on.
     """
-    if pace.contract.copies > 1:
+    if pace.contract.copies.count > 1:
         return tried("alone", seconds, "old")
     if pace.real:
         return tried("alone", max(seconds, 3 * pace.calm_s), "old")
@@ -173,7 +175,7 @@ def _lose_lonely_primary(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _replica_lags(pace: Pace) -> Iterator[FaultStep]:
-    target = "spare" if pace.contract.spare and pace.contract.copies > 1 else "replica"
+    target = "spare" if pace.contract.spare and pace.contract.copies.count > 1 else "replica"
     yield FaultStep(
         fault="partition", target=target, at_s=0, for_s=after_loss_s(LAG_S), bind="lag", options=_ISOLATED
     )
@@ -183,7 +185,7 @@ def _replica_lags(pace: Pace) -> Iterator[FaultStep]:
 def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
     slow_s, cut_s = BRIEF_S, 2 * BRIEF_S
     end_s = after_loss_s(cut_s + 2 * BEAT_S)
-    waits = pace.contract.copies > 1
+    waits = pace.contract.copies.count > 1
     delay_s = PENDING_MS / 1000 if pace.real else BRIEF_S  # the store's own client gives up within a second
     if spares := waits and pace.contract.spare:
         yield FaultStep(fault="partition", target="spare", at_s=0, for_s=end_s, bind="lag", options=_ISOLATED)

@@ -109,7 +109,7 @@ def _replica_rebuilt(pace: Pace) -> Iterator[FaultStep]:
     """The primary returns once a successor acknowledges writes, or after all time-outs."""
     dead_s, away_s = 3 * BEAT_S, LAG_S
     silent_s = 3 * pace.calm_s if pace.real else pace.start_s  # the store answers while it copies
-    if pace.manual or (pace.operated and pace.contract.failover is Failover.AUTOMATIC):
+    if pace.manual or (pace.operated and pace.contract.failover.kind is Failover.AUTOMATIC):
         silent_s = max(silent_s, _BLANK_START_S)
     yield FaultStep(fault="disk-loss", target="next", at_s=0, for_s=2 * BEAT_S, bind="wiped")
     yield FaultStep(fault="flaky", target="$wiped", at_s=BEAT_S, for_s=dead_s + away_s, options=_TRICKLE)

@@ -188,7 +188,7 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
         return f"it takes {failure.nodes} nodes with data"
     if (
         failure.failover
-        and contract.failover is Failover.MANUAL
+        and contract.failover.kind is Failover.MANUAL
         and not plugins.implements(system, System.promote)
     ):
         return NO_FAILOVER
@@ -217,7 +217,7 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     if small := {**_small_files(cluster, failure), **_large_writes(cluster, failure)}:
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
         yield f"{column.name} ran with {named}, so that the system soon needs more room."
-    if assembly.contract(assembly.system(cluster)).failover is Failover.MANUAL:
+    if assembly.contract(assembly.system(cluster)).failover.kind is Failover.MANUAL:
         yield (
             "This system does not replace its primary. Acked's operator promotes the most advanced replica. "
             "It stops an old primary that is still alive only after clients have tried it again."
@@ -257,7 +257,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         time_limit_s=round(end_s + 1.5 * pace.calm_s, 3),
         settings={**cluster.settings, **_small_files(cluster, failure)},
         workload_options={**cluster.workload_options, **_large_writes(cluster, failure)},
-        recovery_s=max(cluster.recovery_s, 1.5 * (pace.contract.reconnect_s or 0)),
+        recovery_s=max(cluster.recovery_s, 1.5 * (pace.contract.failover.reconnect_s or 0)),
         operation_timeout_s=max(cluster.operation_timeout_s, failure.operation_timeout_s),
         clients=min(cluster.clients, failure.most_clients or cluster.clients),
     )

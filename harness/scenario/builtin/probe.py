@@ -68,7 +68,7 @@ def steps(contract: Contract, shortest_timer_s: float) -> Iterator[FaultStep]:
     sets = [*replicas, *("+".join(replicas[-size:]) for size in range(2, len(replicas) + 1))]
     own = ["primary"]
     if contract.mode is Mode.QUORUM and len(replicas) > 1:  # another replica may stand in for the leader
-        own.append("+".join(("primary", *replicas[contract.copies - 1 :])))
+        own.append("+".join(("primary", *replicas[contract.copies.count - 1 :])))
     at_s = 0.0
     for step, targets, pause_s in ((hold, own + sets, _FLOW_S), (cut, sets, for_s + _RESEND_S)):
         for target in targets:

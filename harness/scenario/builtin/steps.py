@@ -66,7 +66,7 @@ class Pace(Struct, frozen=True, kw_only=True):
     @property
     def manual(self) -> bool:
         """Whether only an operator replaces the primary."""
-        return self.contract.failover is Failover.MANUAL
+        return self.contract.failover.kind is Failover.MANUAL
 
 
 class Failure(Struct, frozen=True, kw_only=True):
@@ -97,9 +97,11 @@ class Failure(Struct, frozen=True, kw_only=True):
 def without_successor(contract: Contract) -> str:
     """Return why no other node can acknowledge writes while the primary is away, or "" if one can."""
     others = contract.nodes[1:]
-    if (contract.members or contract.copies > len(others)) and not contract.degrades:
+    if (
+        contract.copies.required_nodes or contract.copies.count > len(others)
+    ) and not contract.copies.degrades:
         return "a successor can't acknowledge without the old primary"
-    if contract.failover is Failover.AUTOMATIC and not contract.elects(others):
+    if contract.failover.kind is Failover.AUTOMATIC and not contract.elects(others):
         return "too few nodes remain to elect a successor"
     return ""
 

@@ -163,7 +163,7 @@ def _timing(scenario: Scenario, aim: Aim) -> Timing:
     """Ask the system for its time-outs and its failover. A search space has time-outs that suit the plans."""
     try:
         system = assembly.system(scenario)
-        manual = assembly.contract(system).failover is Failover.MANUAL and plugins.implements(
+        manual = assembly.contract(system).failover.kind is Failover.MANUAL and plugins.implements(
             system, System.promote
         )
     except SettingError:  # the run reports it

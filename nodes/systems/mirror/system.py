@@ -121,7 +121,7 @@ class MirrorSystem(System):
             lossy_switchover=self._mode is Mode.ASYNC,
             failover=Failover.WITNESS,
         )
-        return replace(contract, supervised=True, repairs_in_place=True)
+        return contract.with_failover(fenced_by_supervisor=True).with_copies(resync_invalidates_copy=True)
 
     async def setup(self, cluster: Cluster) -> None:
         self._secret = secrets.token_hex(16)

@@ -87,15 +87,19 @@ class GaleraSettings(BaseSettings):
         self.timers = tuple(map(self._timer, _TIMERS))
         self.ports = options.chosen_ports(server=3306, group=4567, ist=4568, sst=4444)
         # Each new view needs only a majority of the one before. So crashes can leave two members of any number.
+        contract = (
+            contract_for(mode, config.nodes)
+            .with_copies(quorum_shrinks=True, kill_destroys_replica_copy=True)
+            .with_failover(reconnect_s=_REJOIN_S)
+            .with_reads(
+                stale_reads=True,
+                replicas_show_pending_writes=True,
+                isolation="read-committed",  # locks are local, and two nodes write while the clients move
+            )
+        )
         self.contract = replace(
-            contract_for(mode, config.nodes),
+            contract,
             promise="on the disk of the one node that clients write to, and in the memory of the current members",
-            shrinks=True,
-            volatile_replicas=True,
-            stale_reads=True,
-            eager_replicas=True,
-            reconnect_s=_REJOIN_S,
-            isolation="read-committed",  # locks are local, and two nodes write while the clients move
         )
 
     def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
@@ -378,7 +382,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
             epoch=self._epoch,
             applied=server.position,
             flushed=server.position,
-            degraded=len(view) - len(joining) < self.contract().copies,
+            degraded=len(view) - len(joining) < self.contract().copies.count,
             counts=True,
             joining=joining,
         )

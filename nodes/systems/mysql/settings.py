@@ -120,12 +120,16 @@ class BinlogSettings(BaseSettings):
             raise self.parameters.refusal(f"{self.source}_enabled", f"{why}. {way_on}")
         self.ports = options.chosen_ports(server=3306)
         visibility, failover = _WAIT_POINTS.get(point, Visibility.ON_ACK), Failover(options.failover)
-        self.contract = replace(
-            contract_for(mode, config.nodes, k=k, visibility=visibility, failover=failover),
-            eager_replicas=True,
-            reconnect_s=CONNECT_RETRY_S + sum(timer_s(values, name) for name in flavor.reconnecting),
-            isolation=_MODELS[options.isolation],
-            snapshot_reads=options.isolation == "repeatable-read",
+        self.contract = (
+            contract_for(mode, config.nodes, k=k, visibility=visibility, failover=failover)
+            .with_reads(
+                replicas_show_pending_writes=True,
+                isolation=_MODELS[options.isolation],
+                snapshot_reads=options.isolation == "repeatable-read",
+            )
+            .with_failover(
+                reconnect_s=CONNECT_RETRY_S + sum(timer_s(values, name) for name in flavor.reconnecting)
+            )
         )
 
     def of_source(self, name: str) -> str:

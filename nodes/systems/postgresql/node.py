@@ -119,7 +119,7 @@ class PostgresNode:
             flushed=applied,
             replicas={nodes[name]: offset for name, offset in (row["replicas"] or {}).items()},
             awaited=tuple(nodes[name] for name in row["awaited"] if name in nodes),
-            degraded=row["alone"] and contract.copies > 1,
+            degraded=row["alone"] and contract.copies.count > 1,
         )
 
     async def cancel_waits(self) -> str:

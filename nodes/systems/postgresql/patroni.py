@@ -133,14 +133,14 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         A switchover shuts the primary down, which first sends all its WAL to the connected standbys.
         """
         contract, least = self._settings.contract, 2 if self._dynamic["synchronous_mode_strict"] else 1
-        witnessed = self._chooses and contract.copies > least
+        degrades_silently = self._chooses and contract.copies.count > least
         # The standbys that a commit has waited for are never beyond `maximum_lag_on_failover`.
-        limits_lag = contract.copies == 1 or witnessed
+        refuses_lagging = contract.copies.count == 1 or degrades_silently
         # Patroni tells a standby whom to follow only once it has reached etcd, and has found a leader there.
-        reconnect_s = (contract.reconnect_s or 0) + sum(timer.seconds for timer in self.timers)
-        return replace(
-            contract, supervised=True, witnessed=witnessed, limits_lag=limits_lag, reconnect_s=reconnect_s
-        )
+        reconnect_s = (contract.failover.reconnect_s or 0) + sum(timer.seconds for timer in self.timers)
+        return contract.with_failover(
+            fenced_by_supervisor=True, refuses_lagging_replicas=refuses_lagging, reconnect_s=reconnect_s
+        ).with_copies(degrades_silently=degrades_silently)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
         """Return the settings that Patroni got, and those that PostgreSQL shows."""
@@ -264,7 +264,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
     def _describe_cluster(self) -> Iterator[str]:
         """Yield the sentences on roles and names. Raises SettingError if only certain members may confirm."""
         names, contract = self._settings.standbys, self._settings.contract
-        nodes, k = contract.nodes, contract.copies - 1
+        nodes, k = contract.nodes, contract.copies.count - 1
         yield f"Cluster: {', '.join(nodes)}. Patroni elects the primary."
         if k and self._chooses:
             yield f"A commit waits for {k} of the standbys, and Patroni names them."

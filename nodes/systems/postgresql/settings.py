@@ -9,7 +9,6 @@ from functools import partial
 from typing import Annotated, Literal
 
 from msgspec import Meta
-from msgspec.structs import replace
 
 from harness.api import Failover, IsolationLevel, Mode, SettingError, SystemConfig, contract_for
 from harness.api.servers import timer_s
@@ -106,14 +105,16 @@ class PostgresSettings(SqlSettings):
         delay_s = timer(DELAY)
         if level == "off":
             delay_s += 3 * timer("wal_writer_delay") + _IDLE_FLUSH_S
-        self.contract = replace(
+        self.contract = (
             contract_for(
                 mode, config.nodes, k=k, degrades=degrades, gives_up=managed is not None, failover=failover
-            ),
-            eager_replicas=True,
-            reconnect_s=(timer("wal_receiver_timeout") or _TCP_S) + timer("wal_retrieve_retry_interval"),
-            apply_delay_s=delay_s,
-            isolation=_MODELS[options.isolation],
+            )
+            .with_reads(
+                replicas_show_pending_writes=True, apply_delay_s=delay_s, isolation=_MODELS[options.isolation]
+            )
+            .with_failover(
+                reconnect_s=(timer("wal_receiver_timeout") or _TCP_S) + timer("wal_retrieve_retry_interval")
+            )
         )
 
     def _fit_files(self, k: int, standbys: int) -> Iterator[str]:

@@ -217,7 +217,7 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
     def risks(self) -> Iterator[Risk]:
         values = self._settings.parameters.values
         yield from (*commit_risks(values), *standby_risks(values))
-        yield from HAZARDS if self.contract().copies > 1 else ()
+        yield from HAZARDS if self.contract().copies.count > 1 else ()
         yield UNSEEN
 
     def procedure(self, remedy: Remedy) -> Procedure:
@@ -239,7 +239,7 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
     def _name_standbys(self) -> Iterator[str]:
         """Yield the sentences on the first roles and names. Raises SettingError if no commit could ever return."""
         names, contract = self._settings.standbys, self._settings.contract
-        (primary, *standbys), k = contract.nodes, contract.copies - 1
+        (primary, *standbys), k = contract.nodes, contract.copies.count - 1
         given = names.assign(primary)
         confirming = [node for node in standbys if names.may_confirm(given[node])]
         if len(confirming) < k:

@@ -116,7 +116,9 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
             visibility=Visibility.ON_APPLY,
             failover=Failover.MANUAL if self._failover == "manual" else Failover.AUTOMATIC,
         )
-        return replace(contract, stale_reads=self._failover == "sentinel", reconnect_s=self._reconnect_s)
+        return contract.with_reads(stale_reads=self._failover == "sentinel").with_failover(
+            reconnect_s=self._reconnect_s
+        )
 
     async def setup(self, cluster: Cluster) -> None:
         name, servers = f"{self.name}-server", {}

@@ -136,7 +136,7 @@ class OperatedSystem(SqlSystem[ServerT]):
 
     def _fail_over_after(self, silence_s: float) -> None:
         self._silence_s = silence_s
-        self.timers = failover_timers(self._contract.failover, silence_s)
+        self.timers = failover_timers(self._contract.failover.kind, silence_s)
 
     @abc.abstractmethod
     async def _make_server(self, machine: Machine, password: str) -> ServerT:

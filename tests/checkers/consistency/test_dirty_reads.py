@@ -1,5 +1,4 @@
 import pytest
-from msgspec.structs import replace
 
 from checkers.consistency.dirty_reads import DirtyReads
 from checkers.durability.lost_writes import STORIES
@@ -203,7 +202,9 @@ def shown_early(
 ):
     """Reads on n2 show write 1, which is never acknowledged and is lost. `roles` are n2's around the reads."""
     script = Script(Mode.SYNC, reports=False, **settings)
-    script.contract = replace(script.contract, eager_replicas=eager, eager_peek=peek)
+    script.contract = script.contract.with_reads(
+        replicas_show_pending_writes=eager, peek_shows_pending_writes=peek
+    )
     script.append(0, at=100)
     script.op("append", "list-0", 1, at=200, outcome=Outcome.INFO)
     for place, f in enumerate(reads):

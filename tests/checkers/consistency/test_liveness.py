@@ -325,7 +325,7 @@ def test_a_cluster_with_a_primary_need_not_say_that_it_waits_for_one():
 def script_with_timers(failover, *, reconnect_s=5.0, cut_ms=(0, 1), fault="partition"):
     """A run whose servers have timers, with one fault."""
     script = after(mode=Mode.SEMI_SYNC, failover=failover)
-    script.contract = replace(script.contract, reconnect_s=reconnect_s)
+    script.contract = script.contract.with_failover(reconnect_s=reconnect_s)
     script.episode(fault, "n1", at=cut_ms[0], until=cut_ms[1])
     return script
 

@@ -3,7 +3,6 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
 from checkers.consistency.sessions import STORIES, Sessions
 from harness.api.contract import Failover, Mode, Visibility
@@ -318,10 +317,10 @@ def test_clients_of_one_log_that_all_nodes_apply_in_order_are_satisfied(data):
 
 
 @pytest.mark.parametrize(("eager", "verdict"), [(True, Verdict.HOLDS), (False, Verdict.VIOLATED)])
-@pytest.mark.parametrize("field", ["eager_replicas", "eager_peek"])
+@pytest.mark.parametrize("field", ["replicas_show_pending_writes", "peek_shows_pending_writes"])
 def test_an_eager_replica_may_show_a_write_before_the_primary_does(field, eager, verdict):
     script = clients()
-    script.contract = replace(script.contract, **{field: eager})
+    script.contract = script.contract.with_reads(**{field: eager})
     script.wrote(0, 1, at=100, returned=400)
     script.peeked(1, "n2", {"list-0": [1]}, at=200)
     script.got(1, at=300)

@@ -15,7 +15,7 @@ from tests.support.checkers.recorded_runs import NODES, Script, result_text
 
 
 def script(workload=list_append, mode=Mode.ASYNC, isolation="serializable", reports=False) -> Script:
-    contract = replace(contract_for(mode, NODES), isolation=isolation)
+    contract = contract_for(mode, NODES).with_reads(isolation=isolation)
     return Script(contract=contract, workload=workload({}), reports=reports)
 
 
@@ -227,7 +227,7 @@ def test_a_wrong_audit_is_reported_with_its_balances(audit):
 
 def test_an_audit_with_a_wrong_total_is_a_violation_if_reads_see_one_snapshot():
     run = banked(audit=(None, 5), isolation="read-committed").run()
-    run = replace(run, contract=replace(run.contract, snapshot_reads=True))
+    run = replace(run, contract=run.contract.with_reads(snapshot_reads=True))
     assert Transfers().check(run).verdict is Verdict.VIOLATED
 
 

@@ -108,14 +108,14 @@ class TestTooFewCopies:
             ({}, True, True),
             ({"degrades": True}, False, True),
             ({"degrades": True}, True, False),
-            ({"witnessed": True}, False, False),
+            ({"degrades_silently": True}, False, False),
         ],
     )
     def test_acknowledging_alone_needs_a_contract_that_allows_it_and_a_mark_or_a_witness(
         self, allows, marked, short
     ):
         script = Script(Mode.SEMI_SYNC, reports=False)
-        script.contract = replace(script.contract, **allows)
+        script.contract = script.contract.with_copies(**allows)
         cut(script, apart("n1", ("n2", "n3")))
         assert self.short(script, degraded=marked) is short
 
@@ -285,7 +285,7 @@ class TestAsynchronousFailover:
 
     def test_an_unfenced_primary_may_lose_its_writes_to_a_rival_and_lead_again(self):
         script = self.lost(at=1_500)
-        script.contract = replace(script.contract, stale_reads=True)
+        script.contract = script.contract.with_reads(stale_reads=True)
         statuses = [
             replace(each, role=Role.PRIMARY) if each.node == "n1" and each.at_ns < ms(2_000) else each
             for each in samples((0, "n1", 0), (500, "n2", 0), (6_000, "n1", 0))
@@ -302,7 +302,7 @@ class TestAsynchronousFailover:
     @pytest.mark.parametrize(("stale_reads", "expected"), [(False, "forbidden"), (True, "permitted")])
     def test_a_former_primary_may_go_on_only_if_nothing_fences_it(self, stale_reads, expected):
         script = self.lost(at=1_500, survivor="n2")
-        script.contract = replace(script.contract, stale_reads=stale_reads)
+        script.contract = script.contract.with_reads(stale_reads=stale_reads)
         assert ruling(script, "n2", statuses=samples((0, "n1", 1), (500, "n2", 2))) == expected
 
 

@@ -23,7 +23,10 @@ def lost_run(*faults, alone=True, **contract):
     sample = StatusSample(at_ns=ms(2500), node="n1", role=Role.PRIMARY, degraded=alone)
     run = script.run("n2", statuses=(sample,))
     return replace(
-        run, contract=replace(run.contract, **{"shrinks": True, "volatile_replicas": True} | contract)
+        run,
+        contract=run.contract.with_copies(
+            **{"quorum_shrinks": True, "kill_destroys_replica_copy": True} | contract
+        ),
     )
 
 
@@ -34,12 +37,12 @@ LOST = ("disk-loss", "n1", 4000)
     ("faults", "fields", "ruling", "too_few_copies"),
     [
         ([("stop", "n2 n3", 1000), LOST], {}, "permitted", False),
-        ([("stop", "n2 n3", 1000), LOST], {"shrinks": False}, "forbidden", True),
+        ([("stop", "n2 n3", 1000), LOST], {"quorum_shrinks": False}, "forbidden", True),
         ([("kill", "n2 n3", 1000), LOST], {}, "forbidden", True),
         ([("stop", "n3", 1000), LOST], {"alone": False}, "forbidden", False),
         ([("stop", "n2 n3", 1000), ("power-cut", "n1", 4000)], {}, "forbidden", False),
         ([("kill", "n2 n3", 3500), LOST], {}, "permitted", False),
-        ([("kill", "n2 n3", 3500), LOST], {"volatile_replicas": False}, "forbidden", False),
+        ([("kill", "n2 n3", 3500), LOST], {"kill_destroys_replica_copy": False}, "forbidden", False),
         ([("stop", "n2 n3", 3500), LOST], {}, "forbidden", False),
         ([("kill", "n1 n2 n3", 3500)], {}, "forbidden", False),
     ],

@@ -95,7 +95,7 @@ def test_a_reply_without_a_name_comes_from_the_only_primary(mode, leaders, short
 @pytest.mark.parametrize(("timer_s", "short"), [(5, True), (0.3, False)])
 def test_only_a_hold_that_may_fire_a_timer_excuses_a_witnessed_system(timer_s, short):
     script = Script(Mode.SEMI_SYNC, reports=False)
-    script.contract = replace(script.contract, witnessed=True)
+    script.contract = script.contract.with_copies(degrades_silently=True)
     hold(script, "n2", "n3")
     script.append(1, at=1_100)
     assert accused(script, shortest_timer_s=timer_s) is short
@@ -160,7 +160,7 @@ def test_a_leader_may_wait_for_one_more_replica_in_place_of_its_own_disk():
 @pytest.mark.parametrize(("timer_s", "short"), [(5, True), (0.55, False)])
 def test_a_cut_may_fire_a_timer_until_tcp_has_resent(timer_s, short):
     script = Script(Mode.SYNC, ("n1", "n2"), reports=False)
-    script.contract = replace(script.contract, witnessed=True)
+    script.contract = script.contract.with_copies(degrades_silently=True)
     cut = Proof(what="cut", shown=True, cut=(("n1", "n2"), ("n2", "n1")))
     for at in (1_000, 1_550):
         script.episodes[-1] = replace(script.episode("partition", at=at, until=at + 250), injected=(cut,))

@@ -1,7 +1,5 @@
 """What no contract permits: for each anomaly a run that has it, and a similar run that does not."""
 
-from msgspec.structs import replace
-
 from checkers.durability.integrity import STORIES
 from checkers.durability.lost_writes import Durability
 from harness.api.contract import Mode, Visibility
@@ -51,7 +49,7 @@ def test_only_an_eager_peek_may_show_a_write_that_is_then_refused():
     script.op("peek", ("list-0",), at=200, value=[[0, 1]], node="n1")
     script.final("n1", {"list-0": [0]})
     assert check(script).verdict is Verdict.VIOLATED
-    script.contract = replace(script.contract, eager_peek=True)
+    script.contract = script.contract.with_reads(peek_shows_pending_writes=True)
     assert check(script).verdict is Verdict.HOLDS
     script.op("get", "list-0", at=300, value=[0, 1])
     assert check(script).verdict is Verdict.VIOLATED

@@ -1,7 +1,6 @@
 """An operator who follows the runbook excuses no loss of what he could have kept."""
 
 import pytest
-from msgspec.structs import replace
 
 from harness.api import runbook
 from harness.api.contract import Failover, Mode
@@ -76,7 +75,7 @@ def test_a_system_that_repairs_in_place_needs_an_operator_once_disk_faults_leave
 ):
     script = Script(Mode.SYNC, ("n1", "n2"), failover=Failover.WITNESS)
     script.episode(fault, "n1", at=300, until=900)
-    contract = replace(script.contract, repairs_in_place=True)
+    contract = script.contract.with_copies(resync_invalidates_copy=True)
     assert (runbook.reason(contract, script.episodes, (), counted=counted) is not None) is needed
     assert runbook.reason(script.contract, script.episodes, (), counted=counted) is None
 
@@ -86,6 +85,7 @@ def test_a_system_that_limits_lag_may_need_an_operator_after_a_lost_disk(fault, 
     script = Script(Mode.ASYNC, ("n1", "n2", "n3"))
     script.episode(fault, "n1", at=300, until=900)
     assert (
-        runbook.reason(replace(script.contract, limits_lag=True), script.episodes, ()) is not None
+        runbook.reason(script.contract.with_failover(refuses_lagging_replicas=True), script.episodes, ())
+        is not None
     ) is needed
     assert runbook.reason(script.contract, script.episodes, ()) is None

@@ -250,8 +250,8 @@ class CopyModel:
 
     def enough(self, primary, disk, memory):
         contract = self.run.contract
-        if self.write.degraded and contract.degrades:
-            held = disk | memory if contract.medium is Medium.MEMORY else disk
+        if self.write.degraded and contract.copies.degrades:
+            held = disk | memory if contract.copies.replica_storage is Medium.MEMORY else disk
             return primary in disk and any(nodes <= held for nodes in self.in_sync())
         return contract.enough(primary=primary, on_disk=disk, in_memory=memory)
 

@@ -42,7 +42,7 @@ def test_each_mode_accepts_its_smallest_set_of_copies_and_no_subset_of_it(mode, 
 
 
 def test_the_sync_set_may_be_smaller_than_the_cluster():
-    contract = contract_for(Mode.SYNC, NODES, members=("n1", "n3"))
+    contract = contract_for(Mode.SYNC, NODES, required_nodes=("n1", "n3"))
     assert contract.enough(primary="n1", on_disk={"n1", "n3"})
     assert not contract.enough(primary="n1", on_disk={"n1", "n2", "n4", "n5"})
 
@@ -78,7 +78,7 @@ def test_primary_reads_are_linearizable_unless_they_can_show_a_write_that_may_be
         (Mode.QUORUM, {}, "n4 n5 n3", "n1 n2"),
         (Mode.SEMI_SYNC, {}, "n1 n2 n3 n4", "n1 n2 n3"),
         (Mode.SEMI_SYNC, {"k": 2}, "n1 n2 n3", "n1 n2"),
-        (Mode.SYNC, {"members": ("n1", "n2")}, "n2 n3 n4", "n3 n4 n5"),
+        (Mode.SYNC, {"required_nodes": ("n1", "n2")}, "n2 n3 n4", "n3 n4 n5"),
         (Mode.HYBRID, {}, "n2 n3 n4", "n3 n4 n5"),
     ],
 )

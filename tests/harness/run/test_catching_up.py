@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Callable
 
 import pytest
-from msgspec.structs import replace
 
 from harness.api import Contract, Mode, NodeError, NodeStatus, Role, contract_for
 from harness.run import readiness
@@ -24,7 +23,7 @@ class Lagging(StubSystem):
         self._offset, self._joining, self._delay_s = offset, joining, delay_s
 
     def contract(self) -> Contract:
-        return replace(contract_for(Mode.ASYNC, NODES), apply_delay_s=self._delay_s)
+        return contract_for(Mode.ASYNC, NODES).with_reads(apply_delay_s=self._delay_s)
 
     async def status(self, node: str) -> NodeStatus:
         if node == "n1":

@@ -17,7 +17,7 @@ ADAPTERS = Path(__file__).parents[2] / "support/fakes/wrong_adapters.py"
         ("NoTimer", "timers", "but `timers` has none"),
         ("Slow", None, ""),
         ("RoutedByStatus", None, ""),
-        ("EagerPeek", "waiting", "set `eager_peek`"),
+        ("EagerPeek", "waiting", "set `peek_shows_pending_writes`"),
         ("DeclaredEagerPeek", None, ""),
         ("EagerGet", "waiting", "set `visibility` to `on_apply`"),
         ("EagerStore", None, ""),

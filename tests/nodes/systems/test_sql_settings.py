@@ -50,19 +50,23 @@ def contract(system, mode, **settings):
 )
 def test_the_parameters_of_postgresql_decide_the_copies(mode, level, names, copies):
     parameters = {"synchronous_commit": level, "synchronous_standby_names": names}
-    assert contract(PostgresSystem, mode, parameters=parameters).copies == copies
+    assert contract(PostgresSystem, mode, parameters=parameters).copies.count == copies
 
 
 def test_only_a_client_that_reads_warnings_knows_of_degraded_commits():
-    assert contract(PostgresSystem, "semi_sync").degrades
-    assert not contract(PostgresSystem, "semi_sync", warnings="ignore").degrades
-    assert not contract(MariaDBSystem, "semi_sync", parameters={"rpl_semi_sync_master_timeout": 1}).degrades
+    assert contract(PostgresSystem, "semi_sync").copies.degrades
+    assert not contract(PostgresSystem, "semi_sync", warnings="ignore").copies.degrades
+    assert not contract(
+        MariaDBSystem, "semi_sync", parameters={"rpl_semi_sync_master_timeout": 1}
+    ).copies.degrades
 
 
 @pytest.mark.parametrize(("strict", "k", "alone"), [(False, 1, True), (True, 1, False), (True, 2, True)])
 def test_patroni_may_wait_for_fewer_standbys_but_in_strict_mode_for_one(strict, k, alone):
     assert (
-        contract(PatroniSystem, "semi_sync", k=k, patroni={"synchronous_mode_strict": strict}).witnessed
+        contract(
+            PatroniSystem, "semi_sync", k=k, patroni={"synchronous_mode_strict": strict}
+        ).copies.degrades_silently
         is alone
     )
 
@@ -88,15 +92,15 @@ def test_patroni_with_remote_write_may_promote_a_standby_that_has_lost_its_power
 
 
 def test_failover_is_manual_unless_patroni_or_a_setting_makes_it_automatic():
-    assert contract(PostgresSystem, "async").failover is Failover.MANUAL
-    assert contract(MariaDBSystem, "async", failover="automatic").failover is Failover.AUTOMATIC
-    assert contract(PatroniSystem, "async").failover is Failover.AUTOMATIC
+    assert contract(PostgresSystem, "async").failover.kind is Failover.MANUAL
+    assert contract(MariaDBSystem, "async", failover="automatic").failover.kind is Failover.AUTOMATIC
+    assert contract(PatroniSystem, "async").failover.kind is Failover.AUTOMATIC
 
 
 def test_the_wait_point_of_mariadb_decides_the_visibility():
     parameters = {"rpl-semi-sync-master-wait-point": "after_commit"}
-    assert contract(MariaDBSystem, "semi_sync").visibility is Visibility.ON_ACK
-    assert contract(MariaDBSystem, "semi_sync", parameters=parameters).visibility is Visibility.ON_APPLY
+    assert contract(MariaDBSystem, "semi_sync").reads.visibility is Visibility.ON_ACK
+    assert contract(MariaDBSystem, "semi_sync", parameters=parameters).reads.visibility is Visibility.ON_APPLY
 
 
 @pytest.mark.parametrize(
@@ -157,7 +161,7 @@ def test_a_write_without_a_connection_has_failed():
 
 @pytest.mark.parametrize("system", [PostgresSystem, PatroniSystem, MariaDBSystem])
 def test_replicas_may_show_commits_that_still_wait(system):
-    assert contract(system, "semi_sync").eager_replicas
+    assert contract(system, "semi_sync").reads.replicas_show_pending_writes
 
 
 @pytest.mark.parametrize(
@@ -173,7 +177,9 @@ def test_replicas_may_show_commits_that_still_wait(system):
 )
 def test_the_contract_knows_the_timers_of_the_servers(system, parameters, reconnect_s, apply_delay_s):
     made = contract(system, "async", parameters=parameters)
-    assert (made.reconnect_s, made.apply_delay_s) == pytest.approx((reconnect_s, apply_delay_s))
+    assert (made.failover.reconnect_s, made.reads.apply_delay_s) == pytest.approx(
+        (reconnect_s, apply_delay_s)
+    )
 
 
 @pytest.mark.parametrize(

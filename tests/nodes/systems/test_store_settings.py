@@ -34,7 +34,7 @@ def contract(name, mode, nodes, settings):
 )
 def test_the_contract_follows_from_the_settings(scenario, copies, failover, reads):
     made = contract(*scenario)
-    assert (made.copies, made.failover, made.primary_reads) == (copies, failover, reads)
+    assert (made.copies.count, made.failover.kind, made.primary_reads) == (copies, failover, reads)
 
 
 @pytest.mark.parametrize(
@@ -70,8 +70,8 @@ def test_a_setting_that_the_system_cannot_honour_is_refused(scenario, field):
 
 
 def test_the_contract_of_redis_knows_when_a_replica_reconnects():
-    assert contract("redis", "async", 3, {}).reconnect_s == 61
-    assert contract("redis", "async", 3, {"parameters": {"repl-timeout": 5}}).reconnect_s == 6
+    assert contract("redis", "async", 3, {}).failover.reconnect_s == 61
+    assert contract("redis", "async", 3, {"parameters": {"repl-timeout": 5}}).failover.reconnect_s == 6
 
 
 def test_etcd_reads_several_lists_at_one_revision():

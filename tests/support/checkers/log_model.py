@@ -151,7 +151,7 @@ class World:
             return
         entry = ready[0]
         copies = self._on_medium(entry)
-        degraded = self.script.contract.degrades and how % 4 == 0
+        degraded = self.script.contract.copies.degrades and how % 4 == 0
         nodes = {copy.node for copy in copies if copy.disk or self.mode is Mode.SEMI_SYNC_MEMORY}
         durable = any(copy.node == leader and copy.disk for copy in copies)
         short = not durable or (not degraded and not self._enough(nodes))

@@ -5,8 +5,6 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
-from msgspec.structs import replace
-
 from harness.api import Mode, Operation, Outcome, contract_for
 from harness.scenario.workloads.standard import list_append
 from tests.support.checkers.recorded_runs import NODES, Script
@@ -54,7 +52,7 @@ def r(key, shown):
 
 def run_of(txns, level="strict-serializable", **fields):
     """Return a run without faults whose system guarantees `level`. Every append is in the final state."""
-    contract = replace(contract_for(Mode.QUORUM, NODES), isolation=level)
+    contract = contract_for(Mode.QUORUM, NODES).with_reads(isolation=level)
     script = Script(contract=contract, workload=list_append({}), reports=False)
     final = {}
     for txn in sorted(txns, key=lambda txn: txn.call):

@@ -33,7 +33,7 @@ class EagerStore(ReferenceSystem):
 
 class EagerGet(EagerStore):
     def contract(self) -> Contract:
-        return replace(super().contract(), visibility=Visibility.ON_ACK, eager_peek=True)
+        return super().contract().with_reads(visibility=Visibility.ON_ACK, peek_shows_pending_writes=True)
 
 
 class EagerPeek(ReferenceSystem):
@@ -59,7 +59,7 @@ class EagerPeek(ReferenceSystem):
 
 class DeclaredEagerPeek(EagerPeek):
     def contract(self) -> Contract:
-        return replace(super().contract(), eager_peek=True)
+        return super().contract().with_reads(peek_shows_pending_writes=True)
 
 
 class Manual(ReferenceSystem):

@@ -14,7 +14,7 @@ from harness import api, plugins
 
 USUAL = {
     "The base class": "System SystemConfig Timer NodeStatus Role wait_for_roles",
-    "The contract": "contract_for Contract Mode Failover Visibility",
+    "The contract": "contract_for Contract CopyRules FailoverRules ReadRules Mode Failover Visibility",
     "Clients": "Client Reply OperationFailed DoesNotExist ClientProgram",
     "Machines": "Machine Process Completed Cluster OwnFiles UserFolders NamedProcesses",
     "Settings and errors": "Options PortOptions ServerSetting SettingError UsageError MissingError NodeError",
@@ -41,8 +41,11 @@ SPECIAL = {
 
 NAMES = frozenset(" ".join((*USUAL.values(), *SPECIAL.values())).split())
 
-_WITHOUT_METHODS = ("Contract", "Cluster")
-"""Their methods are for checkers and faults."""
+_ONLY_MEMBERS = {
+    "Contract": (*api.Contract.__struct_fields__, "with_copies", "with_failover", "with_reads"),
+    "Cluster": (),
+}
+"""The members that the page shows of these classes. The other members are for checkers and faults."""
 
 
 def lines() -> Iterator[str]:
@@ -64,11 +67,7 @@ def _describe(thing: object) -> Iterator[str]:
     elif issubclass(thing, msgspec.Struct) and thing.__struct_fields__:
         yield from (f"Fields: {', '.join(f'`{name}`' for name in thing.__struct_fields__)}.", "")
     yield from (inspect.getdoc(thing), "")
-    if (
-        isinstance(thing, type)
-        and thing.__name__ not in _WITHOUT_METHODS
-        and (members := list(_members(thing)))
-    ):
+    if isinstance(thing, type) and (members := list(_members(thing))):
         if not any(text for _, text in members):
             yield f"Members: {', '.join(f'`{member}`' for member, _ in members)}."
             return
@@ -82,6 +81,16 @@ def _members(cls: type) -> Iterator[tuple[str, str]]:
     for node, following in itertools.pairwise((*body, None)):
         text = following.value.value if isinstance(following, ast.Expr) else ""
         match node:
+            case (
+                ast.AnnAssign(target=ast.Name(id=name))
+                | ast.FunctionDef(name=name)
+                | ast.AsyncFunctionDef(name=name)
+            ) if name not in _ONLY_MEMBERS.get(cls.__name__, (name,)):
+                continue
+            case ast.AnnAssign(target=ast.Name(id=name), value=value) if text and issubclass(
+                cls, msgspec.Struct
+            ):
+                yield f"{name} = {ast.unparse(value)}" if value else name, text
             case ast.Assign(targets=[ast.Name(id=name)]) if issubclass(cls, enum.Enum):
                 yield name, text
             case ast.AnnAssign(target=ast.Name(id=name), value=value) if text:

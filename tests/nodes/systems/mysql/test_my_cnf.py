@@ -153,7 +153,7 @@ def test_the_answer_of_the_server_outranks_the_file():
 
 
 def test_each_replica_that_the_source_waits_for_is_a_copy():
-    assert system(f"{DURABLE}rpl_semi_sync_source_wait_for_replica_count = 2").contract().copies == 3
+    assert system(f"{DURABLE}rpl_semi_sync_source_wait_for_replica_count = 2").contract().copies.count == 3
 
 
 @pytest.mark.parametrize(("kind", "text"), [(MySQLSystem, SEMI_SYNC), (MariaDBSystem, OLD_WORDS)])

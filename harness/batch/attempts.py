@@ -20,7 +20,7 @@ from harness import files, interpreter
 from harness.batch import known_bad, simulation, workers
 from harness.batch.records import JournalEntry
 from harness.batch.simulation import SimulationReply, SimulationRequest, unjudged
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.batch.workers import LocalWorkers, Workers
 from harness.errors import AckedError, DamagedError, HarnessError
 from harness.history import json_lines
@@ -76,13 +76,13 @@ class Attempts:
         try:
             if why := scenario.does_not_apply or planned.skipped:
                 summary = summarise(unjudged(scenario, skipped=why), folder=None)
-            elif simulated and (self._remote or not planned.keep):
+            elif simulated and (self._remote or planned.recording is not RecordingPolicy.KEEP):
                 reply, hung = await self._in_worker(planned, folder, limit_s, left_s)
                 summary, features, digest = reply.summary, reply.features, reply.digest
             else:
                 result, hung = await self._in_process(scenario, folder, limit_s, left_s)
                 summary = summarise(result, folder=None)
-                if result.checks and planned.drawn:
+                if result.checks and planned.purpose is Purpose.FUZZING:
                     features = await asyncio.to_thread(simulation.features_of, Recording(folder, scenario))
                 if result.checks and simulated:
                     digest = simulation.digest(folder)
@@ -105,11 +105,11 @@ class Attempts:
     async def _in_worker(
         self, planned: PlannedRun, folder: Path, limit_s: float, left_s: float
     ) -> tuple[SimulationReply, bool]:
-        request = SimulationRequest(
-            scenario=planned.scenario, limit_s=limit_s, twice=planned.twice, with_files=planned.keep
-        )
+        keep, twice = planned.recording is RecordingPolicy.KEEP, planned.recording is RecordingPolicy.COMPARE
+        request = SimulationRequest(scenario=planned.scenario, limit_s=limit_s, twice=twice, with_files=keep)
         reply, hung = await self._simulate(request, left_s)
-        if planned.keep or (planned.counts and reply.summary.verdict in (Verdict.VIOLATED, Verdict.ERROR)):
+        failed = reply.summary.verdict in (Verdict.VIOLATED, Verdict.ERROR)
+        if keep or (failed and planned.purpose is not Purpose.AUXILIARY):
             _save_scenario(planned.scenario, scenario_file_of(folder))
         if reply.files:
             _unpack(reply, folder)
@@ -163,29 +163,25 @@ def entry_of(planned: PlannedRun, summary: RunSummary, folder: Path, seconds: fl
         cell=planned.cell,
         started=datetime.now(UTC) - timedelta(seconds=seconds),
         seconds=round(seconds, 3),
-        commit=planned.commit,
-        drawn=planned.drawn,
-        provoked=planned.provoked,
-        guards=planned.guards,
+        drawn=planned.purpose is Purpose.FUZZING,
         summary=replace(
             summary,
             name=planned.name,
-            title=planned.title or planned.cell,
+            title=planned.cell,
             machines=planned.scenario.machines,
-            fault=planned.fault,
-            variant=planned.variant,
             folder=f"{CELLS}/{folder.name}" if folder.is_dir() else None,
         ),
     )
-    return known_bad.heed_own(entry)
+    return known_bad.heed_own(planned.annotate(entry))
 
 
 def recover_entry(planned: PlannedRun, folder: Path) -> JournalEntry | None:
     """Return the entry of a run that was judged just before the batch was killed, if there is one."""
     with contextlib.suppress(DamagedError):
         summary = summarise(json_lines.read_record(folder / RESULTS_FILE, RunResult), folder=None)
-        features = simulation.features_of(Recording(folder, planned.scenario)) if planned.drawn else ()
-        return replace(entry_of(planned, summary, folder, summary.seconds), features=features)
+        entry = entry_of(planned, summary, folder, summary.seconds)
+        features = simulation.features_of(Recording(folder, planned.scenario)) if entry.drawn else ()
+        return replace(entry, features=features)
     return None
 
 

@@ -4,12 +4,13 @@ Saves the scenarios that failed as a folder of scenario files, for `acked run`.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from harness import files
+from harness.api.configuration import Measurement
 from harness.api.machine import describe_deaths
 from harness.batch import batch_directory
 from harness.batch.batch_directory import FAILED
@@ -37,6 +38,8 @@ from harness.history.record.result import RootCause, gravest_title
 from harness.history.record.run_directory import CELLS
 from harness.history.record.summary import RunSummary
 from harness.report import confidence, overview
+from harness.scenario.builtin.fault_scenarios import NO_FAILURES
+from harness.scenario.builtin.probe import PROBE
 from harness.text import brief, clock, plural
 from harness.verdict import Verdict, merge
 
@@ -145,6 +148,20 @@ def describe_shortest(shortest: Shortest, folder: Path, home: str = "") -> Count
         repeats=shortest.repeats,
         run=str(run) if (folder / run).is_dir() else None,
     )
+
+
+def nothing_asked(failures: Mapping[str, str | None], cells: Sequence[CellResult]) -> list[str]:
+    """Return a gap if none of the cells' `failures` applies, or if only probes ran and could measure nothing."""
+    if all(failures.get(cell.name) == PROBE for cell in cells):
+        states = {copy.state for each in measurements(cells) for copy in each.copies}
+        return ["these machines let the probe hold back no copy"] if states == {"impossible"} else []
+    asked = {cell.state for cell in cells if failures.get(cell.name) not in (None, *NO_FAILURES)}
+    return ["no failure applies"] if asked == {CellState.INAPPLICABLE} else []
+
+
+def measurements(cells: Sequence[CellResult]) -> list[Measurement]:
+    """Return what the probes among these test cases have measured."""
+    return [cell.example.measurement for cell in cells if cell.example and cell.example.measurement]
 
 
 def _findings(batch: Batch) -> Iterator[BatchFinding]:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from harness.batch import batch_directory, retention, shrinker
 from harness.batch.attempts import Attempts
 from harness.batch.records import Batch, JournalEntry, Shortest, violated_causes
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.files import Manifest, Scratch
 from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import SIMULATOR, Scenario
@@ -60,9 +60,12 @@ class ShrinkQueue:
 
     def new_keys(self, planned: PlannedRun, entry: JournalEntry) -> list[str]:
         """Return the keys of the findings that this run is the first to show."""
+        if planned.subject is None or planned.purpose is Purpose.AUXILIARY:
+            return []
         subject = planned.subject or planned.scenario.system
-        causes = violated_causes(entry.summary) if planned.subject is not None and planned.counts else ()
-        return [cause.key for cause in causes if (subject, cause.key) not in self._seen]
+        return [
+            cause.key for cause in violated_causes(entry.summary) if (subject, cause.key) not in self._seen
+        ]
 
     def add(self, planned: PlannedRun, entry: JournalEntry) -> None:
         """Save the run's scenario for each new finding, and queue that finding."""
@@ -153,8 +156,13 @@ class _Trials:
         with Scratch(self._scratch) as place:
             # The page of a run names its folder, so a kept run is made where it stays.
             folder = self._home if keep else place / "run"
+            recording = RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD
             planned = PlannedRun(
-                name=folder.name, cell=self._order.cell, scenario=scenario, keep=keep, counts=False
+                name=folder.name,
+                cell=self._order.cell,
+                scenario=scenario,
+                purpose=Purpose.AUXILIARY,
+                recording=recording,
             )
             entry = await self._maker.make(planned, folder, left_s)
         self._run_s = entry.seconds

@@ -42,26 +42,33 @@ class NightCell(Struct, frozen=True, kw_only=True):
 
 
 class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A finished run. The folders in `summary` are relative to the batch's folder, and may have been pruned.
+    """A finished run, as one line of the journal.
 
-    `drawn` says that a search tried this seed. `commit` is that of the system's source, if the suite names the
-    source. `seconds` is real time, including a second try. A run that `hung` was stopped at its time limit. A
-    `provoked` run was meant to be violated. `features` is the coverage that guides a search, and `digest` is the
-    hash of a simulation's recording.
+    The runner fills in most fields. `PlannedRun.annotate` adds `commit`, `provoked` and `guards`.
     """
 
     cell: FileName
+    """The name of the test case that the run belongs to."""
     started: Moment
+    """The time at which the first attempt started."""
     seconds: float
+    """The elapsed real time, including a retry."""
     commit: str = ""
+    """The commit of the system's source, if a nightly plan names the source."""
     hung: bool = False
+    """True if the run was stopped at its time limit."""
     drawn: bool = False
+    """True if the run's purpose was `Purpose.FUZZING`."""
     provoked: bool = False
+    """True if a violation was expected because the run tests Acked itself. Such a violation is not a finding."""
     guards: str = ""
-    """The failure whose control this run is."""
+    """The fault scenario for which this run is the known-bad configuration, if any."""
     features: tuple[str, ...] = ()
+    """The coverage that guides fuzzing."""
     digest: str = ""
+    """The hash of a simulation's recording."""
     summary: RunSummary
+    """The result. Its directories are relative to the batch's directory, and may have been pruned."""
 
 
 class BatchRecord(Struct, frozen=True, kw_only=True):

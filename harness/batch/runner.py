@@ -21,7 +21,7 @@ from harness.batch.journal import Journal, is_violation, recover_violation
 from harness.batch.records import Batch, BatchRecord, JournalEntry
 from harness.batch.retention import Pruner
 from harness.batch.retries import SecondTries
-from harness.batch.suite import Budget, PlannedRun, Suite
+from harness.batch.suite import Budget, PlannedRun, Purpose, RecordingPolicy, Suite
 from harness.errors import AckedError
 from harness.files import remove_abandoned
 from harness.history.record.run_directory import CELLS
@@ -151,22 +151,23 @@ class Runner:
     async def _make(self, planned: PlannedRun, folder: Path) -> JournalEntry:
         """Make a run. A simulation without a folder runs again with one if it is the first to show a finding."""
         earlier = [task for task in self._tasks if task in self._simulated_seeds]
-        if planned.drawn and assembly.is_simulator(planned.scenario.machines):
+        if planned.purpose is Purpose.FUZZING and assembly.is_simulator(planned.scenario.machines):
             self._simulated_seeds = {*earlier, asyncio.current_task()}
         entry = await self._tries.make(planned, folder)
         if earlier and entry.summary.folder is None and self._findings.new_keys(planned, entry):
             await asyncio.wait(earlier)  # the first seed with a finding is shrunk, not the quickest
         if entry.summary.folder is None and self._findings.new_keys(planned, entry):
-            shown = await self._maker.make(replace(planned, keep=True), folder, self._budget.left_s)
+            kept = replace(planned, recording=RecordingPolicy.KEEP)
+            shown = await self._maker.make(kept, folder, self._budget.left_s)
             entry = replace(entry, summary=replace(entry.summary, folder=shown.summary.folder))
         return entry
 
     def _take_result(self, planned: PlannedRun, entry: JournalEntry) -> None:
         entry = self._suite.take(planned, entry)
-        if not planned.counts:
+        if planned.purpose is Purpose.AUXILIARY:
             return
         self._watcher.ended(planned, entry, self._budget.spent_s)
-        if not planned.keep and retention.is_plain(entry):
+        if planned.recording is not RecordingPolicy.KEEP and retention.is_plain(entry):
             retention.discard_tries(self._folder, planned.name)
             entry = replace(entry, summary=replace(entry.summary, folder=None, checks=()))
         self._journal.add(entry)

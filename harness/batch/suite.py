@@ -8,7 +8,8 @@ import math
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from typing import Protocol
+from enum import Enum, auto
+from typing import Generic, Protocol, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -23,40 +24,60 @@ from harness.text import plural
 from harness.verdict import Verdict
 
 
+class Purpose(Enum):
+    """How a batch uses the result of a run."""
+
+    TEST = auto()
+    """The result counts toward the verdict of the test case."""
+    FUZZING = auto()
+    """The run is one of many generated ones. It reports coverage, and is retried only after CPU starvation."""
+    AUXILIARY = auto()
+    """Only the code that planned the run gets the result. It is not written to the journal."""
+
+
+class RecordingPolicy(Enum):
+    """What happens to the files that a run records."""
+
+    KEEP = auto()
+    """The run's directory is kept."""
+    DISCARD = auto()
+    """The directory is kept only if it shows a problem that running the scenario again may not reproduce."""
+    COMPARE = auto()
+    """Like `DISCARD`, but a simulation runs twice, and it is an error if the two recordings differ."""
+
+
 class PlannedRun(Struct, frozen=True, kw_only=True):
-    """A run that a suite asks for. Within a batch, one `name` always means the same scenario."""
+    """What the runner needs to know about a run. A suite that needs more data defines a subclass."""
 
     name: str
+    """The name of the run and of its directory. Within a batch, one name always means the same scenario."""
     cell: str
+    """The name of the test case that the run belongs to."""
     scenario: Scenario
-    title: str = ""
-    """Runs that differ only in their kind of machines share it."""
-    fault: str | None = None
-    variant: str = ""
-    """With `fault`, the place in the matrix of modes and faults."""
+    """The scenario to run, including its seed and backend."""
+    purpose: Purpose = Purpose.TEST
+    """How the batch uses the result."""
+    recording: RecordingPolicy = RecordingPolicy.KEEP
+    """What happens to the recorded files."""
     subject: str | None = ""
-    """Each finding is shrunk once for a subject, by default the system. None shrinks nothing."""
-    provoked: bool = False
-    """Whether the suite wants a violation, to test Acked. Such a violation is no finding."""
-    guards: str = ""
-    """The failure that gets no tick on these machines unless this run loses writes."""
+    """Each finding is shrunk once per subject. An empty string means the system, and None disables shrinking."""
     due: bool = True
-    """Whether the run goes before shrinking when time is short."""
-    drawn: bool = False
-    """Whether the run is one seed of a search."""
-    commit: str = ""
+    """If true, the run takes priority over shrinking when time is short."""
     limit_s: float | None = None
-    """After this time the run has hung. The default follows from the scenario."""
-    keep: bool = True
-    """If false, the folder stays only if it shows something that the scenario can't show again."""
-    twice: bool = False
-    """Whether to check that a simulation without a folder gives the same bytes twice."""
-    counts: bool = True
-    """If false, only the suite learns the result."""
-    note: str = ""
-    """A line for the user when the run starts."""
+    """The time after which the run is stopped as hung. The default is computed from the scenario."""
     skipped: str | None = None
-    """Why the run can't be made."""
+    """If set, the scenario is not run, and the result is "skipped" with this reason."""
+
+    def annotate(self, entry: JournalEntry) -> JournalEntry:
+        """Return the run's journal entry with the data of a subclass added. This precedes any retry."""
+        return entry
+
+    def announce(self) -> str:
+        """Return the line to print when the run starts, or an empty string to print nothing."""
+        return ""
+
+
+RunT = TypeVar("RunT", bound=PlannedRun)
 
 
 class Suite(Protocol):
@@ -79,13 +100,13 @@ class Suite(Protocol):
         """Return the result of the batch."""
 
 
-class ListedRuns:
+class ListedRuns(Generic[RunT]):
     """A suite that is known beforehand. With `until_violated`, a violation ends the runs of its cell.
 
     Raises UsageError if two runs need the same folder.
     """
 
-    def __init__(self, runs: Iterable[PlannedRun], *, until_violated: bool = False) -> None:
+    def __init__(self, runs: Iterable[RunT], *, until_violated: bool = False) -> None:
         self.runs = tuple(runs)
         folders = Counter(each.name + suffix for each in self.runs for suffix in ("", AGAIN))
         if clash := next((name for name, count in folders.items() if count > 1), None):
@@ -94,7 +115,7 @@ class ListedRuns:
         self._waiting = list(self.runs)
         self._until_violated = until_violated
 
-    def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
+    def next(self, left_s: float, busy: Collection[str]) -> RunT | None:
         """Return the first run whose machines are free."""
         at = next((at for at, each in enumerate(self._waiting) if each.scenario.machines not in busy), None)
         return None if at is None else self._waiting.pop(at)

@@ -15,12 +15,12 @@ from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.batch import conclusion
 from harness.batch.records import BatchRecord, JournalEntry, state_of
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.cli.display import Coloured, Display, LiveView
 from harness.history.record import run_directory, run_state
 from harness.history.record.run_directory import CELLS
 from harness.history.record.run_state import RunProgress
-from harness.history.record.summary import AGAIN
+from harness.history.record.summary import AGAIN, RunSummary
 from harness.report import overview, summary_text
 from harness.report.summary_text import latency
 from harness.text import clock, plural
@@ -51,10 +51,10 @@ class BatchProgress:
 
     def started(self, planned: PlannedRun) -> None:
         """Note that a run is in progress."""
-        if planned.counts:
+        if planned.purpose is not Purpose.AUXILIARY:
             self._running[planned.name] = None
-        if planned.note:
-            self.note(planned.note)
+        if line := planned.announce():
+            self.note(line)
 
     def ended(self, planned: PlannedRun, entry: JournalEntry, spent_s: float) -> None:
         """Print the run's line. A terminal only counts the many simulations of a search."""
@@ -62,11 +62,13 @@ class BatchProgress:
         self._verdicts[entry.summary.verdict] += 1
         if self._total and not entry.summary.skipped:
             self._seconds.append(entry.seconds)
-        if entry.summary.folder or planned.keep or not self._display.is_terminal:
+        if entry.summary.folder or planned.recording is RecordingPolicy.KEEP or not self._display.is_terminal:
             place = f"[{self._done()}/{self._total}]" if self._total else f"[{clock(spent_s)}]"
             state = state_of([entry], self.record.known)
             outcome = entry.summary.outcome if entry.provoked else state.outcome
-            line = f"{place} {_title(planned)}: {outcome}{self._details(entry, place)}{self._time_left()}"
+            line = (
+                f"{place} {_title(entry.summary)}: {outcome}{self._details(entry, place)}{self._time_left()}"
+            )
             self._display.say(Coloured(line, state.verdict))
 
     def note(self, text: str) -> None:
@@ -109,10 +111,10 @@ class BatchProgress:
         return LiveView(screen=[head, *(line for folder in folders for line in in_short(folder))])
 
 
-def _title(planned: PlannedRun) -> str:
-    if planned.fault is None:
-        return planned.name
-    return f"{planned.scenario.mode} × {planned.fault}" + (planned.variant and f" ({planned.variant})")
+def _title(run: RunSummary) -> str:
+    if run.fault is None:
+        return run.name
+    return f"{run.mode} × {run.fault}" + (run.variant and f" ({run.variant})")
 
 
 _PHASES = {

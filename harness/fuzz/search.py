@@ -17,7 +17,7 @@ from msgspec.structs import asdict, replace
 
 from harness.batch import conclusion
 from harness.batch.records import Batch, JournalEntry, by_cell
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.history.record.batch_result import BatchResult, Section
 from harness.randomness import Draws, derive
 from harness.scenario.generated import scenarios
@@ -195,7 +195,7 @@ class Search:
     def _plan(self, seed: int, known_below: int) -> PlannedRun:
         parents = [each for each in self._parents if each.seed < known_below]
         draws = Draws(derive(seed, "search"))
-        twice = not draws.below(TWICE)
+        recording = RecordingPolicy.DISCARD if draws.below(TWICE) else RecordingPolicy.COMPARE
         if parents and draws.chance(MUTATED):
             scenario = scenarios.mutated(draws.choice(parents), seed, self._aim)
         else:
@@ -206,8 +206,7 @@ class Search:
             name=f"seed-{seed}",
             cell=ANY_MODE,
             scenario=scenario,
-            drawn=True,
+            purpose=Purpose.FUZZING,
+            recording=recording,
             due=False,
-            keep=False,
-            twice=twice,
         )

@@ -8,7 +8,7 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from harness.batch import conclusion, losses
+from harness.batch import conclusion
 from harness.batch.known_findings import KnownFinding, entry_for
 from harness.batch.records import Batch, JournalEntry, NightCell, by_cell, excuse, judged, violations
 from harness.history.record.batch_result import BatchFinding, BatchResult, CellResult, CellState, Section
@@ -160,7 +160,7 @@ def _nothing_asked(night: Batch, cells: Sequence[CellOutcome]) -> Iterator[str]:
     """Name the systems that would pass without a question."""
     scenarios = {cell.name: cell.scenario for cell in night.record.cells}
     for system in dict.fromkeys(cell.group for cell in cells):
-        for gap in losses.nothing_asked(scenarios, [cell for cell in cells if cell.group == system]):
+        for gap in conclusion.nothing_asked(scenarios, [cell for cell in cells if cell.group == system]):
             yield f"{system}: {gap}"
 
 

@@ -14,10 +14,12 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from harness.batch.journal import recover_violation
 from harness.batch.known_findings import entry_for
 from harness.batch.records import Batch, JournalEntry
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.history.record.run_directory import CELLS, RESULTS_FILE
 from harness.history.record.summary import AGAIN
 from harness.nightly import outcome
@@ -128,6 +130,19 @@ def _in_order(cells: list[PlannedCell], earlier: NightHistory) -> list[PlannedCe
     return [*urgent, *steady, *(cell for one in rounds for cell in one if cell)]
 
 
+class ScheduledRun(PlannedRun, frozen=True, kw_only=True):
+    """A run that the nightly schedule has chosen."""
+
+    source: PlannedCell
+    """The test case, as the nightly plan describes it."""
+
+    def annotate(self, entry: JournalEntry) -> JournalEntry:
+        """Add the tested commit and the expectations of the test case to the journal entry."""
+        return replace(
+            entry, commit=self.source.commit, provoked=self.source.provoked, guards=self.source.guards
+        )
+
+
 class NightSuite:
     """The runs of a plan. `night` has the records so far."""
 
@@ -169,18 +184,17 @@ class NightSuite:
 
     def _planned(self, turn: NextRun) -> PlannedRun:
         cell, fixed = turn.cell, turn.seed in turn.cell.fixed_seeds
-        return PlannedRun(
+        keep = cell.aim is None or fixed or turn.seed in self._earlier.open_seeds(cell.name)
+        return ScheduledRun(
             name=f"{cell.name}-s{turn.seed}",
             cell=cell.name,
             scenario=cell.scenario_of(turn.seed),
+            purpose=Purpose.TEST if cell.aim is None else Purpose.FUZZING,
+            recording=RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD,
             subject=None if cell.provoked else cell.cell.system,
-            provoked=cell.provoked,
-            guards=cell.guards,
             due=turn.due,
-            drawn=cell.aim is not None,
-            commit=cell.commit,
             limit_s=self._plan.limit_s(cell),
-            keep=cell.aim is None or fixed or turn.seed in self._earlier.open_seeds(cell.name),
+            source=cell,
         )
 
     def _begun_in(self, night: Batch) -> Iterator[tuple[str, int]]:

@@ -11,7 +11,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
-from harness.batch.suite import PlannedRun
 from harness.history.record.result import RunResult, Stretch
 from harness.history.record.summary import Comparison, MeasuredValue
 from harness.report.summary_text import milliseconds
@@ -19,6 +18,7 @@ from harness.scenario.builtin import fault_scenarios
 from harness.scenario.builtin.matrix import Plan, seed_of
 from harness.scenario.scenario import Condition, FaultStep, Scenario
 from harness.verdict import Verdict
+from harness.verify.verify_run import VerifyRun
 
 MODES = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY, Mode.SEMI_SYNC, Mode.SYNC)
 
@@ -45,7 +45,7 @@ _SLOW = FaultStep(
 _DEAD = FaultStep(fault="kill", target="$slow", at_s=2.6, for_s=0.8, bind="dead")
 
 
-def cells(plan: Plan) -> Iterator[PlannedRun]:
+def cells(plan: Plan) -> Iterator[VerifyRun]:
     """Yield the cells that only the comparison needs. A plan that names columns, cases or scenarios has none."""
     modes = [mode for mode in MODES if not plan.modes or mode in plan.modes]
     if len(modes) < 2 or not plan.by_default or plan.cases or plan.scenarios:
@@ -53,7 +53,7 @@ def cells(plan: Plan) -> Iterator[PlannedRun]:
     yield from (_cell(plan, mode) for mode in modes)
 
 
-def _cell(plan: Plan, mode: Mode) -> PlannedRun:
+def _cell(plan: Plan, mode: Mode) -> VerifyRun:
     name = f"{mode}-{_CELL}"
     scenario = Scenario(
         name=name,
@@ -69,10 +69,10 @@ def _cell(plan: Plan, mode: Mode) -> PlannedRun:
         faults=(_NEAR, _FAR, _STILL_FAR, _SLOW, _DEAD),
         expect={"loss": "none"} if plan.expect_no_loss else {},
     )
-    return PlannedRun(name=name, cell=name, scenario=scenario)
+    return VerifyRun(name=name, cell=name, scenario=scenario)
 
 
-def of(done: Sequence[tuple[PlannedRun, RunResult]], machines: str) -> Comparison | None:
+def of(done: Sequence[tuple[VerifyRun, RunResult]], machines: str) -> Comparison | None:
     """Return the comparison on one kind of machines, or None if the matrix has fewer than two of its modes."""
     matrix = [(cell, result) for cell, result in done if cell.fault and cell.scenario.machines == machines]
     by_name = {cell.name: result for cell, result in done}
@@ -97,7 +97,7 @@ class _ModeRuns(Struct, frozen=True):
     """One mode's row of the matrix, and all results by the name of their cell."""
 
     mode: Mode
-    matrix: Sequence[tuple[PlannedRun, RunResult]]
+    matrix: Sequence[tuple[VerifyRun, RunResult]]
     by_name: Mapping[str, RunResult]
 
     def failure(self, name: str) -> tuple[str, RunResult]:

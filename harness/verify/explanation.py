@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from harness.api import ConfigurableSystem, Configuration, Failover, Remedy, Risk
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import Purpose
 from harness.history.record.batch_result import Blame, ConfigAnswer, Explanation, LossesByMode, Snippet
 from harness.history.record.run_directory import LOGS
 from harness.history.record.summary import RunSummary
@@ -26,6 +26,7 @@ from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import ScenarioError
 from harness.text import plural
 from harness.verdict import Verdict
+from harness.verify.verify_run import VerifyRun
 
 REMEDY = "remedy-"
 """The prefix of a run that repeats a failure with the proposed changes."""
@@ -184,14 +185,13 @@ class Explainer:
             yield "Acked detached all replicas and promoted the most advanced one. Your failover may not."
 
 
-def plan_trial(planned: PlannedRun, scenario: Scenario) -> PlannedRun:
+def plan_trial(planned: VerifyRun, scenario: Scenario) -> VerifyRun:
     """Return the run that repeats a cell with the `scenario` of a remedy. It is no part of the verdict."""
     name = REMEDY + planned.name
     scenario = replace(
         scenario, name=name, machines=planned.scenario.machines, expect=planned.scenario.expect
     )
-    note = f"trying the remedy in {planned.fault}"
-    return replace(planned, name=name, cell=name, scenario=scenario, counts=False, note=note)
+    return replace(planned, name=name, cell=name, scenario=scenario, purpose=Purpose.AUXILIARY)
 
 
 def _was_judged(run: RunSummary) -> bool:

@@ -10,7 +10,6 @@ from harness.api.backend import MachineKind
 from harness.api.contract import Mode
 from harness.api.system import System
 from harness.batch import conclusion, known_bad
-from harness.batch.losses import count_losses, headline, losses_by_mode, nothing_asked, probes
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.errors import DamagedError, UsageError
@@ -29,6 +28,8 @@ from harness.scenario.yaml_document import ScenarioError
 from harness.verdict import Verdict
 from harness.verify import comparison, explanation
 from harness.verify.explanation import Explainer
+from harness.verify.losses import count_losses, headline, losses_by_mode, probes
+from harness.verify.verify_run import VerifyRun
 
 _SIMULATED = "only simulated machines ran (`acked doctor` says what real processes need)"
 
@@ -45,7 +46,7 @@ class VerifyResult(BatchResult, frozen=True, kw_only=True):
     without_failover: Mapping[str, str]
 
 
-class Verification(ListedRuns):
+class Verification(ListedRuns[VerifyRun]):
     """The runs of a plan, with the user's `changes` to each. Raises UsageError or PluginError.
 
     If the changes have a configuration, the failures that lose writes then run again with its remedy.
@@ -54,7 +55,7 @@ class Verification(ListedRuns):
     def __init__(self, plan: Plan, changes: Sequence[Override] = ()) -> None:
         self._explainer: Explainer | None = None
         self._ended: dict[str, RunSummary] = {}
-        self._trials: ListedRuns | None = None
+        self._trials: ListedRuns[VerifyRun] | None = None
         _require_plugins(plan)
         self._plan, self._changes, columns = plan, changes, matrix.columns(plan)
         self._refusals: list[ScenarioError] = []
@@ -73,7 +74,7 @@ class Verification(ListedRuns):
             raise UsageError("; ".join(f"{name} can't run: {why}" for name, why in self._not_offered.items()))
         super().__init__(runs)
 
-    def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
+    def next(self, left_s: float, busy: Collection[str]) -> VerifyRun | None:
         """Return a run of the plan. When all of those have ended, return one that tries the remedy."""
         if self._explainer and not self._trials and len(self._ended) == len(self.runs):
             self._trials = ListedRuns(self._plan_trials(self._explainer))
@@ -104,7 +105,7 @@ class Verification(ListedRuns):
             for each in self._tests
             if each.fault in fault_scenarios.of_system(plan.system)
         }
-        if gaps := (*nothing_asked(named, result.cells), *(lines if is_gap else ())):
+        if gaps := (*conclusion.nothing_asked(named, result.cells), *(lines if is_gap else ())):
             result = conclusion.conclude_batch(batch, result.cells, gaps=gaps)
         result = replace(
             result,
@@ -142,7 +143,7 @@ class Verification(ListedRuns):
             without_failover=without,
         )
 
-    def _plan_trials(self, explainer: Explainer) -> Iterator[PlannedRun]:
+    def _plan_trials(self, explainer: Explainer) -> Iterator[VerifyRun]:
         cells = [each for each in self.runs if explainer.remedy([self._ended[each.name]])]
         if cells and (mended := explainer.mend(explainer.remedy([self._ended[each.name] for each in cells]))):
             for cell in (each for each in self.runs if each in cells or each.fault == PROBE):
@@ -151,7 +152,7 @@ class Verification(ListedRuns):
                 scenario = matrix.scenario(mended, column, self._plan.seed, outlast_s=before_s)
                 yield explanation.plan_trial(cell, scenario)
 
-    def _row(self, mode: Mode, columns: Sequence[MatrixColumn]) -> Iterator[PlannedRun]:
+    def _row(self, mode: Mode, columns: Sequence[MatrixColumn]) -> Iterator[VerifyRun]:
         """Yield the cells of a mode. A mode that the system lacks has none, unless the user has named it."""
         plan = self._plan
         blank = Scenario(
@@ -164,7 +165,7 @@ class Verification(ListedRuns):
             operation_timeout_s=plan.operation_timeout_s,
             rate=plan.rate,
         )
-        row = self._changed(PlannedRun(name=mode, cell=mode, scenario=blank))
+        row = self._changed(VerifyRun(name=mode, cell=mode, scenario=blank))
         if row.skipped and not plan.modes and _is_refused(blank):
             self._not_offered[mode] = "; ".join(each.message for each in self._refusals[-1].problems)
             return
@@ -180,7 +181,7 @@ class Verification(ListedRuns):
                 # A single fault has a fixed length, so it would not outlast longer timers.
                 cluster = row.scenario if column.variant else self._with_longer_timers(row.scenario)
                 scenario = matrix.scenario(cluster, column, plan.seed)
-                yield replace(cell, scenario=scenario, guards=matrix.guarded(scenario, column))
+                yield replace(cell, scenario=scenario, known_bad_for=matrix.guarded(scenario, column))
                 self._notes |= dict.fromkeys(matrix.notes(cluster, column))
 
     def _with_longer_timers(self, cluster: Scenario) -> Scenario:
@@ -191,7 +192,7 @@ class Verification(ListedRuns):
         )
         return timeouts.change(cluster, longer)
 
-    def _changed(self, run: PlannedRun) -> PlannedRun:
+    def _changed(self, run: VerifyRun) -> VerifyRun:
         """Apply the user's changes. A run that the system refuses is skipped."""
         try:
             return replace(run, scenario=scenario_file.change(run.scenario, self._changes))
@@ -220,16 +221,16 @@ def _require_plugins(plan: Plan) -> None:
             raise UsageError(f"--{option} {name}: {error}") from error
 
 
-def _own(plan: Plan) -> Iterator[PlannedRun]:
+def _own(plan: Plan) -> Iterator[VerifyRun]:
     seen: set[str] = set()
     for scenario in plan.scenarios:
         if scenario.name in seen:
             raise UsageError(f"two scenarios are called {scenario.name}: give one another name")
         seen.add(scenario.name)
-        yield PlannedRun(name=scenario.name, cell=scenario.name, scenario=scenario)
+        yield VerifyRun(name=scenario.name, cell=scenario.name, scenario=scenario)
 
 
-def _cases(plan: Plan) -> Iterator[PlannedRun]:
+def _cases(plan: Plan) -> Iterator[VerifyRun]:
     """Yield the cases that the plan names. Otherwise `full` gives the system's own cases of the chosen modes."""
     own = plugins.load(System, plan.system).cases
     if not plan.cases and not (plan.full and plan.by_default and own):
@@ -241,10 +242,10 @@ def _cases(plan: Plan) -> Iterator[PlannedRun]:
     for case in cases:
         if case.name in plan.cases if plan.cases else not plan.modes or case.mode in plan.modes:
             scenario = replace(case, seed=matrix.seed_of(plan.seed, case.name), system=plan.system)
-            yield PlannedRun(name=case.name, cell=case.name, scenario=scenario)
+            yield VerifyRun(name=case.name, cell=case.name, scenario=scenario)
 
 
-def _on(kind: str, cell: PlannedRun, plan: Plan) -> PlannedRun:
+def _on(kind: str, cell: VerifyRun, plan: Plan) -> VerifyRun:
     """Return the cell for one kind of machines, with the expectation that the plan asks for."""
     name = cell.name if len(plan.machines) == 1 else f"{cell.name}-{kind}"
     expect = {"loss": "none"} if plan.expect_no_loss else cell.scenario.expect
@@ -261,10 +262,10 @@ def _premises_suffice(plan: Plan) -> bool:
 
 
 def _without_failover(
-    done: Sequence[tuple[PlannedRun, RunSummary]], wanted: Sequence[PlannedRun]
+    done: Sequence[tuple[VerifyRun, RunSummary]], wanted: Sequence[VerifyRun]
 ) -> Mapping[str, str]:
     """Return the modes that saw no failover, each with the reason. Skipped and failed runs are ignored."""
-    by_mode: dict[str, list[PlannedRun]] = {}
+    by_mode: dict[str, list[VerifyRun]] = {}
     for planned, run in done:
         if not run.skipped and not run.error:
             by_mode.setdefault(run.mode, []).append(planned)
@@ -272,7 +273,7 @@ def _without_failover(
     return {mode: _why_no_failover(runs, wanted) for mode, runs in by_mode.items() if mode not in seen}
 
 
-def _why_no_failover(runs: Sequence[PlannedRun], wanted: Sequence[PlannedRun]) -> str:
+def _why_no_failover(runs: Sequence[VerifyRun], wanted: Sequence[VerifyRun]) -> str:
     losing = [
         name
         for name, failure in fault_scenarios.of_system(runs[0].scenario.system).items()
@@ -287,8 +288,8 @@ def _why_no_failover(runs: Sequence[PlannedRun], wanted: Sequence[PlannedRun]) -
 
 
 def _recorded(
-    done: Sequence[tuple[PlannedRun, RunSummary]], folder: Path
-) -> Iterator[tuple[PlannedRun, RunResult]]:
+    done: Sequence[tuple[VerifyRun, RunSummary]], folder: Path
+) -> Iterator[tuple[VerifyRun, RunResult]]:
     """Yield the whole result of each run. Without its file, a run that did not hold still says so."""
     for planned, run in done:
         try:

@@ -4,7 +4,7 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import PlannedRun, Purpose
 from harness.scenario.generated.scenarios import Aim
 from tests.support.campaigns import rehearsal
 from tests.support.campaigns.rehearsal import (
@@ -39,7 +39,7 @@ def run_search(search: Rehearsal, tries: int, lost: dict[int, int]) -> list[Plan
         if violated:
             left[origin(planned)] -= 1
         search.take(planned, outcome(planned, **(LOST if violated else {})))
-        assert planned.counts is not simulated
+        assert planned.purpose is (Purpose.AUXILIARY if simulated else Purpose.FUZZING)
     assert len({each.name for each in made}) == len(made)
     return made
 

@@ -19,7 +19,7 @@ from harness.batch import workers as processes
 from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.simulation import SimulationRequest
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import PlannedRun, RecordingPolicy
 from harness.batch.workers import LIVES
 from harness.files import in_memory
 from harness.run.interrupts import Interrupts
@@ -57,7 +57,9 @@ async def open_attempts() -> AsyncIterator[Attempts]:
 
 
 async def make(maker: Attempts, place: Path, scenario: Scenario = SHORT, **more: Any) -> JournalEntry:
-    planned = PlannedRun(name="run", cell="cell", scenario=scenario, keep=False, **more)
+    planned = PlannedRun(
+        name="run", cell="cell", scenario=scenario, recording=RecordingPolicy.DISCARD, **more
+    )
     return await maker.make(planned, place / "run", math.inf)
 
 

@@ -28,8 +28,8 @@ def end(
     **fields: Any,
 ) -> None:
     run = entry("async-kill", verdict, **{"acknowledged": 812, "looked_for": 812, "lost": 0, **fields})
-    run = replace(run, seconds=seconds, summary=replace(run.summary, fault=fault))
-    shown.ended(planned("async-kill", fault=fault, variant=variant), run, 0.0)
+    run = replace(run, seconds=seconds, summary=replace(run.summary, fault=fault, variant=variant))
+    shown.ended(planned("async-kill"), run, 0.0)
 
 
 def test_each_finished_run_prints_one_line_with_its_figures(capsys: pytest.CaptureFixture[str]) -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from harness.api import Mode, Promise
 from harness.batch.counterexamples import REPEATS
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import PlannedRun, RecordingPolicy
 from harness.fuzz.search import Fuzzing
 from harness.report import batch_text
 from harness.scenario import assembly, overrides, scenario_file
@@ -96,7 +96,8 @@ def test_a_real_finding_is_shrunk_and_repeated(repeated: int, tmp_path: Path) ->
     repeats, kept = iter([True] * repeated + [False] * (REPEATS - repeated)), []
 
     def rule(planned: PlannedRun) -> dict[str, Any]:
-        kept.append(planned.keep)  # the first repeat is the first run that is to be kept
+        # The first repeat is the first run that is to be kept.
+        kept.append(planned.recording is RecordingPolicy.KEEP)
         lost = next(repeats) if any(kept) else planned.scenario.faults
         return LOST if lost else {}
 

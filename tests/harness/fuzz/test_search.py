@@ -11,7 +11,7 @@ from harness.api import Mode
 from harness.batch import batch_directory
 from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import PlannedRun, Purpose
 from harness.fuzz.search import ROUND, Fuzzing, FuzzResult
 from harness.history.record.result import RootCause
 from harness.run.interrupts import Interrupts
@@ -96,7 +96,7 @@ def test_the_first_seed_of_each_finding_is_shrunk_whichever_ends_first(tmp_path:
 
 
 def test_a_finding_that_does_not_recur_is_still_reported(tmp_path: Path) -> None:
-    maker = RuledRuns(lambda planned: LOST if planned.counts else FAILED)
+    maker = RuledRuns(lambda planned: LOST if planned.purpose is Purpose.FUZZING else FAILED)
     result = fuzz(tmp_path, maker, 1, shrink=math.inf)
     (finding,) = result.findings
     assert (result.verdict, finding.shortest.complete) == (Verdict.VIOLATED, False)

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from harness.batch.coverage import overlap
 from harness.batch.records import JournalEntry
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import PlannedRun, RecordingPolicy
 from harness.fuzz.search import MOST_FAULTS, Search
 from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import Aim
@@ -73,7 +73,7 @@ def test_a_search_runs_at_most_two_rounds_ahead_of_its_results() -> None:
 
 def test_about_one_scenario_in_twenty_runs_twice() -> None:
     tries, _ = run_search(Search(Aim(), first=0, limit=1000, size=SIZE), 4)
-    assert 30 <= sum(planned.twice for planned in tries) <= 70
+    assert 30 <= sum(planned.recording is RecordingPolicy.COMPARE for planned in tries) <= 70
 
 
 def test_a_feature_is_recorded_only_at_its_first_seed() -> None:

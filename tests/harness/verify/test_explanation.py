@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from harness.api import ConfigLine, Configuration, Mode, ServerSetting
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
+from harness.batch.suite import Purpose
 from harness.history.record.batch_result import Blame
 from harness.history.record.result import Fact
 from harness.report import batch_report, batch_text
@@ -46,12 +47,12 @@ def verify(
     plan = Plan(system=system, modes=(mode,), failures=failures, nodes=nodes, expect_no_loss=True)
     suite, entries, trials = Verification(plan, [overrides.of_value("--config", "config", config)]), [], []
     while run := suite.next(math.inf, ()):
-        if fields := outcomes.get(run.fault, HELD) if run.counts else trial:
+        if fields := outcomes.get(run.fault, HELD) if run.purpose is Purpose.TEST else trial:
             made = entry(run.name, **fields)
             made = suite.take(
                 run, replace(made, summary=replace(made.summary, fault=run.fault, folder=run.name))
             )
-            entries.append(made) if run.counts else trials.append(run)
+            entries.append(made) if run.purpose is Purpose.TEST else trials.append(run)
     return suite.conclude(replace(batch(*entries), folder=folder)), trials
 
 
@@ -196,6 +197,7 @@ def test_losses_come_first_and_another_violation_is_not_blamed_on_a_setting(tmp_
     explained = [(each.failure, len(each.causes)) for each in result.configuration.explanations]
     assert explained == [("primary-cut-off", 1), ("all-lose-power", 0)]
     assert [run.fault for run in trials] == ["primary-cut-off"]
+    assert [run.announce() for run in trials] == ["trying the remedy in primary-cut-off"]
 
 
 @pytest.mark.parametrize(("line", "causes"), [("PANIC: torn", 1), ("PANIC: No space left on device", 0)])

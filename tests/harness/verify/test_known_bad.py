@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api import Mode, UsageError, Verdict
 from harness.batch import attempts, batch_directory, retries
-from harness.batch.suite import PlannedRun
 from harness.history.record.recording import Recording
 from harness.nightly.history import NightHistory
 from harness.nightly.plan import load_plan
@@ -23,6 +22,7 @@ from harness.scenario.builtin import fault_scenarios
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.scenario import Scenario
 from harness.verify.verification import Verification, VerifyResult
+from harness.verify.verify_run import VerifyRun
 from tests.support.campaigns.known_bad import ControlRuns, ControlsResult
 from tests.support.campaigns.known_bad_configurations import BY_SYSTEM, STORE, KnownBad
 from tests.support.effort import size
@@ -116,7 +116,7 @@ def verify(failure: str, verdict: Verdict, **control: Any) -> VerifyResult:
         entry(f"quorum-{failure}-local", VIOLATED),
     )
     runs = {run.cell: run for run in (*(entry(run.name) for run in suite.runs), *special)}
-    return suite.conclude(batch(*(replace(runs[run.cell], guards=run.guards) for run in suite.runs)))
+    return suite.conclude(batch(*(replace(runs[run.cell], guards=run.known_bad_for) for run in suite.runs)))
 
 
 @pytest.mark.parametrize("failure", ["primary-lost", "primary-cut-off"])
@@ -135,7 +135,7 @@ def test_no_mode_passes_a_failure_on_machines_where_async_lost_nothing(
 
 def test_the_reports_of_a_missed_control_agree_with_its_cell(tmp_path: Path) -> None:
     calm = Scenario(name="a", mode=Mode.ASYNC, machines="sim", time_limit_s=0.5)
-    planned = PlannedRun(name="a", cell="a", scenario=calm, guards="primary-lost")
+    planned = VerifyRun(name="a", cell="a", scenario=calm, known_bad_for="primary-lost")
     maker = attempts.Attempts(Interrupts())
     with asyncio.Runner() as runner:
         runner.run(maker.make(planned, tmp_path / "a", math.inf))

@@ -12,7 +12,7 @@ from msgspec.structs import asdict, replace
 
 from harness.batch import conclusion
 from harness.batch.records import Batch, JournalEntry, by_cell
-from harness.batch.suite import ListedRuns, PlannedRun
+from harness.batch.suite import ListedRuns
 from harness.cli import batch_options, batches, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
@@ -28,6 +28,7 @@ from harness.verdict import Verdict
 from harness.verify.verification import Verification
 from tests.support.campaigns import suite_command
 from tests.support.campaigns.known_bad_configurations import BY_SYSTEM, KnownBad
+from tests.support.campaigns.provoked_run import ProvokedRun
 
 COLUMNS = ("failure", "control", "caught", "inconclusive", "ticked")
 
@@ -50,7 +51,7 @@ class ControlsResult(BatchResult, frozen=True, kw_only=True):
     cells: tuple[ControlOutcome, ...]
 
 
-class ControlRuns(ListedRuns):
+class ControlRuns(ListedRuns[ProvokedRun]):
     """Runs the controls of the plan's system and failures, `repeat` times each. Raises UsageError."""
 
     def __init__(self, plan: Plan, changes: Sequence[Override] = (), *, repeat: int = 1) -> None:
@@ -126,20 +127,13 @@ def command(*, batch: BatchOptions, failures: tuple[str, ...], seed: int, repeat
     return batches.execute(suite, batch, SuiteDefaults("controls", seed, suite.runs, len(suite.runs), jobs))
 
 
-def _plan_run(name: str, control: KnownBad, plan: Plan, changes: Sequence[Override]) -> PlannedRun:
+def _plan_run(name: str, control: KnownBad, plan: Plan, changes: Sequence[Override]) -> ProvokedRun:
     plan = replace(plan, modes=(control.mode,), failures=(control.failure,), expect_no_loss=control.loses)
     plan, _ = matrix.fit_to_machines(plan, configured=False)
     weakness = overrides.of_value(f"the control {name}", "settings", control.settings)
     (cell,) = Verification(plan, (weakness, *changes)).runs
-    return replace(
-        cell,
-        name=f"{name}-s{plan.seed}",
-        cell=name,
-        title="",
-        fault=None,
-        guards="",
-        subject=None,
-        provoked=True,
+    return ProvokedRun(
+        name=f"{name}-s{plan.seed}", cell=name, scenario=cell.scenario, subject=None, skipped=cell.skipped
     )
 
 

@@ -18,7 +18,7 @@ from harness import plugins
 from harness.api.planning import BUG, Bug
 from harness.batch import availability, conclusion
 from harness.batch.records import Batch, JournalEntry, by_cell
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import PlannedRun, Purpose
 from harness.cli import batch_options, batches, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
@@ -31,6 +31,7 @@ from harness.scenario.generated.scenarios import Aim
 from harness.text import plural
 from harness.verdict import Verdict
 from tests.support.campaigns import suite_command
+from tests.support.campaigns.provoked_run import ProvokedRun
 from tests.support.campaigns.rehearsal import Rehearsal
 
 CANARY: Final = "canary"
@@ -162,13 +163,13 @@ class SelfTesting:
             if not search.is_over():
                 if planned := search.source.next():
                     search.running += 1
-                    return replace(
+                    planned = replace(
                         planned,
                         name=f"{search.name}-{planned.name}",
                         cell=search.name,
                         subject=None if self._plan.blind else search.name,
-                        provoked=search.name not in (CANARY, CORRECT),
                     )
+                    return planned if search.name in (CANARY, CORRECT) else ProvokedRun(**asdict(planned))
                 if search.running:
                     return None
             self._left.pop(0)
@@ -181,7 +182,7 @@ class SelfTesting:
             entry = replace(entry, summary=replace(summary, verdict=Verdict.INCONCLUSIVE, causes=()))
         search.running -= 1
         search.left_s -= entry.seconds
-        if planned.counts:
+        if planned.purpose is not Purpose.AUXILIARY:
             search.runs += 1
             search.errors += entry.summary.verdict is Verdict.ERROR
             search.found |= entry.summary.verdict is Verdict.VIOLATED and planned.cell != CORRECT

@@ -17,7 +17,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.batch.records import JournalEntry
-from harness.batch.suite import PlannedRun
+from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.fuzz.search import Search
 from harness.randomness import derive
 from harness.scenario import scenario
@@ -81,12 +81,12 @@ class Rehearsal:
                 self._waiting.pop(0)
             return planned
         simulated = self._again.popleft() if self._again else self._search.next()
-        return simulated and replace(simulated, counts=False)
+        return simulated and replace(simulated, purpose=Purpose.AUXILIARY)
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Take the result of a run."""
         seed, violated = planned.scenario.seed, entry.summary.verdict is Verdict.VIOLATED
-        if planned.counts:
+        if planned.purpose is not Purpose.AUXILIARY:
             if not violated and (kind := self._kinds.get(self._origins.get(seed, seed))):
                 self._misses[kind] += 1
         elif seed in self._origins:
@@ -113,7 +113,11 @@ class Rehearsal:
         for number in range(REPEATS):
             other = replace(planned.scenario, seed=derive(seed, "rehearsal", number) >> 1)
             self._origins[other.seed] = seed
-            self._again.append(replace(planned, name=f"seed-{seed}-{number}", scenario=other, twice=False))
+            self._again.append(
+                replace(
+                    planned, name=f"seed-{seed}-{number}", scenario=other, recording=RecordingPolicy.DISCARD
+                )
+            )
 
     def _take_rehearsal(self, seed: int, violated: PlannedRun | None) -> None:
         self._rehearsals[seed].append(violated)
@@ -126,7 +130,7 @@ class Rehearsal:
         for each in simulated:
             rate = each.scenario.rate * self._aim.rate / RATE
             real = replace(each.scenario, machines=self._aim.machines, rate=rate, recovery_s=RECOVERY_S)
-            runs.append(replace(each, name=f"real-seed-{real.seed}", scenario=real, counts=True))
+            runs.append(replace(each, name=f"real-seed-{real.seed}", scenario=real, purpose=Purpose.FUZZING))
         self._waiting.append((violated, runs))
         self._waiting.sort(key=lambda waiting: -waiting[0])
         del self._waiting[AHEAD:]

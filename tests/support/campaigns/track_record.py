@@ -38,6 +38,7 @@ from harness.text import plural
 from harness.verdict import Verdict, merge
 from nodes.systems import installing
 from tests.support.campaigns import suite_command
+from tests.support.campaigns.provoked_run import ProvokedRun
 
 COLUMNS = (
     "case",
@@ -123,11 +124,10 @@ class Calibration:
             for case in self._cases:
                 if case.scenario and (seed := self._repetition(case, number)[1]) is not None:
                     provoked = case.known.verdict is Verdict.VIOLATED
-                    yield PlannedRun(
+                    yield (ProvokedRun if provoked else PlannedRun)(
                         name=f"{case.name}-s{seed}",
                         cell=case.name,
                         scenario=replace(case.scenario, seed=seed),
-                        provoked=provoked,
                         subject=None if provoked else "",
                     )
 

@@ -13,7 +13,7 @@ from harness.batch.attempts import Attempts
 from harness.batch.records import BatchRecord, JournalEntry
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.simulation import unjudged
-from harness.batch.suite import PlannedRun, Suite
+from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy, Suite
 from harness.history.record.result import RootCause
 from harness.history.record.summary import CheckLine, summarise
 from harness.run.interrupts import Interrupts
@@ -60,12 +60,13 @@ class RuledRuns(Attempts):
         self._rule, self._stop_after = rule, stop_after
 
     async def make(self, planned: PlannedRun, folder: Path, left_s: float) -> JournalEntry:
-        if planned.counts and not planned.keep:
+        keep = planned.recording is RecordingPolicy.KEEP
+        if planned.purpose is not Purpose.AUXILIARY and not keep:
             self.made.append(planned)
         if len(self.made) == self._stop_after:
             self.interrupts.stop.set()
         fields = self._rule(planned)
-        if "keys" in fields and (planned.keep or planned.scenario.machines != "sim"):
+        if "keys" in fields and (keep or planned.scenario.machines != "sim"):
             folder.mkdir(parents=True, exist_ok=True)
         return outcome(planned, folder, **fields)
 

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.backend import MachineKind
 from harness.api.contract import Mode
-from harness.batch.suite import PlannedRun
 from harness.errors import UsageError
 from harness.scenario import overrides
 from harness.scenario.assembly import in_matrix
@@ -18,6 +17,7 @@ from harness.scenario.builtin.matrix import Plan
 from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import ScenarioError
 from harness.verify.verification import Verification
+from harness.verify.verify_run import VerifyRun
 from tests.support.fakes.batch import batch
 
 TEXTBOOK = {
@@ -33,7 +33,7 @@ def _textbook(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(matrix, "textbook_texts", lambda system: TEXTBOOK.items())
 
 
-def cells(**plan: Any) -> dict[str, PlannedRun]:
+def cells(**plan: Any) -> dict[str, VerifyRun]:
     return {run.name: run for run in Verification(Plan(**plan)).runs}
 
 

@@ -1,11 +1,10 @@
 """The answer of a verification: which failures lose acknowledged writes, in each mode or with a configuration."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from harness.api.configuration import Measurement
-from harness.batch.suite import PlannedRun
+from harness.batch.conclusion import measurements
 from harness.history.record.batch_result import CellResult, CellState, LossesByMode, ProbeAnswer
 from harness.history.record.result import Fact
 from harness.history.record.summary import RunSummary
@@ -16,14 +15,15 @@ from harness.scenario.builtin.steps import Group
 from harness.scenario.scenario import Claim
 from harness.text import plural
 from harness.verdict import Verdict
+from harness.verify.verify_run import VerifyRun
 
 
-def losses_by_mode(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> LossesByMode | None:
+def losses_by_mode(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) -> LossesByMode | None:
     """Return the answer for each mode, or None if no failure was planned."""
     failures = {name: each for run in planned for name, each in of_system(run.scenario.system).items()}
     runs = [run for run in planned if run.fault in failures]
     several = len({run.scenario.machines for run in runs}) > 1
-    rows: dict[str, list[PlannedRun]] = {}
+    rows: dict[str, list[VerifyRun]] = {}
     for run in runs:
         rows.setdefault(run.scenario.mode + f" on {run.scenario.machines} machines" * several, []).append(run)
     if not rows:
@@ -40,7 +40,7 @@ def losses_by_mode(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -
     )
 
 
-def count_losses(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> Iterator[str]:
+def count_losses(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) -> Iterator[str]:
     """Yield the parts of the headline. A failure counts once, and as passed only if it held wherever it applies.
 
     The baseline and the cells that are not `planned` never count as passes, but their troubles are named.
@@ -71,16 +71,7 @@ def count_losses(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> 
         yield f"writes were lost although no machine failed: {overview.some(calm)}"
 
 
-def nothing_asked(failures: Mapping[str, str | None], cells: Sequence[CellResult]) -> list[str]:
-    """Return a gap if none of the cells' `failures` applies, or if only probes ran and could measure nothing."""
-    if all(failures.get(cell.name) == PROBE for cell in cells):
-        states = {copy.state for each in _measurements(cells) for copy in each.copies}
-        return ["these machines let the probe hold back no copy"] if states == {"impossible"} else []
-    asked = {cell.state for cell in cells if failures.get(cell.name) not in (None, *NO_FAILURES)}
-    return ["no failure applies"] if asked == {CellState.INAPPLICABLE} else []
-
-
-def headline(planned: Sequence[PlannedRun], cells: Sequence[CellResult]) -> str:
+def headline(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) -> str:
     """Return the answer for a configuration in one line. `planned` has its runs of failures."""
     files = next((each.scenario.config.files for each in planned if each.scenario.config), ())
     tested = (
@@ -116,12 +107,8 @@ def _alone(tried: Fact) -> str:
     return f"had not given up waiting after {tried.waited_s:.1f} s"
 
 
-def _measurements(cells: Sequence[CellResult]) -> list[Measurement]:
-    return [cell.example.measurement for cell in cells if cell.example and cell.example.measurement]
-
-
 def _probed(cells: Sequence[CellResult]) -> Iterator[str]:
-    found = _measurements(cells)
+    found = measurements(cells)
     measured = [copy.measured is not None for each in found for copy in each.copies]
     if any(each.broken for each in found):
         yield "an acknowledgement waits for less than is promised"
@@ -131,7 +118,7 @@ def _probed(cells: Sequence[CellResult]) -> Iterator[str]:
         yield "the probe measured nothing"
 
 
-def _describe(planned: Sequence[PlannedRun], cells: Sequence[CellResult], *, counted: bool) -> str:
+def _describe(planned: Sequence[VerifyRun], cells: Sequence[CellResult], *, counted: bool) -> str:
     """Name the failures by what they did. If they are only `counted`, each counts once, for the worst it did.
 
     A failure is harmless only if all its cells held, and lost writes were looked for.

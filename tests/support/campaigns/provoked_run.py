@@ -1,0 +1,14 @@
+"""The planned run of the suites that test Acked itself."""
+
+from msgspec.structs import replace
+
+from harness.batch.records import JournalEntry
+from harness.batch.suite import PlannedRun
+
+
+class ProvokedRun(PlannedRun, frozen=True, kw_only=True):
+    """A run that is expected to show a violation, which is therefore not reported as a finding."""
+
+    def annotate(self, entry: JournalEntry) -> JournalEntry:
+        """Mark the journal entry as provoked."""
+        return replace(entry, provoked=True)

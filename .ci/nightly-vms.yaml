@@ -18,7 +18,7 @@ matrix:
       - power-cut
       - disk-loss
       - slow-disk
-      - flush-hold
+      - flush-stall
       - flush-error
       - lying-flush
       - bit-rot

@@ -27,7 +27,7 @@ from harness.api import (
     database_pids,
     together,
 )
-from harness.api.planning import MANY, ONE, SOON_S, Strike
+from harness.api.planning import MANY, ONE, SOON_S, InjectionSpec
 from harness.text import first_few
 
 
@@ -182,16 +182,18 @@ def read(options: Mapping[str, Any], checked: CrashOptions) -> CrashOptions | No
     return None
 
 
-def strike(draws: Draws, nodes: int) -> Strike:
+def draw_crash(draws: Draws, nodes: int) -> InjectionSpec:
     """Draw a crash at any time, or at a step of the acknowledgement path.
 
     Half of the untimed crashes are short, so that the node returns while its leases still hold.
     """
     if draws.chance(0.5):
         for_s = draws.choice(SOON_S) if draws.chance(0.5) else None
-        return Strike(target=draws.choice(ONE + MANY), for_s=for_s)
+        return InjectionSpec(target=draws.choice(ONE + MANY), for_s=for_s)
     target = draws.choice(ONE)
     steps = ("write", "flush", "flushed", "send", "any") + (("reply",) if target == "primary" else ())
     point = draws.choice(steps)
     count = 1 + draws.below(draws.choice((6, 6, 60)))
-    return Strike(target=target, options={"at": point, "count": count, "within_s": draws.choice((1.5, 2.5))})
+    return InjectionSpec(
+        target=target, options={"at": point, "count": count, "within_s": draws.choice((1.5, 2.5))}
+    )

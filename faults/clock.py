@@ -17,15 +17,15 @@ from harness.api import (
     SettingError,
     World,
 )
-from harness.api.planning import ONE, Column, Drawn, Strike, Variant, aimed_at
+from harness.api.planning import ONE, Column, FuzzSpec, InjectionSpec, Variant, aimed_at
 
 _MEASURE_S = 0.2
 _MILLION = 1_000_000
 _NS = 1_000_000_000
 
 
-def _strike(draws: Draws, nodes: int) -> Strike:
-    return Strike(target=draws.choice(ONE), options={"ppm": draws.choice((-30_000, 30_000))})
+def _draw_injection(draws: Draws, nodes: int) -> InjectionSpec:
+    return InjectionSpec(target=draws.choice(ONE), options={"ppm": draws.choice((-30_000, 30_000))})
 
 
 class _DriftOptions(Options, frozen=True):
@@ -44,7 +44,7 @@ class ClockDrift(NodeFault):
 
     needs: tuple[Ability, ...] = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
-    in_search = Drawn(strike=_strike)
+    in_fuzzing = FuzzSpec(injection=_draw_injection)
     in_matrix = Column(
         variants=(
             *aimed_at("primary"),
@@ -76,10 +76,10 @@ class ClockDrift(NodeFault):
         return proof
 
 
-def _draw_jump(draws: Draws, nodes: int) -> Strike:
+def _draw_jump(draws: Draws, nodes: int) -> InjectionSpec:
     """Draw a jump in either direction: within a time-out, beyond one, or by an hour."""
     by_s = draws.choice((-1, 1)) * draws.choice((0.3, 3, 3600))
-    return Strike(target=draws.choice(ONE), options={"by_s": by_s})
+    return InjectionSpec(target=draws.choice(ONE), options={"by_s": by_s})
 
 
 class _JumpOptions(Options, frozen=True):
@@ -93,7 +93,7 @@ class ClockJump(NodeFault):
 
     needs: tuple[Ability, ...] = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
-    in_search = Drawn(strike=_draw_jump)
+    in_fuzzing = FuzzSpec(injection=_draw_jump)
     in_matrix = Column(
         variants=(
             *aimed_at("primary"),

@@ -20,13 +20,13 @@ from harness.api import (
     Draws,
     Effect,
     FaultyDisk,
-    HoldsFlushes,
     NodeError,
     Options,
     OwnTime,
     Proof,
     RepairableDisk,
     RottingDisk,
+    StallsFlushes,
     WipeableDisk,
     World,
     database_pids,
@@ -34,7 +34,7 @@ from harness.api import (
     status_of,
     together,
 )
-from harness.api.planning import MANY, ONE, Column, Drawn, Strike
+from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec
 from harness.text import plural
 
 
@@ -46,7 +46,7 @@ class DiskLoss(NodeFault):
 
     needs: tuple[Ability, ...] = (WipeableDisk,)
     effects = (Effect.KILLED, Effect.DISK_LOST)
-    in_search = Drawn()
+    in_fuzzing = FuzzSpec()
     in_matrix = Column()
 
     async def suits(self, world: World, name: str) -> bool:
@@ -83,8 +83,8 @@ class DiskLoss(NodeFault):
         )
 
 
-def _draw_rot(draws: Draws, nodes: int) -> Strike:
-    return Strike(target=draws.choice(ONE), options={"bits": draws.choice((1, 1, 1, 8))})
+def _draw_rot(draws: Draws, nodes: int) -> InjectionSpec:
+    return InjectionSpec(target=draws.choice(ONE), options={"bits": draws.choice((1, 1, 1, 8))})
 
 
 class _RotOptions(Options, frozen=True):
@@ -98,7 +98,7 @@ class BitRot(NodeFault):
     """
 
     needs: tuple[Ability, ...] = (RottingDisk,)
-    in_search = Drawn(strike=_draw_rot, covered=False)
+    in_fuzzing = FuzzSpec(injection=_draw_rot, covered=False)
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -263,13 +263,13 @@ class FlushError(BrokenDisk):
 
     fault = DiskFault.FLUSH_ERROR
     effects = (Effect.DISK_FAILED,)
-    in_search = Drawn()
+    in_fuzzing = FuzzSpec()
 
 
-def _strike_long(draws: Draws, nodes: int) -> Strike:
+def _draw_full_disk(draws: Draws, nodes: int) -> InjectionSpec:
     """Draw a full or nearly full disk, for long enough that a new file is needed."""
     free_kb = draws.choice((0, 0, 2, 6, 12, 24))
-    return Strike(target=draws.choice(ONE), options={"free_kb": free_kb}, for_s=6.0)
+    return InjectionSpec(target=draws.choice(ONE), options={"free_kb": free_kb}, for_s=6.0)
 
 
 class _FullOptions(Options, frozen=True):
@@ -284,7 +284,7 @@ class DiskFull(BrokenDisk):
 
     fault = DiskFault.FULL
     effects = (Effect.DISK_FAILED,)
-    in_search = Drawn(strike=_strike_long)
+    in_fuzzing = FuzzSpec(injection=_draw_full_disk)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         full = _FullOptions.read(options)
@@ -297,9 +297,9 @@ class DiskFull(BrokenDisk):
         return self._amount > 0 or await super()._unused(world, name)
 
 
-def _strike_slowly(draws: Draws, nodes: int) -> Strike:
+def _draw_slowdown(draws: Draws, nodes: int) -> InjectionSpec:
     """Draw disks that are a little slow, or so much that a flush outlives leases and connections."""
-    return Strike(target=draws.choice(ONE + MANY), options={"delay_ms": draws.choice((20, 100, 1000))})
+    return InjectionSpec(target=draws.choice(ONE + MANY), options={"delay_ms": draws.choice((20, 100, 1000))})
 
 
 class _SlowOptions(Options, frozen=True):
@@ -311,7 +311,7 @@ class SlowDisk(BrokenDisk):
 
     fault = DiskFault.SLOW
     effects = (Effect.SLOWED,)
-    in_search = Drawn(strike=_strike_slowly)
+    in_fuzzing = FuzzSpec(injection=_draw_slowdown)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._amount = round(_SlowOptions.read(options).delay_ms * _MS)
@@ -319,40 +319,42 @@ class SlowDisk(BrokenDisk):
         self._shown_by = lambda probe: probe.took_ns >= self._amount
 
 
-def _draw_hold(draws: Draws, nodes: int) -> Strike:
+def _draw_stall(draws: Draws, nodes: int) -> InjectionSpec:
     """Draw mostly the disks without which no write should be acknowledged."""
-    return Strike(target=draws.choice((*ONE, "replicas", "replicas", "all") if nodes > 1 else ("primary",)))
+    return InjectionSpec(
+        target=draws.choice((*ONE, "replicas", "replicas", "all") if nodes > 1 else ("primary",))
+    )
 
 
-class FlushHold(NodeFault):
+class FlushStall(NodeFault):
     """Lets no flush finish until the heal. A write called and acknowledged meanwhile was not flushed there.
 
-    The fault strikes even if the system never flushes. Another fault of the same node may end the hold early, so
+    The fault strikes even if the system never flushes. Another fault of the same node may end the stall early, so
     the evidence says how long it lasted.
     """
 
-    needs = (HoldsFlushes,)
-    effects = (Effect.SLOWED, Effect.FLUSHES_HELD)
-    in_search = Drawn(strike=_draw_hold)
+    needs = (StallsFlushes,)
+    effects = (Effect.SLOWED, Effect.FLUSHES_STALLED)
+    in_fuzzing = FuzzSpec(injection=_draw_stall)
     in_matrix = Column()
 
     async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
-        await able(world.machine(name), HoldsFlushes).hold_flushes(self.key)
+        await able(world.machine(name), StallsFlushes).stall_flushes(self.key)
         return ()
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
         return await together(self._proof(world, name) for name in targets)
 
     async def _proof(self, world: World, name: str) -> Proof:
-        hold = await able(world.machine(name), HoldsFlushes).flushes_held(self.key)
-        if not hold.for_ns:
-            return idle(f"{name}: another fault kept its disk from holding flushes", name)
-        what = f"{name}: no flush could finish for {hold.for_ns / _MS:,.0f} ms"
-        return Proof(what=". ".join(filter(None, (what, hold.caveat))), shown=True, node=name, hold=hold)
+        stall = await able(world.machine(name), StallsFlushes).flushes_stalled(self.key)
+        if not stall.for_ns:
+            return idle(f"{name}: another fault kept its disk from stalling flushes", name)
+        what = f"{name}: no flush could finish for {stall.for_ns / _MS:,.0f} ms"
+        return Proof(what=". ".join(filter(None, (what, stall.caveat))), shown=True, node=name, stall=stall)
 
     async def _heal_on(self, world: World, name: str) -> Proof:
-        alone = await able(world.machine(name), HoldsFlushes).release_flushes(self.key)
-        state = "flushes finish again" if alone else "healed; another fault still holds its flushes"
+        alone = await able(world.machine(name), StallsFlushes).release_flushes(self.key)
+        state = "flushes finish again" if alone else "healed; another fault still stalls its flushes"
         return Proof(what=f"{name}: {state}", shown=True)
 
 
@@ -364,7 +366,7 @@ class LyingFlush(BrokenDisk):
 
     fault = DiskFault.LYING_FLUSH
     effects = (Effect.FLUSHES_LIED,)
-    in_search = Drawn(covered=False)
+    in_fuzzing = FuzzSpec(covered=False)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         super().__init__(options)

@@ -34,7 +34,7 @@ from harness.api import (
     World,
     idle,
 )
-from harness.api.planning import Column, Drawn, Strike, Variant
+from harness.api.planning import Column, FuzzSpec, InjectionSpec, Variant
 from harness.text import plural
 
 if TYPE_CHECKING:
@@ -169,7 +169,7 @@ _OPEN_S = 2.0
 _BRIEF_S = 0.1
 
 
-def _strike(draws: Draws, nodes: int) -> Strike:
+def _draw_injection(draws: Draws, nodes: int) -> InjectionSpec:
     """Draw a shape; where two nodes can't take it, the primary is isolated."""
     shapes = (
         Shape.HALVES, Shape.ISOLATED, Shape.PRIMARY_ISOLATED, Shape.PRIMARY_ISOLATED, Shape.PRIMARY_CUT_OFF,
@@ -181,7 +181,7 @@ def _strike(draws: Draws, nodes: int) -> Strike:
     options: dict[str, Any] = {"shape": shape.value, "seed": draws.below(1000)}
     if shape is Shape.ONE_WAY:
         options["direction"] = draws.choice(list(Direction)).value
-    return Strike(options=options)
+    return InjectionSpec(options=options)
 
 
 def _between(draws: Draws) -> Mapping[str, Any]:
@@ -211,7 +211,9 @@ class Partition(Fault):
     needs: tuple[Ability, ...] = (Switch,)
     effects = (Effect.NETWORK_CUT,)
     untold = (*Fault.untold, "brief")
-    in_search = Drawn(strike=_strike, between=_between, isolating={"shape": Shape.ISOLATED.value})
+    in_fuzzing = FuzzSpec(
+        injection=_draw_injection, between=_between, isolating={"shape": Shape.ISOLATED.value}
+    )
     in_matrix = Column(
         variants=(
             _cut(Shape.PRIMARY_ISOLATED),

@@ -35,7 +35,7 @@ from harness.api import (
     status_of,
     together,
 )
-from harness.api.planning import Drawn, Strike
+from harness.api.planning import FuzzSpec, InjectionSpec
 from harness.masking import Mask
 from harness.tasks import cancel_and_wait
 
@@ -43,12 +43,12 @@ _PROMOTED_S = 10.0
 _ASK_EVERY_S = 0.05
 
 
-def _draw_successor(draws: Draws, nodes: int) -> Strike:
-    return Strike(target=draws.choice(("replica", "holder", "slowest")))
+def _draw_successor(draws: Draws, nodes: int) -> InjectionSpec:
+    return InjectionSpec(target=draws.choice(("replica", "holder", "slowest")))
 
 
-def _strike(draws: Draws, nodes: int) -> Strike:
-    return Strike(target=_draw_successor(draws, nodes).target, options={"force": draws.chance(0.5)})
+def _draw_injection(draws: Draws, nodes: int) -> InjectionSpec:
+    return InjectionSpec(target=_draw_successor(draws, nodes).target, options={"force": draws.chance(0.5)})
 
 
 class _PromoteOptions(Options, frozen=True):
@@ -59,7 +59,7 @@ class Promote(Fault):
     """Makes the target the primary, as an operator would. The episode ends at once, and undoes nothing."""
 
     needs: tuple[Ability, ...] = (System.promote,)
-    in_search = Drawn(strike=_strike, operated=True, own_target=True)
+    in_fuzzing = FuzzSpec(injection=_draw_injection, operated=True, own_target=True)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._force = _PromoteOptions.read(options).force
@@ -105,7 +105,7 @@ class Switchover(Fault):
 
     needs: tuple[Ability, ...] = (System.switch_over,)
     effects: tuple[Effect, ...] = (Effect.SWITCHED_OVER,)
-    in_search = Drawn(strike=_draw_successor, own_target=True)
+    in_fuzzing = FuzzSpec(injection=_draw_successor, own_target=True)
 
     def target(self) -> str | None:
         return "replica"

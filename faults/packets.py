@@ -31,7 +31,7 @@ from harness.api import (
     derive,
     idle,
 )
-from harness.api.planning import MANY, ONE, Column, Drawn, Strike, Variant, aimed_at
+from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec, Variant, aimed_at
 from harness.tasks import cancel_and_wait, together
 from harness.text import plural
 
@@ -54,7 +54,7 @@ def _draw_links(draws: Draws) -> dict[str, Any]:
     return {"clients": True} if draws.chance(0.35) else {}
 
 
-def _strike(draws: Draws, nodes: int) -> Strike:
+def _draw_injection(draws: Draws, nodes: int) -> InjectionSpec:
     options: dict[str, Any] = {
         "delay_ms": draws.choice((1, 20, 150, 400)),
         "jitter_ms": draws.choice((1, 20, 100)),
@@ -65,7 +65,7 @@ def _strike(draws: Draws, nodes: int) -> Strike:
         options["duplicate"] = draws.choice((0.05, 0.5))
     if draws.chance(0.25):
         options["rate_kbps"] = draws.choice((64, 1000))
-    return Strike(target=draws.choice((*ONE, "all")), options=options | _draw_links(draws))
+    return InjectionSpec(target=draws.choice((*ONE, "all")), options=options | _draw_links(draws))
 
 
 class _LinkOptions(Options, frozen=True):
@@ -92,7 +92,7 @@ class Flaky(Fault):
 
     needs: tuple[Ability, ...] = (TrafficShaper,)
     effects = (Effect.SLOWED,)
-    in_search = Drawn(strike=_strike)
+    in_fuzzing = FuzzSpec(injection=_draw_injection)
     in_matrix = Column(
         variants=(
             *aimed_at("primary", "replica"),
@@ -174,12 +174,12 @@ class Flaky(Fault):
         return ()
 
 
-def _draw_clog(draws: Draws, nodes: int) -> Strike:
+def _draw_clog(draws: Draws, nodes: int) -> InjectionSpec:
     """Draw a clog of one node, or of several, one after the other."""
     if draws.chance(0.5):
-        return Strike(target=draws.choice(ONE), options=_draw_links(draws))
+        return InjectionSpec(target=draws.choice(ONE), options=_draw_links(draws))
     options = {"swizzle_ms": draws.choice((20, 100, 300)), "seed": draws.below(1000)}
-    return Strike(target=draws.choice(MANY), options=options | _draw_links(draws))
+    return InjectionSpec(target=draws.choice(MANY), options=options | _draw_links(draws))
 
 
 class _ClogOptions(_LinkOptions, frozen=True):
@@ -202,7 +202,7 @@ class Clog(Fault):
 
     needs: tuple[Ability, ...] = (Cloggable,)
     effects = (Effect.NETWORK_CUT,)
-    in_search = Drawn(strike=_draw_clog)
+    in_fuzzing = FuzzSpec(injection=_draw_clog)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _ClogOptions.read(options)
@@ -259,8 +259,8 @@ class Clog(Fault):
         return f"{self.key} {' '.join(nodes)}"
 
 
-def _draw_reset(draws: Draws, nodes: int) -> Strike:
-    return Strike(target=draws.choice(ONE), options=_draw_links(draws))
+def _draw_reset(draws: Draws, nodes: int) -> InjectionSpec:
+    return InjectionSpec(target=draws.choice(ONE), options=_draw_links(draws))
 
 
 class Reset(Fault):
@@ -268,7 +268,7 @@ class Reset(Fault):
 
     needs: tuple[Ability, ...] = (ResetsConnections,)
     effects = (Effect.NETWORK_CUT,)
-    in_search = Drawn(strike=_draw_reset)
+    in_fuzzing = FuzzSpec(injection=_draw_reset)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._clients = _LinkOptions.read(options).clients

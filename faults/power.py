@@ -24,7 +24,7 @@ from harness.api import (
     idle,
     together,
 )
-from harness.api.planning import Column, Drawn, aimed_at
+from harness.api.planning import Column, FuzzSpec, aimed_at
 
 
 class _PowerOptions(base.CrashOptions, frozen=True):
@@ -37,7 +37,7 @@ class PowerCut(NodeFault):
     """Cuts the power of all targets at the same time, and restores it at the heal."""
 
     effects = (Effect.KILLED, Effect.MEMORY_LOST)
-    in_search = Drawn(strike=base.strike, crash=True)
+    in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True)
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"))
 
     def __init__(self, options: Mapping[str, Any]) -> None:

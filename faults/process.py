@@ -27,7 +27,7 @@ from harness.api import (
     idle,
     together,
 )
-from harness.api.planning import MANY, ONE, Column, Drawn, Strike, aimed_at
+from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec, aimed_at
 from harness.api.servers import until
 
 _LONGEST_PERIOD_S = 5.0
@@ -67,7 +67,7 @@ class Kill(_ProcessFault, NodeFault):
 
     effects: tuple[Effect, ...] = (Effect.KILLED,)
     untold = (*Fault.untold, "keep_coordinator")
-    in_search = Drawn(strike=base.strike, crash=True)
+    in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True)
     in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"))
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -126,8 +126,8 @@ class _StopOptions(Options, frozen=True):
     ] = 20.0
 
 
-def _strike_some(draws: Draws, nodes: int) -> Strike:
-    return Strike(target=draws.choice((*ONE, "replicas", "minority")))
+def _draw_some_nodes(draws: Draws, nodes: int) -> InjectionSpec:
+    return InjectionSpec(target=draws.choice((*ONE, "replicas", "minority")))
 
 
 class Stop(_ProcessFault, NodeFault):
@@ -138,7 +138,7 @@ class Stop(_ProcessFault, NodeFault):
 
     needs: tuple[Ability, ...] = (Killable,)
     effects: tuple[Effect, ...] = (Effect.KILLED, Effect.SHUT_DOWN)
-    in_search = Drawn(strike=_strike_some)
+    in_fuzzing = FuzzSpec(injection=_draw_some_nodes)
     in_matrix = Column(variants=aimed_at("primary", "replica", "all"))
     _keep_coordinator = True
 
@@ -203,7 +203,7 @@ class Pause(_ProcessFault, NodeFault):
 
     needs: tuple[Ability, ...] = (Pausable,)
     effects = (Effect.PAUSED,)
-    in_search = Drawn(strike=_strike_some)
+    in_fuzzing = FuzzSpec(injection=_draw_some_nodes)
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -242,10 +242,10 @@ class Pause(_ProcessFault, NodeFault):
         return Proof(what=f"{name} resumed before the heal", shown=False)
 
 
-def _strike_slowly(draws: Draws, nodes: int) -> Strike:
+def _draw_slowdown(draws: Draws, nodes: int) -> InjectionSpec:
     """Draw one or several slow nodes. They cause late answers on networks that can't delay packets."""
     options = {"share": draws.choice((0.5, 0.8)), "period_s": draws.choice((0.05, 0.2, 0.2, 1.0))}
-    return Strike(target=draws.choice(ONE + MANY), options=options)
+    return InjectionSpec(target=draws.choice(ONE + MANY), options=options)
 
 
 class _SlowOptions(Options, frozen=True):
@@ -262,7 +262,7 @@ class Slow(_ProcessFault):
 
     needs: tuple[Ability, ...] = (Pausable,)
     effects = (Effect.SLOWED,)
-    in_search = Drawn(strike=_strike_slowly, covered=False)
+    in_fuzzing = FuzzSpec(injection=_draw_slowdown, covered=False)
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:

@@ -7,10 +7,10 @@ from collections.abc import Iterable
 class Verdict(enum.StrEnum):
     """What a check, a cell or a whole run concludes."""
 
-    HOLDS = "holds"
+    PASSED = "passed"
     INCONCLUSIVE = "inconclusive"
     ERROR = "error"
-    VIOLATED = "violated"
+    FAILED = "failed"
 
 
 NOT_JUDGED = "not judged"
@@ -20,35 +20,35 @@ NOT_JUDGED = "not judged"
 class FailOn(enum.StrEnum):
     """The mildest outcome of many runs that fails a command. Every graver outcome fails it too."""
 
-    VIOLATED = "violated"
+    FAILED = "failed"
     ERROR = "error"
     INCONCLUSIVE = "inconclusive"
     FLAKY = "flaky"
 
-    def exit_code(self, verdict: Verdict, *, interrupted: bool, flaky: bool, some_held: bool) -> "ExitCode":
-        """Return the exit code of a merged verdict. `flaky` says that a run held only at its second try.
+    def exit_code(self, verdict: Verdict, *, interrupted: bool, flaky: bool, some_passed: bool) -> "ExitCode":
+        """Return the exit code of a merged verdict. `flaky` says that a run passed only at its second try.
 
-        A mild outcome is forgiven only if some cell held. Otherwise a job that tested nothing would pass.
+        A mild outcome is forgiven only if some cell passed. Otherwise a job that tested nothing would pass.
         """
         if self is FailOn.FLAKY:
             verdict = merge((verdict, Verdict.INCONCLUSIVE)) if flaky else verdict
-        elif some_held and _RANK[verdict] < _RANK[Verdict(self.value)]:
-            verdict = Verdict.HOLDS
+        elif some_passed and _RANK[verdict] < _RANK[Verdict(self.value)]:
+            verdict = Verdict.PASSED
         return exit_code(verdict, interrupted=interrupted)
 
 
 class ExitCode(enum.IntEnum):
     """The exit codes of `acked`. Scripts rely on these numbers."""
 
-    HOLDS = 0
-    VIOLATED = 1
+    PASSED = 0
+    FAILED = 1
     INCONCLUSIVE = 2
     ERROR = 3
     USAGE = 64
     INTERRUPTED = 130
 
 
-_RANK = {Verdict.HOLDS: 0, Verdict.INCONCLUSIVE: 1, Verdict.ERROR: 2, Verdict.VIOLATED: 3}
+_RANK = {Verdict.PASSED: 0, Verdict.INCONCLUSIVE: 1, Verdict.ERROR: 2, Verdict.FAILED: 3}
 
 
 def merge(verdicts: Iterable[Verdict]) -> Verdict:
@@ -62,6 +62,6 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
 
 def exit_code(verdict: Verdict, *, interrupted: bool = False) -> ExitCode:
     """Return the exit code of a verdict. An interrupt outranks every verdict except a violation."""
-    if interrupted and verdict is not Verdict.VIOLATED:
+    if interrupted and verdict is not Verdict.FAILED:
         return ExitCode.INTERRUPTED
     return ExitCode[verdict.name]

@@ -74,7 +74,7 @@ def test_only_the_raw_record_keeps_the_secrets(tmp_path: Path) -> None:
         )
     }
     result, mistake, checked, *_ = shown.values()
-    assert json.loads(result)["verdict"] == "violated"
+    assert json.loads(result)["verdict"] == "failed"
     assert "requirepass=***" in mistake
     assert "refused *** and *** and innocent and ***" in checked
     raw = re.compile(r"(runs|nights)/.*(\.yaml|/scenario\.json|/logs/.*)")

@@ -123,7 +123,7 @@ def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> It
         wrong = {key: found for key, found in shown.items() if _differ(facts, key, found, unknown[key])}
         groups = [*diagnoses(facts, wrong), ([key for key in certain if key not in wrong], UNSET)]
     for group, diagnosis in (*groups, ([key for key in views if key not in certain_set], UNSET)):
-        verdict = Verdict.INCONCLUSIVE if diagnosis is UNSET else Verdict.VIOLATED
+        verdict = Verdict.INCONCLUSIVE if diagnosis is UNSET else Verdict.FAILED
         for key in group[:STORIES]:
             title = f"{key} differs between nodes"
             if key not in certain_set:

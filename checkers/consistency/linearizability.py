@@ -415,7 +415,7 @@ class Linearizable(Checker):
             f"{plural(operations, 'operation')} on {plural(checked, 'key')} that "
             f"{'was' if checked == 1 else 'were'} read: {len(violations)} not linearizable",
             (*findings, *unanswered),
-            figures={"keys": checked, "not_judged": unchecked, "violated": len(violations)},
+            figures={"keys": checked, "not_judged": unchecked, "failed": len(violations)},
             anomalies=("not-linearizable",) if violations else (),
         )
         return connected(run, result)

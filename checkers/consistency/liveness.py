@@ -11,9 +11,9 @@ Otherwise an operator may have promoted a node at the end. If the cluster still 
 inconclusive, because the cluster may need more than a promotion. An operator's help does not excuse a cluster that
 could have elected a primary itself.
 
-The check is also inconclusive while replicas still catch up, and under a living primary until the servers' timers
-for reconnecting have passed. TCP doubles its pause between retries, so a connection may stay silent after a
-partition for as long as the partition lasted.
+The check is also inconclusive while replicas still catch up, and under a living primary until the servers'
+timeouts for reconnecting have passed. TCP doubles its pause between retries, so a connection may stay silent
+after a partition for as long as the partition lasted.
 
 A degraded cluster that has all its disks must also return to full protection within the scenario's `recovery_s`.
 
@@ -62,7 +62,7 @@ TCP_PAUSE_S = 120.0
 """Linux's longest pause between two retransmissions."""
 
 RESUME_S = 3.0
-"""The time that servers get to resume after their timers have passed."""
+"""The time that servers get to resume after their timeouts have passed."""
 
 
 class Liveness(Checker):
@@ -79,14 +79,14 @@ class Liveness(Checker):
             nodes = "all nodes agreed" if run.settled else "all nodes answered"
             return result_of(self.name, f"writes were acknowledged after the last heal, and {nodes}")
         if (death := _by_itself(run)) is not None:
-            return self._violated(run, "no-crash", f"not all nodes recovered: {death.description}")
+            return self._violation(run, "no-crash", f"not all nodes recovered: {death.description}")
         excuse, events = _excuse(run), _before_rescue(run)
         why = runbook.reason(_due_contract(run), run.episodes, events, counted=run.counted)
         if excuse is not None and (why is None or not came_back):
             return result_of(self.name, f"not expected to recover: {excuse}")
         if why is not None:
             if excuse is None and _silent(run, events):
-                return self._violated(run, "reports-waiting", f"no node says that it waits, though {why}")
+                return self._violation(run, "reports-waiting", f"no node says that it waits, though {why}")
             if rescue is None:
                 return result_of(self.name, f"not expected to recover: {why}")
             promoted = f"{why}; so an operator promoted {names(rescue.targets)}"
@@ -98,7 +98,7 @@ class Liveness(Checker):
             return undecided(self.name, f"{promoted}, but nothing shows that all nodes recovered")
         within = f"within {run.recovery_s:g} s after the faults were healed"
         if rescue is not None:
-            return self._violated(
+            return self._violation(
                 run, "writes-resume", f"no write was acknowledged {within}, until an operator helped"
             )
         if run.recovered is None:
@@ -118,14 +118,14 @@ class Liveness(Checker):
         if waiting := _may_still_recover(run):
             return undecided(self.name, f"{waiting}; a longer recovery_s may decide")
         if not run.recovered:
-            return self._violated(run, "writes-resume", f"no write was acknowledged {within}")
+            return self._violation(run, "writes-resume", f"no write was acknowledged {within}")
         if run.protected is False:
-            return self._violated(
+            return self._violation(
                 run, "protection-returns", f"the primary did not return to full protection {within}"
             )
-        return self._violated(run, "nodes-catch-up", f"the nodes did not converge {within}")
+        return self._violation(run, "nodes-catch-up", f"the nodes did not converge {within}")
 
-    def _violated(self, run: RecordedRun, clause: str, title: str) -> CheckResult:
+    def _violation(self, run: RecordedRun, clause: str, title: str) -> CheckResult:
         faults = [episode for episode in run.episodes if not episode.compared]
         lines = tuple(f"{episode.fault} of {names(episode.aimed_at)}: healed" for episode in faults)
         diagnosis = _diagnosis(run, clause, title, [each for each in faults if not each.idle])

@@ -640,7 +640,7 @@ def _finding(cases: Sequence[Anomaly], level: str, transactions: Mapping[int, Tr
     ]
     if name not in FORBIDDEN[level]:
         return Finding(
-            verdict=Verdict.HOLDS, title=f"{name}: {count}, which {level} allows", lines=tuple(lines)
+            verdict=Verdict.PASSED, title=f"{name}: {count}, which {level} allows", lines=tuple(lines)
         )
     *steps, last = in_order(StoryStep(each.call_ns, str(each)) for each in involved[0][:_SHOWN])
     diagnosis = Diagnosis(

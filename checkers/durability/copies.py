@@ -8,15 +8,15 @@ got its answer:
   before it acts, so any later report of the same process proves that.
 - A node made no copy if the write could not reach it from the first call until the reply. That is so if the node
   was killed, paused or without power, or if evidence proves that every path to it was cut.
-- A node had no copy on disk if its flushes were held from the first call until the reply, whatever it reports.
-  The write may have been in its memory and flushed later, so a hold excuses no loss.
+- A node had no copy on disk if its flushes were stalled from the first call until the reply, whatever it reports.
+  The write may have been in its memory and flushed later, so a stall excuses no loss.
 - Otherwise the copy is unknown: the node's reports ended around then, or its next report is a restart. The write
   is inconclusive if the unknown copies would make enough, and a violation if not.
 - A lying disk counts as holding everything written during the lie, because its node could not know better.
 - If the system may degrade, a degraded acknowledgement promises the primary's disk and the nodes last reported as
   in sync. If that set changed between the call and the return, any of its states is enough.
 - If a witness records that state and no client is told, any write after a fault promises only the primary's disk.
-  A hold or a cut that ends well within the system's timers is no such fault.
+  A stall or a cut that ends well within the system's timeouts is no such fault.
 
 If a system reports nothing, this checker can prove too few copies, but never enough. A copy then also counts as
 missing if its confirmation had no path back to the primary.
@@ -95,15 +95,15 @@ def _unreported(name: str, facts: RunFacts, copies: Copies) -> CheckResult:
         return not_judged(
             name, "the system does not report its copies, and every write could reach enough nodes"
         )
-    held = any(copies.patterns[each].unflushed for each in set(copies.pattern[copies.short].tolist()))
+    stalled = any(copies.patterns[each].unflushed for each in set(copies.pattern[copies.short].tolist()))
     acknowledged = plural(ledger.operations(ledger.acknowledged()), "acknowledged write")
-    summary = f"of {acknowledged}, {short} could reach too few {'disks' if held else 'nodes'}"
+    summary = f"of {acknowledged}, {short} could reach too few {'disks' if stalled else 'nodes'}"
     return result_of(name, summary, _findings(facts, copies), figures={"short": short})
 
 
 def _findings(facts: RunFacts, copies: Copies) -> Iterator[Finding]:
     for mask, diagnosis in shortfalls(facts, copies):
-        for finding in _stories(facts, copies, mask, Verdict.VIOLATED, "acknowledged with too few copies"):
+        for finding in _stories(facts, copies, mask, Verdict.FAILED, "acknowledged with too few copies"):
             yield replace(finding, diagnosis=diagnosis)
 
 

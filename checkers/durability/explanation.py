@@ -284,8 +284,8 @@ COPIES = 3
 
 
 VERDICTS: Mapping[LossStatus, Verdict] = {
-    LossStatus.PERMITTED: Verdict.HOLDS,
-    LossStatus.FORBIDDEN: Verdict.VIOLATED,
+    LossStatus.PERMITTED: Verdict.PASSED,
+    LossStatus.FORBIDDEN: Verdict.FAILED,
     LossStatus.UNPROVED: Verdict.INCONCLUSIVE,
 }
 

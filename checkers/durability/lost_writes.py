@@ -151,7 +151,7 @@ def _gone(facts: RunFacts, rows: Sequence[int]) -> str:
 
 def _besides(others: Sequence[Finding]) -> str:
     """Summarize the violations other than losses."""
-    titles = [finding.title for finding in others if finding.verdict is Verdict.VIOLATED]
+    titles = [finding.title for finding in others if finding.verdict is Verdict.FAILED]
     if not titles:
         return ""
     return f"; {titles[0]}" + (f", and {len(titles) - 1} more" if len(titles) > 1 else "")

@@ -145,7 +145,7 @@ class _DurableLog:
         )
         sound = self._sealed and all(death_ns > event.at_ns for death_ns in self._deaths_ns)
         return Finding(
-            verdict=Verdict.VIOLATED if sound else Verdict.INCONCLUSIVE,
+            verdict=Verdict.FAILED if sound else Verdict.INCONCLUSIVE,
             title=diagnosis.title,
             lines=(f"{at(event.at_ns)}: {event.reason}",),
             diagnosis=self._with_story(diagnosis, event.at_ns, f"refuses its disk: {event.reason}", kind),
@@ -222,8 +222,8 @@ class Truncation(Checker):
             return not_judged(self.name, "nodes that cut their logs do not report which primary they follow")
         facts = RunFacts(run)
         findings = [finding for cut in cuts if (finding := _judged(facts, cut)) is not None]
-        findings.sort(key=lambda finding: finding.verdict is not Verdict.VIOLATED)
-        wrong = sum(finding.verdict is Verdict.VIOLATED for finding in findings)
+        findings.sort(key=lambda finding: finding.verdict is not Verdict.FAILED)
+        wrong = sum(finding.verdict is Verdict.FAILED for finding in findings)
         summary = (
             f"of {plural(len(cuts), 'truncation')}, {wrong or 'none'} removed what the current primary held"
         )

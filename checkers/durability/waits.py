@@ -1,10 +1,11 @@
 """Measures which copies an acknowledgement waits for, in a run of the probe. Only `copies` accuses.
 
-The probe holds the flushes, or cuts the links, of one set of nodes at a time. Both are *holds* here.
+The probe stalls the flushes, or cuts the links, of one set of nodes at a time. Both are *stalls* here.
 
-- A write *passes* if it is called and acknowledged within a hold. One such write shows that acknowledgements don't
+- A write *passes* if it is called and acknowledged within a stall. One such write shows that acknowledgements
+don't
   wait for these nodes.
-- They *wait* if no write passes, in two holds that each outlast a write's usual time several times over, and if
+- They *wait* if no write passes, in two stalls that each outlast a write's usual time several times over, and if
   such a write is acknowledged afterwards. A write that is merely slow or refused shows nothing.
 - Anything else is not measured.
 """
@@ -36,10 +37,10 @@ from harness.api import (
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
 
 SLOWER = 3
-"""A hold must outlast the median time of a write this many times."""
+"""A stall must outlast the median time of a write this many times."""
 
-HOLDS = 2
-"""So many holds must agree before acknowledgements count as waiting. The host may have stalled during one."""
+STALLS = 2
+"""So many stalls must agree before acknowledgements count as waiting. The host may have frozen during one."""
 
 
 class Waits(Checker):
@@ -62,8 +63,8 @@ class Waits(Checker):
         return result_of(self.name, f"the system {found.conclusion}", findings, figures=figures)
 
 
-class _HeldSet(Struct, frozen=True, kw_only=True):
-    """What the holds of one set of nodes showed. With `short`, a write that passed had too few copies.
+class _StalledSet(Struct, frozen=True, kw_only=True):
+    """What the stalls of one set of nodes showed. With `short`, a write that passed had too few copies.
 
     With `excused`, a write got through that does not count, because it was degraded or had another primary.
     """
@@ -78,18 +79,18 @@ class _HeldSet(Struct, frozen=True, kw_only=True):
 
 
 def measure(run: RecordedRun) -> Measurement:
-    """Return what the holds of a run show, beside the promise."""
+    """Return what the stalls of a run show, beside the promise."""
     facts = RunFacts(run)
-    sets, copies = sorted(_held_sets(facts), key=lambda each: len(each.nodes)), []
+    sets, copies = sorted(_stalled_sets(facts), key=lambda each: len(each.nodes)), []
     for blank in _promises(run.contract, run.first_primary):
         own = [each for each in sets if each.copy is blank.copy]
-        effect = Effect.NETWORK_CUT if blank.copy is Copy.REPLICA_MEMORY else Effect.FLUSHES_HELD
+        effect = Effect.NETWORK_CUT if blank.copy is Copy.REPLICA_MEMORY else Effect.FLUSHES_STALLED
         if why := run.impossible.get(effect):
             copies.append(replace(blank, state="impossible", evidence=why))
         else:
             found = (_of_primary if blank.copy is Copy.PRIMARY_DISK else _of_replicas)(blank, own)
             copies.append(_judged(found, blank, own, run.contract.copies.required_nodes))
-    caveats = {proof.hold.caveat for each in run.episodes for proof in each.injected if proof.hold}
+    caveats = {proof.stall.caveat for each in run.episodes for proof in each.injected if proof.stall}
     return Measurement(
         copies=tuple(copies), behaves_as=_mode(run.contract, copies), caveats=tuple(sorted(caveats - {""}))
     )
@@ -118,20 +119,20 @@ def _which(count: int, replicas: int, named: Sequence[str]) -> str:
     return listed(named) if len(named) == count else f"any {count} of {replicas}"
 
 
-def _held_sets(facts: RunFacts) -> Iterator[_HeldSet]:
+def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
     ledger, short = facts.ledger, count_copies(facts).short
     acknowledged = ledger.acknowledged()
-    calm, holds = acknowledged.copy(), dict[tuple[Copy, str | None], list[tuple[Episode, int, int]]]()
+    calm, stalls = acknowledged.copy(), dict[tuple[Copy, str | None], list[tuple[Episode, int, int]]]()
     for episode in facts.run.episodes:
         calm &= (ledger.return_ns < episode.from_ns) | (ledger.call_ns > (episode.healing_ns or FOREVER))
-        if hold := _hold(episode):
-            holds.setdefault((hold[0], episode.aim), []).append((episode, *hold[1:]))
+        if stall := _stall(episode):
+            stalls.setdefault((stall[0], episode.aim), []).append((episode, *stall[1:]))
     if not calm.any():
         return
     long_ns = SLOWER * np.median((ledger.return_ns - ledger.call_ns)[calm])
-    for (copy, _), alike in holds.items():
+    for (copy, _), alike in stalls.items():
         called, passed, late, excused = (np.zeros_like(calm) for _ in range(4))
-        long_holds = 0
+        long_stalls = 0
         for episode, from_ns, until_ns in alike:
             within = (ledger.call_ns >= from_ns) & (ledger.call_ns < until_ns) & facts.changed
             ended = within & (ledger.return_ns >= 0) & (ledger.return_ns < until_ns)
@@ -140,36 +141,36 @@ def _held_sets(facts: RunFacts) -> Iterator[_HeldSet]:
             called, passed = called | within, passed | through
             excused |= ended & acknowledged & ~through
             if waited.any() and not (ended & acknowledged).any():
-                late, long_holds = late | (waited & acknowledged), long_holds + 1
-        yield _HeldSet(
+                late, long_stalls = late | (waited & acknowledged), long_stalls + 1
+        yield _StalledSet(
             copy=copy,
             nodes=frozenset(alike[0][0].targets),
             called=ledger.operations(called),
             passed=ledger.operations(passed),
-            waits=bool(long_holds >= HOLDS and late.any() and not passed.any()),
+            waits=bool(long_stalls >= STALLS and late.any() and not passed.any()),
             short=bool((passed & short).any()),
             excused=bool(excused.any()),
         )
 
 
-def _hold(episode: Episode) -> tuple[Copy, int, int] | None:
-    """Return the copy that an episode held back, and the time in which it did so on all its targets."""
+def _stall(episode: Episode) -> tuple[Copy, int, int] | None:
+    """Return the copy that an episode stalled, and the time in which it did so on all its targets."""
     if not (during := proved_during(episode)) or episode.spared or not episode.primary:
         return None
-    if spans := episode.flushes_held.values():
+    if spans := episode.flushes_stalled.values():
         copy = Copy.PRIMARY_DISK if episode.primary in episode.targets else Copy.REPLICA_DISK
         return copy, max(span[0] for span in spans), min(span[1] for span in spans)
     return (Copy.REPLICA_MEMORY, *during) if any(proof.cut for proof in episode.injected) else None
 
 
 def _is_regular(facts: RunFacts, episode: Episode, copy: Copy) -> Mask:
-    """Return the rows that neither another primary nor degraded operation may have let through a hold."""
+    """Return the rows that neither another primary nor degraded operation may have let through a stall."""
     ledger = facts.ledger
     regular: Mask = np.array([*(node == episode.primary for node in ledger.nodes), True])[ledger.node]
     return regular if copy is Copy.PRIMARY_DISK else regular & ~ledger.degraded
 
 
-def _of_primary(blank: MeasuredCopy, sets: Sequence[_HeldSet]) -> MeasuredCopy:
+def _of_primary(blank: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
     """A second set adds the replicas without which a majority needs the primary."""
     if sets and sets[-1].passed:
         return _measured(blank, 0, "does NOT wait", sets[-1])
@@ -180,7 +181,7 @@ def _of_primary(blank: MeasuredCopy, sets: Sequence[_HeldSet]) -> MeasuredCopy:
     return blank
 
 
-def _of_replicas(blank: MeasuredCopy, sets: Sequence[_HeldSet]) -> MeasuredCopy:
+def _of_replicas(blank: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
     """Return the weakest rule that explains each replica alone, and the growing sets."""
     replicas, passing = blank.nodes, [each for each in sets if each.passed]
     if passing and len(passing[-1].nodes) == replicas:
@@ -196,26 +197,32 @@ def _of_replicas(blank: MeasuredCopy, sets: Sequence[_HeldSet]) -> MeasuredCopy:
     return _measured(blank, count, f"waits for {_which(count, replicas, named)}", beyond or waiting[0])
 
 
-def _measured(blank: MeasuredCopy, count: int, behaviour: str, shown_by: _HeldSet) -> MeasuredCopy:
+def _measured(blank: MeasuredCopy, count: int, behaviour: str, shown_by: _StalledSet) -> MeasuredCopy:
     evidence = f"{shown_by.passed} of {shown_by.called} passed"
     return replace(blank, state="kept", measured=count, behaviour=behaviour, evidence=evidence)
 
 
 def _judged(
-    found: MeasuredCopy, blank: MeasuredCopy, sets: Sequence[_HeldSet], members: Sequence[str]
+    found: MeasuredCopy, blank: MeasuredCopy, sets: Sequence[_StalledSet], members: Sequence[str]
 ) -> MeasuredCopy:
     """Call a promise broken only if `copies` proves it. A write may also be short of another copy than this."""
     fewer = found.measured is not None and found.measured < found.promised
     spare = 0 if found.copy is Copy.PRIMARY_DISK else found.nodes - found.promised
-    for held in reversed(sets):
-        if held.short and found.promised and (len(held.nodes) > spare or held.nodes.intersection(members)):
+    for stalled in reversed(sets):
+        if (
+            stalled.short
+            and found.promised
+            and (len(stalled.nodes) > spare or stalled.nodes.intersection(members))
+        ):
             if not fewer:
-                found = _measured(blank, found.promised - 1, f"does NOT wait for {listed(held.nodes)}", held)
+                found = _measured(
+                    blank, found.promised - 1, f"does NOT wait for {listed(stalled.nodes)}", stalled
+                )
             return replace(found, state="broken")
     if fewer or (found.measured is None and any(each.excused for each in sets)):
         return replace(blank, evidence="writes passed, but perhaps after a time-out or a failover")
     if found.measured is None:
-        return replace(blank, evidence="too few writes waited through a hold and were then acknowledged")
+        return replace(blank, evidence="too few writes waited through a stall and were then acknowledged")
     return found
 
 

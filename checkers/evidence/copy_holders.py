@@ -1,7 +1,7 @@
 """Finds the nodes that held each write at its acknowledgement, and decides whether they were enough.
 
 At that moment a node's copy is on disk, in memory, absent or unknown. Reports show the copies that certainly
-existed. Reports, cut links, dead nodes and held flushes show those that did not. `checkers.durability.copies`
+existed. Reports, cut links, dead nodes and stalled flushes show those that did not. `checkers.durability.copies`
 gives the rules. Rows with the same states on all nodes share a pattern, and the contract is consulted once per
 pattern. So a million rows cost a few array operations per node.
 
@@ -309,8 +309,8 @@ def _state(facts: RunFacts, rows: Ints, node: str, judged: Mask, reached: Mask) 
 
 
 def _unflushed(facts: RunFacts, rows: Ints, node: str) -> Mask:
-    """Return the rows whose call and reply lie within one hold of a node's flushes."""
-    spans = sorted(span for each in facts.run.episodes if (span := each.flushes_held.get(node)))
+    """Return the rows whose call and reply lie within one stall of a node's flushes."""
+    spans = sorted(span for each in facts.run.episodes if (span := each.flushes_stalled.get(node)))
     if not spans:
         return np.zeros(len(rows), np.bool_)
     from_ns, until_ns = np.array([(-1, -1), *spans]).T

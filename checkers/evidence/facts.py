@@ -56,7 +56,7 @@ class RunFacts:
     def disturbed_ns(self) -> int:
         """When the first fault began after which the system may have changed its primary or its sync set.
 
-        A hold of flushes or a cut is no such fault, if it is alone and ends well within the system's timers.
+        A stall of flushes or a cut is no such fault, if it is alone and ends well within the system's timeouts.
         """
         episodes = sorted(
             (each for each in self.run.episodes if not each.idle), key=lambda each: each.from_ns
@@ -65,8 +65,12 @@ class RunFacts:
             end_ns = episode.until_ns or FOREVER
             cut, lasted_s = any(proof.cut for proof in episode.injected), (end_ns - episode.from_ns) / 1e9
             # TCP resends after 0.2 s and then doubles its pauses, so the silence outlasts a cut.
-            brief = (1.5 * (2 * lasted_s + 0.2) if cut else 2 * lasted_s) < self.run.shortest_timer_s
-            if not (cut or episode.flushes_held) or not brief or (following and following.from_ns <= end_ns):
+            brief = (1.5 * (2 * lasted_s + 0.2) if cut else 2 * lasted_s) < self.run.shortest_timeout_s
+            if (
+                not (cut or episode.flushes_stalled)
+                or not brief
+                or (following and following.from_ns <= end_ns)
+            ):
                 return episode.from_ns
         return FOREVER
 

@@ -36,9 +36,9 @@ def shortfalls(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask, Diagnosi
             yield copies.short, _diagnosis(facts, copies, copies.short, step)
             return
     own = _where(copies, [each.primary not in each.perhaps_disk for each in copies.patterns])
-    held = _where(copies, [_is_shown_by_hold(facts, each) for each in copies.patterns])
-    rest = copies.short & ~held
-    for mask in (held & own, held & ~own, rest & own, rest & ~own):
+    stalled = _where(copies, [_is_shown_by_stall(facts, each) for each in copies.patterns])
+    rest = copies.short & ~stalled
+    for mask in (stalled & own, stalled & ~own, rest & own, rest & ~own):
         if mask.any():
             yield mask, _diagnosis(facts, copies, mask, None)
 
@@ -78,8 +78,8 @@ def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[StoryStep, Ma
                 yield StoryStep(event.at_ns, text, "degraded-but-not-allowed"), rows
 
 
-def _is_shown_by_hold(facts: RunFacts, holders: Holders) -> bool:
-    """Return whether only held flushes show that a write had too few copies."""
+def _is_shown_by_stall(facts: RunFacts, holders: Holders) -> bool:
+    """Return whether only stalled flushes show that a write had too few copies."""
     return not facts.run.reports and replace(holders, unflushed=frozenset()).perhaps_enough(facts.contract)
 
 
@@ -100,7 +100,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
     write = ledger.write(_example(facts, mask))
     holders = copies.holders(write.row)
     promise = "on the primary and on every node in sync" if holders.demand else contract.promise
-    if held := _is_shown_by_hold(facts, holders):
+    if stalled := _is_shown_by_stall(facts, holders):
         kind = "primary-not-flushed" if holders.primary in holders.unflushed else "replica-copy-missing"
         state = f"while no flush could finish on {listed(holders.unflushed)}"
     elif not facts.run.reports:
@@ -147,7 +147,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
         episodes=tuple(each.id for each in faults),
         operations=[write.id, *ledger.id[mask].tolist()],
     )
-    if facts.run.reports or held:
+    if facts.run.reports or stalled:
         return diagnosis
     # The story of a loss is more complete: it also has the writes from before the cut was proved.
     had = "acknowledged while too few nodes could be reached"

@@ -1,7 +1,7 @@
 """The built-in expectations, and the readers of their values. docs/reference/scenarios.md describes each.
 
 A scenario exists to show something. If that does not happen, the run is inconclusive: for example, when a scenario
-provokes a loss and no write is lost. If a promise is broken, the run is violated.
+provokes a loss and no write is lost. If a promise is broken, the run fails.
 
 Reading a scenario imports this module, so the import must not load numpy (see `harness.history.history`).
 """

@@ -1,7 +1,7 @@
 """Takes pictures of reports: `python docs/pictures/take.py KIND FOLDER`.
 
 | KIND     | FOLDER holds the result of                                                                |
-| violated | acked run docs/examples/lagging-replica.yaml --set settings.bug=promote-the-shortest-log  |
+| failed | acked run docs/examples/lagging-replica.yaml --set settings.bug=promote-the-shortest-log  |
 | clean    | acked run docs/examples/many-failovers.yaml                                               |
 | vm       | make vm                                                                                   |
 | history  | acked nightly, run several times, with that bug in the newest runs of one test case       |
@@ -16,10 +16,10 @@ from playwright.sync_api import sync_playwright
 WIDTH = 1080
 
 PICTURES = {  # each picture's first and last element
-    "violated": {
-        "violated-run": (".kicker", ".figures"),
-        "violated-timeline": ("#timeline", "#timeline"),
-        "violated-steps": ("#steps", ".sequence"),
+    "failed": {
+        "failed-run": (".kicker", ".figures"),
+        "failed-timeline": ("#timeline", "#timeline"),
+        "failed-steps": ("#steps", ".sequence"),
     },
     "clean": {"clean-run": (".kicker", "#timeline")},
     "vm": {"vm-report": (".kicker", "#matrix")},

@@ -21,7 +21,7 @@ from harness.verdict import Verdict
 STEPS = 7
 """A finding without a diagnosis lends this many of its lines to the story."""
 
-_GRAVEST_FIRST = (Verdict.VIOLATED, Verdict.ERROR, Verdict.INCONCLUSIVE, Verdict.HOLDS)
+_GRAVEST_FIRST = (Verdict.FAILED, Verdict.ERROR, Verdict.INCONCLUSIVE, Verdict.PASSED)
 
 
 def fold(
@@ -83,7 +83,7 @@ class _Symptom:
 def _symptoms(index: int, check: CheckResult) -> Iterator[_Symptom]:
     found: dict[tuple[Verdict, int], _Symptom] = {}
     for place, finding in enumerate(check.findings):
-        if finding.verdict is Verdict.HOLDS and finding.diagnosis is UNSET:
+        if finding.verdict is Verdict.PASSED and finding.diagnosis is UNSET:
             continue
         shared = finding.verdict, id(finding.diagnosis)
         if shared not in found:
@@ -93,7 +93,7 @@ def _symptoms(index: int, check: CheckResult) -> Iterator[_Symptom]:
     # A check may rank below its findings, and then its own verdict counts.
     allowed = _GRAVEST_FIRST[_GRAVEST_FIRST.index(check.verdict) :]
     yield from (each for each in found.values() if each.verdict in allowed)
-    if check.verdict not in (Verdict.HOLDS, *(verdict for verdict, _ in found)):
+    if check.verdict not in (Verdict.PASSED, *(verdict for verdict, _ in found)):
         yield _Symptom(check.checker, check.verdict, Diagnosis(clause="", title=str(check.summary)))
 
 
@@ -116,7 +116,7 @@ def _undiagnosed(check: CheckResult, first: Finding) -> Diagnosis:
 
 def _explanation(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | None:
     """Return the symptom from which this one follows, or None if any part of it is unexplained."""
-    if symptom.verdict is not Verdict.VIOLATED:  # several checks may lack the same evidence
+    if symptom.verdict is not Verdict.FAILED:  # several checks may lack the same evidence
         for other in symptoms[: symptoms.index(symptom)]:
             alike = other.verdict is symptom.verdict and other.diagnosis.title == symptom.diagnosis.title
             if alike and not other.diagnosis.clause:

@@ -30,11 +30,11 @@ def judge(
     planned: int,
     optional: Collection[int] = (),
     premises: Sequence[Fact] = (),
-    drawn: bool = False,
+    generated: bool = False,
     recovery_expected: bool = True,
     killed: bool = False,
 ) -> CheckResult:
-    """Return `holds` if the run can prove something, and otherwise `inconclusive` with the reasons.
+    """Return `passed` if the run can prove something, and otherwise `inconclusive` with the reasons.
 
     `acknowledged` counts the clients' writes, and `planned` the steps of the fault plan. `optional` are the ids of
     the optional steps. `killed` means that the harness left no verdict. `state` is None if the harness was killed
@@ -42,7 +42,7 @@ def judge(
     """
     findings = (
         *_of_state(state, acknowledged, killed=killed),
-        *_of_episodes(state, episodes, planned, optional, drawn=drawn),
+        *_of_episodes(state, episodes, planned, optional, generated=generated),
         *(doubt(f"a premise was missed: {each.text}") for each in premises if each.applies and not each.met),
         *_of_recovery(state, expected=recovery_expected),
     )
@@ -101,15 +101,15 @@ def _of_episodes(
     planned: int,
     optional: Collection[int],
     *,
-    drawn: bool,
+    generated: bool,
 ) -> Iterator[Finding]:
     stopped_ns = None if state is None else state.final_cut_ns or state.stopped_ns
     for episode in episodes:
-        if not (episode.idle and (drawn or episode.id in optional)):
-            yield from _of_injection(episode, late=_is_late(episode, stopped_ns), drawn=drawn)
+        if not (episode.idle and (generated or episode.id in optional)):
+            yield from _of_injection(episode, late=_is_late(episode, stopped_ns), generated=generated)
         yield from _of_heal(episode)
     faults = [episode for episode in episodes if not episode.compared]
-    if (drawn or optional) and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
+    if (generated or optional) and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
         missed = (what for episode in faults for what in _missed(episode.injected))
         yield doubt("no fault had any effect while the clients ran", *missed)
     if missing := planned - len(faults):
@@ -137,7 +137,7 @@ def _of_recovery(state: RunState | None, *, expected: bool) -> Iterator[Finding]
         yield doubt("the nodes did not settle", state.unsettled, *describe_deaths(state.deaths))
 
 
-def _of_injection(episode: Episode, *, late: bool, drawn: bool) -> Iterator[Finding]:
+def _of_injection(episode: Episode, *, late: bool, generated: bool) -> Iterator[Finding]:
     what = _label(episode)
     if _never_struck(episode):
         yield doubt(f"{what} was never injected: {episode.error}")
@@ -147,10 +147,10 @@ def _of_injection(episode: Episode, *, late: bool, drawn: bool) -> Iterator[Find
         if episode.error is None:
             yield doubt(f"{what} was never injected")
     elif not episode.injection_proven or (
-        episode.spared and not (drawn or episode.has_effect(Effect.SWITCHED_OVER))
+        episode.spared and not (generated or episode.has_effect(Effect.SWITCHED_OVER))
     ):
         yield doubt(f"nothing shows that {what} acted", *_missed(episode.injected))
-    elif late and not drawn and not episode.compared:
+    elif late and not generated and not episode.compared:
         yield doubt(f"{what} struck only after the clients had stopped")
 
 

@@ -31,7 +31,7 @@ from harness.api.checker import (
     undecided,
 )
 from harness.api.configuration import Measurement
-from harness.api.system import shortest_timer_s
+from harness.api.system import shortest_timeout_s
 from harness.history.history import without_positions
 from harness.history.record.recording import Recording
 from harness.history.record.result import RootCause, Rpo, RunResult
@@ -134,7 +134,7 @@ def for_checkers(recording: Recording, state: RunState, limits: Limits) -> Recor
         deaths=state.deaths,
         strangers=not assembly.is_simulator(scenario.machines),
         sealed=state.sealed,
-        shortest_timer_s=shortest_timer_s(recording.system),
+        shortest_timeout_s=shortest_timeout_s(recording.system),
         impossible={
             effect: state.left_out[number]
             for number, step in enumerate(scenario.faults)
@@ -160,7 +160,7 @@ def _judge_before_cut(run: RecordedRun, recording: Recording) -> Mapping[str, Ch
     until = f"the evidence reached its limit at {reports.cut_ns / 1e9:.3f} s; until then"
     return {
         each.checker: replace(each, summary=f"{until}, {each.summary}")
-        if each.verdict is Verdict.VIOLATED
+        if each.verdict is Verdict.FAILED
         else not_judged(each.checker, f"{until} it proves no violation")
         for each in checking.judge_reports(early)
     }
@@ -178,7 +178,7 @@ def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult
         premises=facts,
         planned=len(recording.steps) + bool(run.final_cut_ns),
         optional=optional,
-        drawn=scenario.drawn,
+        generated=scenario.generated,
         recovery_expected=run.recovery_expected,
         killed=killed,
     )
@@ -187,16 +187,16 @@ def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult
         run, scenario.checkers, state.installed if state else checking.third_party()
     ):
         earlier = early.get(check.checker, check)
-        checks.append(earlier if earlier.verdict is Verdict.VIOLATED or not check.applies else check)
+        checks.append(earlier if earlier.verdict is Verdict.FAILED or not check.applies else check)
     if scenario.expect:
         answered = partial(check_expectations, scenario.expect, results=tuple(checks))
         checks.append(guarded("expectations", partial(checker.apply_undeclared_faults, answered, run)))
     uncut = scenario.final_power_cut and not run.final_cut_ns
-    if uncut and all(check.verdict is Verdict.HOLDS for check in checks):
+    if uncut and all(check.verdict is Verdict.PASSED for check in checks):
         checks[0] = undecided(preconditions.NAME, "the final power cut did not take place")
     result = _conclude(scenario, state or RunState(), measured, checks, run)
     why = next((each.text for each in facts if not each.applies), "")
-    if why and result.verdict is Verdict.HOLDS:
+    if why and result.verdict is Verdict.PASSED:
         result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)
     faults = preconditions.tally(
         scenario.faults + (FINAL_CUT,) * bool(run.final_cut_ns), run.episodes, optional
@@ -211,7 +211,7 @@ def _conclude(
     checks: Sequence[CheckResult],
     run: RecordedRun,
 ) -> RunResult:
-    verdict = Verdict.HOLDS if state.error is None else Verdict.ERROR
+    verdict = Verdict.PASSED if state.error is None else Verdict.ERROR
     cut = ("the last line of the history was cut off and is left out",) if run.history.truncated else ()
     stopped_ns = state.stopped_ns or run.stopped_ns
     probed = next((each.figures.get("measurement") for each in checks if each.checker == "waits"), None)
@@ -219,7 +219,7 @@ def _conclude(
         with_checks(unjudged(scenario, state, verdict), checks),
         acknowledged=measured.acknowledged,
         clients_s=0.0 if state.started_ns is None else max(0, stopped_ns - state.started_ns) / 1e9,
-        failed=measured.failed,
+        failed_operations=measured.failed_operations,
         unknown=measured.unknown,
         rto=measured.rto,
         outages=measured.outages,
@@ -266,7 +266,7 @@ def check_expectations(expect: Mapping[str, Any], run: RecordedRun, results: Res
         name: expectation.answer(value, run, results)
         for name, (expectation, value) in assembly.expectations(expect).items()
     }
-    as_expected = sum(answer.verdict is Verdict.HOLDS for answer in answers.values())
+    as_expected = sum(answer.verdict is Verdict.PASSED for answer in answers.values())
     figures = {figure: value for answer in answers.values() for figure, value in answer.figures.items()}
     summary = f"{as_expected} of {plural(len(answers), 'expectation')} met"
     return result_of("expectations", summary, starmap(_finding, answers.items()), figures=figures)
@@ -274,9 +274,9 @@ def check_expectations(expect: Mapping[str, Any], run: RecordedRun, results: Res
 
 def _finding(name: str, answer: Answer) -> Finding:
     finding = Finding(verdict=answer.verdict, title=f"{name}: {answer.seen}", lines=answer.lines)
-    if answer.verdict is Verdict.HOLDS:
+    if answer.verdict is Verdict.PASSED:
         return finding
-    outcome = "contradicts" if answer.verdict is Verdict.VIOLATED else "does not show"
+    outcome = "contradicts" if answer.verdict is Verdict.FAILED else "does not show"
     sentence = f"The run {outcome} what the scenario expects under '{name}'."
     plain = Diagnosis(clause=name, title=answer.seen, sentence=sentence, steps=steps_of(answer.lines))
     return replace(finding, diagnosis=answer.diagnosis or plain)

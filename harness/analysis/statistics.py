@@ -30,7 +30,7 @@ class Figures(Struct, frozen=True, kw_only=True):
     """The writes by outcome. Only `by_clients` and `latency` exclude the harness's own writes."""
 
     acknowledged: int
-    failed: int
+    failed_operations: int
     unknown: int
     by_clients: int
     latency: Latency
@@ -94,7 +94,7 @@ def measure(
     outages = tuple(_outages(acks_ns, np.sort(np.asarray(unanswered)), busy_ns, faults, waited))
     return Figures(
         acknowledged=counts[Outcome.OK],
-        failed=counts[Outcome.FAIL],
+        failed_operations=counts[Outcome.FAIL],
         unknown=counts[Outcome.INFO],
         stretches=tuple(stretch(*span) for span in _spans(episodes, state)),
         by_clients=len(returns),

@@ -236,7 +236,7 @@ def _returned(window: _Window) -> Fact:
 
 
 def _ran(window: _Window) -> Fact:
-    """A server's timers begin only when it has started, and its first answer shows that."""
+    """A server's timeouts begin only when it has started, and its first answer shows that."""
     wanted_s, took_s = window.premise.seconds, window.seconds(window.until_ns)
     if not window.answers:
         text = f"{window.who} ran for {took_s:.1f} s {window.when}, and never answered"

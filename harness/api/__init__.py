@@ -18,7 +18,6 @@ from harness.api.capabilities import (
     DiskFault,
     DiskProbe,
     FaultyDisk,
-    HoldsFlushes,
     Killable,
     NamedProcesses,
     PacketCounts,
@@ -30,6 +29,7 @@ from harness.api.capabilities import (
     ResetsConnections,
     RottingDisk,
     SealedDisk,
+    StallsFlushes,
     Switch,
     TrafficShaper,
     WipeableDisk,
@@ -99,7 +99,7 @@ from harness.api.events import (
 )
 from harness.api.fault import Fault, Pin, World
 from harness.api.generator import Blocked, Context, Generator, Step, Wait, stateful
-from harness.api.injection import Effect, Episode, Hold, Proof, idle
+from harness.api.injection import Effect, Episode, Proof, Stall, idle
 from harness.api.machine import (
     CLIENTS,
     Ability,
@@ -125,11 +125,11 @@ from harness.api.planning import (
     Column,
     Control,
     DefaultMatrix,
-    Drawn,
     Edit,
+    FuzzSpec,
+    InjectionSpec,
     OwnFailure,
     Setup,
-    Strike,
     Variant,
     Wanted,
     Where,
@@ -145,7 +145,7 @@ from harness.api.system import (
     ServerOrigin,
     System,
     SystemConfig,
-    Timer,
+    Timeout,
     database_pids,
     status_of,
     wait_for_roles,

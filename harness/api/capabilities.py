@@ -11,7 +11,7 @@ from typing import Protocol, runtime_checkable
 
 from msgspec import Struct
 
-from harness.api.injection import Hold
+from harness.api.injection import Stall
 from harness.api.machine import Link
 
 
@@ -191,20 +191,20 @@ class FaultyDisk(Protocol):
 
 
 @runtime_checkable
-class HoldsFlushes(Protocol):
+class StallsFlushes(Protocol):
     """A machine whose disk can keep all flushes from finishing, unless `Cluster.missing` names this.
 
-    The machine ends a hold early for what can't wait. A process that is in a flush can't be killed, for example.
+    The machine ends a stall early for what can't wait. A process that is in a flush can't be killed, for example.
     """
 
-    async def hold_flushes(self, key: str) -> None:
-        """Begin a hold under the name `key`, unless another fault prevents it. Holds may overlap."""
+    async def stall_flushes(self, key: str) -> None:
+        """Begin a stall under the name `key`, unless another fault prevents it. Stalls may overlap."""
 
-    async def flushes_held(self, key: str) -> Hold:
-        """Return how long a hold has lasted. Raises NodeError if a flush of the harness passes it."""
+    async def flushes_stalled(self, key: str) -> Stall:
+        """Return how long a stall has lasted. Raises NodeError if a flush of the harness passes it."""
 
     async def release_flushes(self, key: str) -> bool:
-        """End a hold. Return False if another remains, and else True once flushes finish. Safe to call twice."""
+        """End a stall. Return False if another remains, and else True once flushes finish. Safe to call twice."""
 
 
 @runtime_checkable

@@ -147,8 +147,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """Something outside the run may have killed a process. False in a simulation."""
     sealed: bool = False
     """Only the nodes and the faults can have written to the disks."""
-    shortest_timer_s: float = 0.0
-    """The shortest of the system's timers."""
+    shortest_timeout_s: float = 0.0
+    """The shortest of the system's timeouts."""
     impossible: Mapping[Effect, str] = {}
     """The effects of the steps that were left out, each with the reason why these machines can't cause it."""
     promise: Promise | None = None
@@ -207,12 +207,12 @@ class CheckResult(Struct, frozen=True, kw_only=True):
     @property
     def outcome(self) -> str:
         """The word to show: the verdict, or "not judged" for a pass that judged nothing."""
-        return NOT_JUDGED if self.verdict is Verdict.HOLDS and not self.applies else self.verdict
+        return NOT_JUDGED if self.verdict is Verdict.PASSED and not self.applies else self.verdict
 
 
 def violation(title: str, *lines: str, diagnosis: Diagnosis | UnsetType = UNSET) -> Finding:
     """Return a finding that proves a broken promise."""
-    return Finding(verdict=Verdict.VIOLATED, title=title, lines=lines, diagnosis=diagnosis)
+    return Finding(verdict=Verdict.FAILED, title=title, lines=lines, diagnosis=diagnosis)
 
 
 def doubt(title: str, *lines: str) -> Finding:
@@ -227,13 +227,13 @@ def undecided(checker: str, why: str) -> CheckResult:
 
 def not_judged(checker: str, why: str) -> CheckResult:
     """Return the result of a checker that does not apply. It neither accuses nor proves anything."""
-    return CheckResult(checker=checker, verdict=Verdict.HOLDS, summary=f"not judged: {why}", applies=False)
+    return CheckResult(checker=checker, verdict=Verdict.PASSED, summary=f"not judged: {why}", applies=False)
 
 
 def result_of(checker: str, summary: str, findings: Iterable[Finding] = (), **fields: Any) -> CheckResult:
-    """Return a result with the worst verdict of its findings, or `holds` if there are none."""
+    """Return a result with the worst verdict of its findings, or `passed` if there are none."""
     findings = tuple(findings)
-    verdict = merge((Verdict.HOLDS, *(finding.verdict for finding in findings)))
+    verdict = merge((Verdict.PASSED, *(finding.verdict for finding in findings)))
     return CheckResult(checker=checker, verdict=verdict, summary=summary, findings=findings, **fields)
 
 
@@ -298,7 +298,7 @@ class Expectation(Struct, frozen=True, kw_only=True):
 
 def met(seen: str, *lines: str, **figures: float) -> Answer:
     """Return the answer for an expectation that was met."""
-    return Answer(verdict=Verdict.HOLDS, seen=seen, lines=lines, figures=figures)
+    return Answer(verdict=Verdict.PASSED, seen=seen, lines=lines, figures=figures)
 
 
 def not_shown(seen: str, *lines: str, **figures: float) -> Answer:
@@ -308,7 +308,7 @@ def not_shown(seen: str, *lines: str, **figures: float) -> Answer:
 
 def broken(seen: str, *lines: str, **figures: float) -> Answer:
     """Return the answer for a broken promise."""
-    return Answer(verdict=Verdict.VIOLATED, seen=seen, lines=lines, figures=figures)
+    return Answer(verdict=Verdict.FAILED, seen=seen, lines=lines, figures=figures)
 
 
 def why(run: RecordedRun) -> str | None:
@@ -334,19 +334,19 @@ def at_worst(run: RecordedRun) -> RecordedRun:
 def apply_undeclared_faults(check: Callable[[RecordedRun], CheckResult], run: RecordedRun) -> CheckResult:
     """Run a check, and make each violation inconclusive that an undeclared effect may excuse."""
     result, reason = check(run), why(run)
-    if reason is None or result.verdict is not Verdict.VIOLATED:
+    if reason is None or result.verdict is not Verdict.FAILED:
         return result
     excused = check(at_worst(run))
-    blamed = {finding.title for finding in excused.findings if finding.verdict is Verdict.VIOLATED}
+    blamed = {finding.title for finding in excused.findings if finding.verdict is Verdict.FAILED}
     findings = tuple(_doubted(finding, blamed, reason) for finding in result.findings)
     verdict = merge((Verdict.INCONCLUSIVE, *(finding.verdict for finding in findings)))
-    if verdict is Verdict.VIOLATED:
+    if verdict is Verdict.FAILED:
         return replace(result, findings=findings)
     return replace(result, verdict=verdict, findings=findings, summary=f"{result.summary}; but {reason}")
 
 
 def _doubted(finding: Finding, blamed: Collection[str], reason: str) -> Finding:
-    if finding.verdict is not Verdict.VIOLATED or finding.title in blamed:
+    if finding.verdict is not Verdict.FAILED or finding.title in blamed:
         return finding
     return doubt(finding.title, *finding.lines, reason)
 

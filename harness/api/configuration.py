@@ -3,7 +3,7 @@
 1. `ConfigurableSystem.read_config` turns the user's files into a `Configuration`, which holds nothing harmful.
 2. Acked starts one server with it, by `setup` and `start`, and keeps the reply of `settings` as the
    configuration's `answers`.
-3. Each run builds the system with that configuration. The adapter derives mode, contract and timers from the
+3. Each run builds the system with that configuration. The adapter derives mode, contract and timeouts from the
    answers.
 4. `risks` explains each loss, and proposes the changes that Acked then tries.
 
@@ -48,7 +48,7 @@ class MeasuredCopy(Struct, frozen=True, kw_only=True):
 class Measurement(Struct, frozen=True, kw_only=True):
     """The result of one probe. `behaves_as` is None if a copy was not measured, or if no mode is that weak.
 
-    The `caveats` say what else a hold has kept waiting on these machines.
+    The `caveats` say what else a stall has kept waiting on these machines.
     """
 
     copies: tuple[MeasuredCopy, ...]

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 from harness.api.injection import Effect, Proof
 from harness.api.machine import Ability, Cluster, Machine
 from harness.api.options import Options
-from harness.api.planning import Column, Drawn
+from harness.api.planning import Column, FuzzSpec
 from harness.api.system import System
 from harness.errors import UsageError
 from harness.plugins import Plugin
@@ -81,7 +81,7 @@ class Fault(Plugin):
     untold: Collection[str] = ("seed", "within_s")
     """The options that only steer Acked. Stories leave them out."""
 
-    in_search: Drawn | None = None
+    in_fuzzing: FuzzSpec | None = None
     """On the class: how `acked fuzz` draws the fault."""
 
     in_matrix: Column | None = None

@@ -35,7 +35,7 @@ class Effect(enum.StrEnum):
     """The processes are stopped until the heal."""
     SLOWED = "slowed"
     """The processes, the disk or the network are slow."""
-    FLUSHES_HELD = "flushes-held"
+    FLUSHES_STALLED = "flushes-stalled"
     """No flush finishes until the heal."""
     NETWORK_CUT = "network-cut"
     """Packets or connections are dropped. This can also affect nodes that are not targets."""
@@ -62,10 +62,10 @@ UNSOUND_DISK = (*DAMAGE, Effect.FLUSHES_LIED)
 """After these effects, a node may refuse to use its disk."""
 
 
-class Hold(Struct, frozen=True, kw_only=True):
-    """A disk finished no flush for at least `for_ns` on the harness's clock, from the call that began the hold.
+class Stall(Struct, frozen=True, kw_only=True):
+    """A disk finished no flush for at least `for_ns` on the harness's clock, from the call that began the stall.
 
-    `caveat` is a sentence about what else had to wait. It is empty if the disk held only flushes.
+    `caveat` is a sentence about what else had to wait. It is empty if the disk stalled only flushes.
     """
 
     for_ns: Whole
@@ -90,8 +90,8 @@ class Proof(Struct, frozen=True, kw_only=True):
     """What the story of a loss adds to this fault, such as who carried it out."""
     observed_ms: int = 0
     """The observation began this long before the injection ended. A probe that gets no answer takes that time."""
-    hold: Hold | None = None
-    """How long the disk of `node` held its flushes."""
+    stall: Stall | None = None
+    """How long the disk of `node` stalled its flushes."""
 
 
 def idle(what: str, node: str | None = None) -> Proof:
@@ -138,13 +138,13 @@ class Episode(Struct, frozen=True, kw_only=True):
         return self.effects is not None and not self.idle and not set(effects).isdisjoint(self.effects)
 
     @property
-    def flushes_held(self) -> dict[str, tuple[int, int]]:
+    def flushes_stalled(self) -> dict[str, tuple[int, int]]:
         """For each node, the interval in which no flush could begin and finish. It may end before the heal."""
         return {
             proof.node: (self.injected_ns, until_ns)
             for proof in self.injected
-            if proof.shown and proof.node and proof.hold and self.injected_ns is not None
-            if (until_ns := self.from_ns + proof.hold.for_ns) > self.injected_ns
+            if proof.shown and proof.node and proof.stall and self.injected_ns is not None
+            if (until_ns := self.from_ns + proof.stall.for_ns) > self.injected_ns
         }
 
     @property

@@ -3,11 +3,11 @@
 Both class attributes of a fault are optional. Its `needs` alone decide on which machines a search draws it.
 
     class Crash(Fault):
-        in_search = Drawn()
+        in_fuzzing = FuzzSpec()
         in_matrix = Column(variants=aimed_at("primary", "all"))
 
-A fault without them is injected only if a scenario names it. A third-party fault is drawn only with `--fault`, so
-that installing a package does not change the scenario of a seed.
+A fault without them is injected only if a scenario names it. A third-party fault is generated only with
+`--fault`, so that installing a package does not change the scenario of a seed.
 
 A planted bug is an edit of a system's source, together with the conditions that trigger it.
 """
@@ -32,7 +32,7 @@ SOON_S = (0.02, 0.1, 0.3)
 """Crash durations that are shorter than a lease."""
 
 
-class Strike(Struct, frozen=True, kw_only=True):
+class InjectionSpec(Struct, frozen=True, kw_only=True):
     """One injection. Without `for_s`, Acked chooses the duration."""
 
     target: str | None = None
@@ -40,24 +40,24 @@ class Strike(Struct, frozen=True, kw_only=True):
     for_s: float | None = None
 
 
-def strike_one(draws: Draws, nodes: int) -> Strike:
+def draw_one_target(draws: Draws, nodes: int) -> InjectionSpec:
     """Draw a strike of one node, without options."""
-    return Strike(target=draws.choice(ONE))
+    return InjectionSpec(target=draws.choice(ONE))
 
 
-class Drawn(Struct, frozen=True, kw_only=True):
+class FuzzSpec(Struct, frozen=True, kw_only=True):
     """How a search draws a fault.
 
-    `strike` takes the draws and the number of nodes.
+    `injection` takes the draws and the number of nodes.
     """
 
-    strike: Callable[[Draws, int], Strike] = strike_one
+    injection: Callable[[Draws, int], InjectionSpec] = draw_one_target
     covered: bool = True
     """Contracts cover the fault. They do not cover lying disks, where only other copies can help."""
     crash: bool = False
     """The fault can strike at a crash point."""
     operated: bool = False
-    """The fault is drawn only with manual failover."""
+    """The fault is generated only with manual failover."""
     own_target: bool = False
     """A plan never aims the fault at the targets of another."""
     between: Callable[[Draws], Mapping[str, Any]] | None = None
@@ -67,7 +67,7 @@ class Drawn(Struct, frozen=True, kw_only=True):
 
 
 class Setup(Struct, frozen=True, kw_only=True):
-    """A drawn scenario before its faults. The fields are a scenario's, and `pace` multiplies the search's rate."""
+    """A generated scenario before its faults. It has a scenario's fields. `pace` multiplies the search's rate."""
 
     nodes: int
     settings: Mapping[str, Any]
@@ -90,7 +90,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     nodes: int | None
     settings: Mapping[str, Any]
     workload: str | None
-    faults: tuple[Drawn, ...]
+    faults: tuple[FuzzSpec, ...]
     effects: frozenset[Effect]
     """What the seed's faults may do. Prefer the settings and the load under which that matters."""
 
@@ -125,8 +125,8 @@ class OwnFailure(Struct, frozen=True, kw_only=True):
 
     what: str
     asks: str
-    before: Mapping[str, Strike] = {}
-    after: Mapping[str, Strike] = {}
+    before: Mapping[str, InjectionSpec] = {}
+    after: Mapping[str, InjectionSpec] = {}
 
 
 class Control(Struct, frozen=True):
@@ -144,7 +144,8 @@ class DefaultMatrix(Struct, frozen=True, kw_only=True):
 
     `why` tells the user why some are left out. If that only `saves_time`, a user's configuration meets them all.
     `server_timeout_s` is the least time-out that a real database's clients need there. Where a fault takes
-    seconds to strike, a system's longest timer must be at least `timer_s`, and clients keep to a lower `rate`.
+    seconds to strike, a system's longest timeout must be at least `least_timeout_s`, and clients keep to a lower
+    `rate`.
     """
 
     failures: tuple[str, ...] = ()
@@ -153,7 +154,7 @@ class DefaultMatrix(Struct, frozen=True, kw_only=True):
     why: str = ""
     saves_time: bool = False
     server_timeout_s: float = 0.0
-    timer_s: float = 0.0
+    least_timeout_s: float = 0.0
     rate: float | None = None
 
 

@@ -13,7 +13,7 @@ from msgspec import Meta
 from harness.api.configuration import ServerSetting
 from harness.api.machine import Machine
 from harness.api.options import PortOptions
-from harness.api.system import Timer
+from harness.api.system import Timeout
 from harness.errors import NodeError, OperationFailed, SettingError
 
 ANSWER_S = 2.0
@@ -32,9 +32,9 @@ FailoverAfter = Annotated[
 ]
 
 
-def failover_timers(failover: str, after_s: float) -> tuple[Timer, ...]:
-    """Return the timer `failover_after_s`, unless only an operator replaces the primary."""
-    return () if failover == "manual" else (Timer("failover_after_s", after_s, 1),)
+def failover_timeouts(failover: str, after_s: float) -> tuple[Timeout, ...]:
+    """Return the timeout `failover_after_s`, unless only an operator replaces the primary."""
+    return () if failover == "manual" else (Timeout("failover_after_s", after_s, 1),)
 
 
 class ServerOptions(PortOptions, frozen=True):
@@ -78,10 +78,10 @@ def check_parameter(name: str, value: object, reserved: Collection[str]) -> None
         raise SettingError("parameters", f"{name} is a number or one line of text, not {value!r}")
 
 
-def timer_s(
+def timeout_s(
     parameters: Mapping[str, Parameter], name: str, *, unit_s: float = 1.0, default: str = "0"
 ) -> float:
-    """Return a server's timer in seconds. A number without a unit counts in `unit_s`. Raises SettingError."""
+    """Return a server's timeout in seconds. A number without a unit counts in `unit_s`. Raises SettingError."""
     value = str(parameters.get(name, default))
     units = {"": unit_s, "us": 1e-6, "ms": 1e-3, "s": 1, "min": 60, "h": 3600, "d": 86400}
     if not (found := re.fullmatch(rf"\s*([0-9]+(?:\.[0-9]*)?)\s*({'|'.join(units)})\s*", value)):
@@ -89,15 +89,17 @@ def timer_s(
     return float(found[1]) * units[found[2]]
 
 
-def server_timer(
+def server_timeout(
     parameters: Mapping[str, Parameter], name: str, *, unit_s: float = 1.0, default: float = 0
-) -> Timer:
-    """Return one of the `parameters` as a timer, whatever the spelling of its name. Raises SettingError."""
+) -> Timeout:
+    """Return one of the `parameters` as a timeout, whatever the spelling of its name. Raises SettingError."""
     spelled = (
         each for each in parameters if each.lower().replace("-", "_") == name.lower().replace("-", "_")
     )
     name = next(spelled, name)
-    return Timer(f"parameters.{name}", timer_s(parameters, name, unit_s=unit_s, default=str(default)), unit_s)
+    return Timeout(
+        f"parameters.{name}", timeout_s(parameters, name, unit_s=unit_s, default=str(default)), unit_s
+    )
 
 
 def endpoint(machine: Machine, port: int) -> str:

@@ -93,7 +93,7 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
     note: str = ""
 
 
-class Timer(Struct, frozen=True):
+class Timeout(Struct, frozen=True):
     """A time-out that changes who acknowledges writes or who leads.
 
     With `unit_s`, `name` is a setting that counts in that unit, such as `parameters.timeout`. Acked can then
@@ -147,8 +147,8 @@ class Client(Protocol):
 class System(Plugin):
     """The base class of an adapter, which tells Acked how to run a replicated system.
 
-    Every verdict rests on `modes`, `ports`, `timers`, `contract`, `start`, `status` and `client`, so these have no
-    default. Set an attribute on the class or in `__init__`. Never block the event loop.
+    Every verdict rests on `modes`, `ports`, `timeouts`, `contract`, `start`, `status` and `client`, so these
+    have no default. Set an attribute on the class or in `__init__`. Never block the event loop.
     """
 
     entry_point_group = "acked.systems"
@@ -161,10 +161,10 @@ class System(Plugin):
     ports: Mapping[str, int]
     """All TCP ports on which a node may listen, by name. Acked keeps the run away from other servers on them."""
 
-    timers: tuple[Timer, ...]
+    timeouts: tuple[Timeout, ...]
     """Every time-out that changes who acknowledges writes or who leads, or `()`. Failures outlast them.
 
-    A loss behind a timer that is missing here stays hidden. List a lease and an election first.
+    A loss behind a timeout that is missing here stays hidden. List a lease and an election first.
     """
 
     def __init__(self, config: SystemConfig) -> None:
@@ -478,9 +478,9 @@ async def find_unready(system: System) -> list[str]:
     return list(dict.fromkeys(filter(None, await together(map(ask, system.machines)))))
 
 
-def shortest_timer_s(system: System) -> float:
-    """Return the time within which none of a system's timers fires. An unlisted one may fire after ten seconds."""
-    return min([10.0, *(timer.seconds for timer in system.timers if timer.seconds)])
+def shortest_timeout_s(system: System) -> float:
+    """Return the time within which no timeout of a system fires. An unlisted one may fire after ten seconds."""
+    return min([10.0, *(timeout.seconds for timeout in system.timeouts if timeout.seconds)])
 
 
 def primary_of(statuses: Mapping[str, NodeStatus]) -> str | None:

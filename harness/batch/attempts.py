@@ -108,7 +108,7 @@ class Attempts:
         keep, twice = planned.recording is RecordingPolicy.KEEP, planned.recording is RecordingPolicy.COMPARE
         request = SimulationRequest(scenario=planned.scenario, limit_s=limit_s, twice=twice, with_files=keep)
         reply, hung = await self._simulate(request, left_s)
-        failed = reply.summary.verdict in (Verdict.VIOLATED, Verdict.ERROR)
+        failed = reply.summary.verdict in (Verdict.FAILED, Verdict.ERROR)
         if keep or (failed and planned.purpose is not Purpose.AUXILIARY):
             _save_scenario(planned.scenario, scenario_file_of(folder))
         if reply.files:
@@ -163,7 +163,7 @@ def entry_of(planned: PlannedRun, summary: RunSummary, folder: Path, seconds: fl
         cell=planned.cell,
         started=datetime.now(UTC) - timedelta(seconds=seconds),
         seconds=round(seconds, 3),
-        drawn=planned.purpose is Purpose.FUZZING,
+        generated=planned.purpose is Purpose.FUZZING,
         summary=replace(
             summary,
             name=planned.name,
@@ -180,7 +180,7 @@ def recover_entry(planned: PlannedRun, folder: Path) -> JournalEntry | None:
     with contextlib.suppress(DamagedError):
         summary = summarise(json_lines.read_record(folder / RESULTS_FILE, RunResult), folder=None)
         entry = entry_of(planned, summary, folder, summary.seconds)
-        features = simulation.features_of(Recording(folder, planned.scenario)) if entry.drawn else ()
+        features = simulation.features_of(Recording(folder, planned.scenario)) if entry.generated else ()
         return replace(entry, features=features)
     return None
 
@@ -239,7 +239,7 @@ def _result(
             )
         agreed = ended.returncode == exit_code(result.verdict, interrupted=result.interrupted)
         killed = cut_short and ended.returncode == -signal.SIGKILL
-        if agreed or killed or result.verdict is Verdict.VIOLATED:
+        if agreed or killed or result.verdict is Verdict.FAILED:
             return result
     if hung:
         why = hung

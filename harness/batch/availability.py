@@ -33,9 +33,9 @@ from harness.files import Scratch
 from harness.history.record.run_directory import ELSEWHERE
 from harness.run import capabilities
 from harness.scenario import assembly
-from harness.scenario.assembly import in_search
+from harness.scenario.assembly import in_fuzzing
 from harness.scenario.generated import fault_steps, scenarios
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import MOST_NODES, Scenario
 
 LEAST_FREE_BYTES = 16 << 20
@@ -199,27 +199,32 @@ class _MachineTrial:
         return self.kind.cluster(ClusterConfig(names=assembly.node_names(nodes), folder=self._folder))
 
 
-def fit(aim: Aim, named: Collection[str] = ()) -> Aim:
-    """Ask the machines which abilities they lack here, and return the aim without the faults that need those.
+def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
+    """Return the fuzz target without the faults that need abilities that the machines lack here.
 
     Raises UsageError if the machines do not work, lack the system's programs, or can't do a fault that is `named`.
     """
-    kind = aim.machines
+    kind = fuzz_target.machines
     if assembly.is_simulator(kind):
-        return aim
+        return fuzz_target
     if assembly.runs_on_hosts(kind):
         raise UsageError(f"--machines {kind}: a search does not run on your hosts")
-    needed = (each for fault in in_search() for each in fault_steps.needs(fault).values())
+    needed = (each for fault in in_fuzzing() for each in fault_steps.needs(fault).values())
     subjects = {
         each.__name__: (each,) for each in (*capabilities.BUILT_IN, *needed) if isinstance(each, type)
     }
-    sample = replace(scenarios.scenario(0, aim), faults=())
+    sample = replace(scenarios.scenario(0, fuzz_target), faults=())
     answers = on_kind(kind, {"": sample, **subjects})
     if answers[""].works is False:
         raise UsageError(f"on {kind} machines: {answers[''].why}")
-    aim = replace(aim, lacking=tuple(sorted(name for name in subjects if answers[name].works is False)))
-    if impossible := [name for name in named if name not in fault_steps.possible(aim.lacking)]:
+    fuzz_target = replace(
+        fuzz_target, lacking=tuple(sorted(name for name in subjects if answers[name].works is False))
+    )
+    if impossible := [name for name in named if name not in fault_steps.possible(fuzz_target.lacking)]:
         raise UsageError(f"--fault {impossible[0]}: {kind} machines can't do that here")
     return replace(
-        aim, faults=tuple(name for name in aim.faults if name in fault_steps.possible(aim.lacking))
+        fuzz_target,
+        faults=tuple(
+            name for name in fuzz_target.faults if name in fault_steps.possible(fuzz_target.lacking)
+        ),
     )

@@ -38,7 +38,7 @@ T = TypeVar("T", bound=Struct)
 
 JOURNAL = "journal.jsonl"
 SHORTEST = "shortest"
-FAILED = "failed"
+FAILED_SCENARIOS = "failed"
 
 
 @contextlib.contextmanager

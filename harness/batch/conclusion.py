@@ -13,7 +13,7 @@ from harness import files
 from harness.api.configuration import Measurement
 from harness.api.machine import describe_deaths
 from harness.batch import batch_directory
-from harness.batch.batch_directory import FAILED
+from harness.batch.batch_directory import FAILED_SCENARIOS
 from harness.batch.known_findings import KnownFinding
 from harness.batch.records import (
     NIGHTLY,
@@ -111,7 +111,7 @@ def conclude_cell(
 def hide_known(run: JournalEntry, known: Sequence[KnownFinding]) -> RunSummary:
     """Return the summary of a run. If a known finding would cover up another cause, leave that finding out."""
     summary, rest, verdict = run.summary, unexcused(run, known), state_of([run], known).verdict
-    if verdict is Verdict.HOLDS or len(rest) == len(summary.causes):
+    if verdict is Verdict.PASSED or len(rest) == len(summary.causes):
         return summary
     headline = summary.error if summary.error and verdict is Verdict.ERROR else gravest_title(verdict, rest)
     return replace(summary, verdict=verdict, headline=headline, causes=tuple(rest))
@@ -154,7 +154,7 @@ def nothing_asked(failures: Mapping[str, str | None], cells: Sequence[CellResult
     """Return a gap if none of the cells' `failures` applies, or if only probes ran and could measure nothing."""
     if all(failures.get(cell.name) == PROBE for cell in cells):
         states = {copy.state for each in measurements(cells) for copy in each.copies}
-        return ["these machines let the probe hold back no copy"] if states == {"impossible"} else []
+        return ["these machines let the probe stall no copy"] if states == {"impossible"} else []
     asked = {cell.state for cell in cells if failures.get(cell.name) not in (None, *NO_FAILURES)}
     return ["no failure applies"] if asked == {CellState.INAPPLICABLE} else []
 
@@ -218,13 +218,13 @@ def save(result: BatchResult) -> str | None:
     folder = Path(result.folder)
     cells = {cell.name: cell.example for cell in result.cells if cell.state in _FAILING}
     examples = (*cells.values(), *(each.example for each in result.findings if cells.keys() & each.cells))
-    # A cell can fail with runs that held, if it was to show a planted bug.
-    names = {Path(run.name).name for run in examples if run and run.verdict is not Verdict.HOLDS}
+    # A cell can fail with runs that passed, if it was to show a planted bug.
+    names = {Path(run.name).name for run in examples if run and run.verdict is not Verdict.PASSED}
     wanted = (folder / CELLS / f"{name}.yaml" for name in names)
     sources = [path for path in sorted(wanted) if path.is_file() and not path.is_symlink()]
     with files.explain_write_errors(folder):
-        Manifest(folder).remove(folder / FAILED)  # a resumed batch may have fewer failures
+        Manifest(folder).remove(folder / FAILED_SCENARIOS)  # a resumed batch may have fewer failures
         for path in sources:
-            files.claim(folder / FAILED).mkdir(exist_ok=True)
-            files.write(folder / FAILED / path.name, path.read_bytes())
-    return FAILED if sources else None
+            files.claim(folder / FAILED_SCENARIOS).mkdir(exist_ok=True)
+            files.write(folder / FAILED_SCENARIOS / path.name, path.read_bytes())
+    return FAILED_SCENARIOS if sources else None

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from harness.batch import batch_directory, retention, shrinker
 from harness.batch.attempts import Attempts
-from harness.batch.records import Batch, JournalEntry, Shortest, violated_causes
+from harness.batch.records import Batch, JournalEntry, Shortest, failed_causes
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.files import Manifest, Scratch
 from harness.scenario import assembly, scenario_file
@@ -63,9 +63,7 @@ class ShrinkQueue:
         if planned.subject is None or planned.purpose is Purpose.AUXILIARY:
             return []
         subject = planned.subject or planned.scenario.system
-        return [
-            cause.key for cause in violated_causes(entry.summary) if (subject, cause.key) not in self._seen
-        ]
+        return [cause.key for cause in failed_causes(entry.summary) if (subject, cause.key) not in self._seen]
 
     def add(self, planned: PlannedRun, entry: JournalEntry) -> None:
         """Save the run's scenario for each new finding, and queue that finding."""
@@ -166,7 +164,7 @@ class _Trials:
             )
             entry = await self._maker.make(planned, folder, left_s)
         self._run_s = entry.seconds
-        if any(cause.key == self._order.key for cause in violated_causes(entry.summary)):
+        if any(cause.key == self._order.key for cause in failed_causes(entry.summary)):
             return True
         if keep:
             retention.discard(Manifest(self._order.batch), self._home)

@@ -74,6 +74,6 @@ def recover_violation(
 
 def is_violation(entry: JournalEntry, known: Sequence[KnownFinding]) -> bool:
     """Return whether a run showed a violation that was provoked, or that no known finding excuses."""
-    return entry.summary.verdict is Verdict.VIOLATED and (
+    return entry.summary.verdict is Verdict.FAILED and (
         entry.provoked or state_of([entry], known) is CellState.FAILING
     )

@@ -24,7 +24,7 @@ def heed(batch: Batch, questions: Mapping[str, Hashable]) -> Batch:
 
 
 def _doubt(run: JournalEntry, guard: JournalEntry | None) -> JournalEntry:
-    if guard is None or run.summary.verdict is not Verdict.HOLDS:
+    if guard is None or run.summary.verdict is not Verdict.PASSED:
         return run
     doubt = RootCause(
         verdict=Verdict.INCONCLUSIVE,

@@ -57,7 +57,7 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The commit of the system's source, if a nightly plan names the source."""
     hung: bool = False
     """True if the run was stopped at its time limit."""
-    drawn: bool = False
+    generated: bool = False
     """True if the run's purpose was `Purpose.FUZZING`."""
     provoked: bool = False
     """True if a violation was expected because the run tests Acked itself. Such a violation is not a finding."""
@@ -149,14 +149,14 @@ def by_cell(runs: Iterable[JournalEntry]) -> defaultdict[str, list[JournalEntry]
 
 def violations(run: JournalEntry) -> list[RootCause]:
     """Return the findings of a run. A provoked violation is none."""
-    return [] if run.provoked else violated_causes(run.summary)
+    return [] if run.provoked else failed_causes(run.summary)
 
 
-def violated_causes(summary: RunSummary) -> list[RootCause]:
-    """Return the causes that make a run violated, one for each key."""
+def failed_causes(summary: RunSummary) -> list[RootCause]:
+    """Return the causes that make a run fail, one for each key."""
     first: dict[str, RootCause] = {}
     for cause in summary.causes:
-        if cause.verdict is Verdict.VIOLATED:
+        if cause.verdict is Verdict.FAILED:
             first.setdefault(cause.key, cause)
     return list(first.values())
 
@@ -164,7 +164,7 @@ def violated_causes(summary: RunSummary) -> list[RootCause]:
 def loses(run: JournalEntry, key: str) -> bool:
     """Return whether the violation with this key lost writes. A loss that no cause claims counts for all."""
     summary = run.summary
-    losing = {c.key for c in summary.causes if c.lost_write is not None and c.verdict is not Verdict.HOLDS}
+    losing = {c.key for c in summary.causes if c.lost_write is not None and c.verdict is not Verdict.PASSED}
     return key in losing if losing else (summary.lost or 0) > (summary.permitted or 0)
 
 
@@ -178,7 +178,7 @@ def unexcused(run: JournalEntry, known: Sequence[KnownFinding]) -> list[RootCaus
     return [
         cause
         for cause in run.summary.causes
-        if cause.verdict is not Verdict.VIOLATED or not excuse(run, cause.key, known)
+        if cause.verdict is not Verdict.FAILED or not excuse(run, cause.key, known)
     ]
 
 
@@ -186,14 +186,14 @@ def judged(run: JournalEntry) -> bool:
     """Return whether a run was judged in full. Only such a run shows that a finding did not occur."""
     summary = run.summary
     verdicts = {summary.verdict, *(cause.verdict for cause in summary.causes)}
-    return verdicts <= {Verdict.HOLDS, Verdict.VIOLATED} and not (summary.error or summary.interrupted)
+    return verdicts <= {Verdict.PASSED, Verdict.FAILED} and not (summary.error or summary.interrupted)
 
 
 def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> CellState:
     """Return the gravest state among the runs of one cell.
 
-    A cell that provokes a violation passes if any run shows one. A drawn fault often has nothing to act on, so an
-    inconclusive or skipped seed of a search counts only if no seed was judged.
+    A cell that provokes a violation passes if any run shows one. A generated fault often has nothing to act on,
+    so an inconclusive or skipped seed of a search counts only if no seed was judged.
     """
     states = [(run, _state(run, known)) for run in runs]
     if any(run.provoked and state is CellState.PASSING for run, state in states):
@@ -201,20 +201,20 @@ def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> Cel
     telling = [
         state
         for run, state in states
-        if not run.drawn or state.verdict is not Verdict.INCONCLUSIVE or violations(run)
+        if not run.generated or state.verdict is not Verdict.INCONCLUSIVE or violations(run)
     ]
-    return min(telling or (state for _, state in states), key=CellState.rank, default=CellState.NOT_REACHED)
+    return min(telling or (state for _, state in states), key=CellState.rank, default=CellState.NOT_RUN)
 
 
 def _state(run: JournalEntry, known: Sequence[KnownFinding]) -> CellState:
     summary = run.summary
     if violations(run):
-        rest = [Verdict.HOLDS, *(cause.verdict for cause in unexcused(run, known))]
+        rest = [Verdict.PASSED, *(cause.verdict for cause in unexcused(run, known))]
         if summary.error or summary.interrupted:
             rest.append(Verdict.ERROR if summary.error else Verdict.INCONCLUSIVE)
-        return CellState.KNOWN if merge(rest) is Verdict.HOLDS else CellState.of(merge(rest))
+        return CellState.KNOWN if merge(rest) is Verdict.PASSED else CellState.of(merge(rest))
     if summary.skipped:
         return CellState.SKIPPED if summary.applies else CellState.INAPPLICABLE
     if run.provoked and summary.verdict is not Verdict.ERROR:
-        return CellState.PASSING if summary.verdict is Verdict.VIOLATED else CellState.INCONCLUSIVE
+        return CellState.PASSING if summary.verdict is Verdict.FAILED else CellState.INCONCLUSIVE
     return CellState.FLAKY if summary.flaky else CellState.of(summary.verdict)

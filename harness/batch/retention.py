@@ -73,11 +73,11 @@ def choose_surplus(
 ) -> Iterator[KeptRun]:
     """Yield the runs that have `expired`, and as many more as bring all runs down to `most_bytes`."""
     runs = sorted(runs, key=lambda run: run.started)
-    examples = {run.failure: run for run in runs if run.verdict is not Verdict.HOLDS}
+    examples = {run.failure: run for run in runs if run.verdict is not Verdict.PASSED}
 
     def worth(run: KeptRun) -> tuple[bool, ...]:
-        failed, example = run.verdict is not Verdict.HOLDS, examples.get(run.failure) is run
-        return not expired(run), failed, example, not run.excused, run.verdict is Verdict.VIOLATED
+        failed, example = run.verdict is not Verdict.PASSED, examples.get(run.failure) is run
+        return not expired(run), failed, example, not run.excused, run.verdict is Verdict.FAILED
 
     excess = sum(run.size_bytes for run in runs) - most_bytes
     for run in sorted(runs, key=worth):
@@ -144,7 +144,7 @@ class Pruner:
         policy, manifest_of = self._policy, functools.cache(Manifest)
 
         def too_old(run: KeptRun) -> bool:
-            limit_s = policy.passed_s if run.verdict is Verdict.HOLDS else policy.failed_s
+            limit_s = policy.passed_s if run.verdict is Verdict.PASSED else policy.failed_s
             return (now - run.started).total_seconds() >= limit_s
 
         def expired(run: KeptRun) -> bool:
@@ -153,7 +153,7 @@ class Pruner:
         for run in list(choose_surplus(self.kept.values(), expired=expired, most_bytes=policy.size_bytes)):
             path = self._root / self.kept.pop(run.folder).folder
             if (manifest := manifest_of(path.parents[1])).original:
-                discard(manifest, path, scenario=run.verdict is Verdict.HOLDS or too_old(run))
+                discard(manifest, path, scenario=run.verdict is Verdict.PASSED or too_old(run))
 
     def _add_run(self, folder: Path, run: JournalEntry) -> None:
         failure = " ".join((run.cell, *sorted(cause.key for cause in violations(run))))
@@ -173,7 +173,9 @@ def is_plain(run: JournalEntry) -> bool:
     """Return whether a run's folder shows nothing that a reader must see: no violation, error or doubtful loss."""
     summary = run.summary
     doubtful = (summary.lost or 0) > (summary.permitted or 0)
-    return summary.verdict in (Verdict.HOLDS, Verdict.INCONCLUSIVE) and not doubtful and not summary.first_try
+    return (
+        summary.verdict in (Verdict.PASSED, Verdict.INCONCLUSIVE) and not doubtful and not summary.first_try
+    )
 
 
 def tries_of(batch: Path, name: str) -> Iterator[Path]:

@@ -1,4 +1,4 @@
-"""Decides which runs get a second try: real runs that were inconclusive or failed. If it holds, the run is flaky.
+"""Decides which runs get a second try: real runs that were inconclusive or failed. If it passes, the run is flaky.
 
 A second try can't hide a failure of the system. A run is never made again after a violation, or after a loss that
 is not proved to be permitted. Both tries are kept. A search has other seeds, so it repeats only a starved run.
@@ -62,10 +62,10 @@ def first_try(entry: JournalEntry, folder: Path) -> FirstTry | None:
         return None
     if entry.hung or assembly.is_simulator(run.machines):
         return None
-    if (run.lost or 0) > (run.permitted or 0) or any(each.verdict is Verdict.VIOLATED for each in run.checks):
+    if (run.lost or 0) > (run.permitted or 0) or any(each.verdict is Verdict.FAILED for each in run.checks):
         return None
     shortage = _shortage(folder)
-    if entry.drawn and shortage is None:
+    if entry.generated and shortage is None:
         return None
     return FirstTry(
         verdict=run.verdict,
@@ -82,9 +82,9 @@ def first_try(entry: JournalEntry, folder: Path) -> FirstTry | None:
 def combine(entry: JournalEntry, first: FirstTry, second: JournalEntry) -> JournalEntry:
     """Return the entry for both tries. The first stands if the second was cut short without a violation."""
     run = second.summary
-    if (run.interrupted or (run.skipped and run.applies)) and run.verdict is not Verdict.VIOLATED:
+    if (run.interrupted or (run.skipped and run.applies)) and run.verdict is not Verdict.FAILED:
         return entry
-    summary = replace(run, first_try=first, flaky=run.verdict is Verdict.HOLDS)
+    summary = replace(run, first_try=first, flaky=run.verdict is Verdict.PASSED)
     return replace(second, started=entry.started, seconds=entry.seconds + second.seconds, summary=summary)
 
 

@@ -1,4 +1,4 @@
-"""Shrinks a violated run to the fewest faults and operations that still cause the violation.
+"""Shrinks a failed run to the fewest faults and operations that still cause the violation.
 
 The shrinker first turns the run's operations into a script (`harness.scenario.workloads.script`), so that it can
 drop any operation while the others keep their times. It simulates each smaller scenario, and keeps the scenario
@@ -123,9 +123,9 @@ class _Shrinker:
 
     async def _fails(self, scenario: Scenario) -> bool:
         """Run a scenario. It becomes the best so far if it shows the same cause."""
-        if violated := await self._trials.fails(scenario):
+        if failed := await self._trials.fails(scenario):
             self.best = scenario
-        return violated
+        return failed
 
     async def _drop_faults(self) -> None:
         await self._try(final_power_cut=False)

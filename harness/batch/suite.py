@@ -101,19 +101,19 @@ class Suite(Protocol):
 
 
 class ListedRuns(Generic[RunT]):
-    """A suite that is known beforehand. With `until_violated`, a violation ends the runs of its cell.
+    """A suite that is known beforehand. With `until_failed`, a violation ends the runs of its cell.
 
     Raises UsageError if two runs need the same folder.
     """
 
-    def __init__(self, runs: Iterable[RunT], *, until_violated: bool = False) -> None:
+    def __init__(self, runs: Iterable[RunT], *, until_failed: bool = False) -> None:
         self.runs = tuple(runs)
         folders = Counter(each.name + suffix for each in self.runs for suffix in ("", AGAIN))
         if clash := next((name for name, count in folders.items() if count > 1), None):
             raise UsageError(f"two runs would be called {clash}: rename one of the scenarios")
         self.scenarios = [each.scenario for each in self.runs]
         self._waiting = list(self.runs)
-        self._until_violated = until_violated
+        self._until_failed = until_failed
 
     def next(self, left_s: float, busy: Collection[str]) -> RunT | None:
         """Return the first run whose machines are free."""
@@ -122,12 +122,12 @@ class ListedRuns(Generic[RunT]):
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Learn how a run ended."""
-        if self._until_violated and entry.summary.verdict is Verdict.VIOLATED:
+        if self._until_failed and entry.summary.verdict is Verdict.FAILED:
             self._waiting = [each for each in self._waiting if each.cell != planned.cell]
         return entry
 
     def conclude(self, batch: Batch) -> BatchResult:
-        """Return the result. A cell holds only if all its runs were made."""
+        """Return the result. A cell passes only if all its runs were made."""
         made, planned = by_cell(batch.runs), dict[str, list[PlannedRun]]()
         for each in self.runs:
             planned.setdefault(each.cell, []).append(each)
@@ -137,9 +137,9 @@ class ListedRuns(Generic[RunT]):
 
 def _cell(name: str, planned: Sequence[PlannedRun], made: Sequence[JournalEntry]) -> CellResult:
     cell = conclusion.conclude_cell(name, made, group=planned[0].scenario.mode)
-    if len(made) < len(planned) and cell.state.verdict is Verdict.HOLDS:
+    if len(made) < len(planned) and cell.state.verdict is Verdict.PASSED:
         headline = f"only {len(made)} of {plural(len(planned), 'run')} were made"
-        return replace(cell, state=CellState.NOT_REACHED, headline=headline, why="")
+        return replace(cell, state=CellState.NOT_RUN, headline=headline, why="")
     return cell
 
 

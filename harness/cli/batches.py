@@ -175,7 +175,7 @@ def save(result: BatchResult) -> BatchResult:
     def write() -> None:
         nonlocal saved
         steps.record_end(folder)
-        saved = replace(result, failed=conclusion.save(result))
+        saved = replace(result, failed_scenarios_directory=conclusion.save(result))
         files.write_json(folder / BATCH_FILE, saved)
         batch_report.write(folder)
 
@@ -207,8 +207,8 @@ def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
     for warning in batch_text.caveats(result):
         display.say(f"  warning: {warning}")
     display.say(f"  {result.about}")
-    if result.failed:
-        display.say(f"  what failed, again: {batch_text.again(folder / result.failed)}")
+    if result.failed_scenarios_directory:
+        display.say(f"  what failed, again: {batch_text.again(folder / result.failed_scenarios_directory)}")
     if result.interrupted:
         same = result.command == NIGHTLY or chosen.resume
         resume = [*steps.command_words(), *(() if same else ("--resume", result.folder))]
@@ -226,7 +226,7 @@ def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
         result.verdict,
         interrupted=result.interrupted,
         flaky=any(cell.state is CellState.FLAKY for cell in result.cells),
-        some_held=any(cell.state.verdict is Verdict.HOLDS for cell in result.cells),
+        some_passed=any(cell.state.verdict is Verdict.PASSED for cell in result.cells),
     )
 
 

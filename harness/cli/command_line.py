@@ -67,7 +67,7 @@ def _read_summary(command: str) -> str:
 def cli() -> None:
     """Check whether every write that a replicated system acknowledged was still there after the crash.
 
-    Exit codes: 0 holds, 1 violated, 2 inconclusive, 3 harness error, 64 usage, 130 interrupted.
+    Exit codes: 0 passed, 1 failed, 2 inconclusive, 3 harness error, 64 usage, 130 interrupted.
     """
 
 

@@ -25,10 +25,10 @@ if TYPE_CHECKING:
     from rich.text import Text
 
 _STYLES = {
-    Verdict.HOLDS: "blue",
+    Verdict.PASSED: "blue",
     Verdict.INCONCLUSIVE: "yellow",
     Verdict.ERROR: "magenta",
-    Verdict.VIOLATED: "bold red",
+    Verdict.FAILED: "bold red",
     "not judged": "dim",
 }
 

@@ -52,7 +52,7 @@ exit_codes = click.option(
     type=click.Choice(("acked", "bisect")),
     default="acked",
     expose_value=False,  # `command_line.exit_status` reads it, because usage errors are translated, too
-    help="bisect: 0 holds, 1 violated, 125 inconclusive, 128 error, as `git bisect run` expects.",
+    help="bisect: 0 passed, 1 failed, 125 inconclusive, 128 error, as `git bisect run` expects.",
 )
 
 

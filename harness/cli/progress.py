@@ -81,14 +81,14 @@ class BatchProgress:
     def _details(self, entry: JournalEntry, place: str) -> str:
         """Only the first run with a certain error, or reason to skip, spells it out."""
         run = conclusion.hide_known(entry, self.record.known)
-        if (why := run.skipped or run.error) and run.verdict is not Verdict.VIOLATED:
+        if (why := run.skipped or run.error) and run.verdict is not Verdict.FAILED:
             first = self._first_places.setdefault(why, place)
             return f": {why}" if first == place else f": see {first}"
         failovers = plural(run.failovers, "failover")
         figures = f"{run.acknowledged} acknowledged, {summary_text.losses(run)}, {failovers}"
         if run.fault:
             figures = ", ".join(filter(None, (figures, summary_text.stop(run), summary_text.left_out(run))))
-        headline = "" if run.verdict is Verdict.HOLDS else f": {overview.headline(run)}"
+        headline = "" if run.verdict is Verdict.PASSED else f": {overview.headline(run)}"
         return f", {figures}, {entry.seconds:.1f} s{headline}"
 
     def _time_left(self) -> str:
@@ -137,7 +137,10 @@ def run_view(folder: Path) -> LiveView:
         return LiveView()
     rows = [
         ("rate", f"{now.rate:,.0f} operations/s"),
-        ("acknowledged", f"{plural(now.acknowledged, 'write')}; {now.failed} failed, {now.unknown} unknown"),
+        (
+            "acknowledged",
+            f"{plural(now.acknowledged, 'write')}; {now.failed_operations} failed, {now.unknown} unknown",
+        ),
         ("latency", latency(now.latency)),
         ("active faults", ", ".join(now.faults) or "none"),
         *((each.node, _role(each, ", ")) for each in now.nodes),

@@ -1,7 +1,7 @@
 """Standard output and error that never cause a wrong exit code, and never pass a command to the terminal.
 
 `acked run … | head` closes standard output early, and so does a closed terminal. Python would then print a
-traceback and exit with status 1, which here means *violated*. These streams drop the output instead. Everything
+traceback and exit with status 1, which here means *failed*. These streams drop the output instead. Everything
 prints through them: click, rich, argparse, plug-ins and the interpreter.
 """
 
@@ -84,7 +84,7 @@ def finish(code: int, output: TolerantStream) -> int:
     if output.failure is None:
         return code
     sys.stderr.write(f"acked: standard output can't be written: {output.failure.strerror}\n")
-    return ExitCode.ERROR if code in (ExitCode.HOLDS, ExitCode.INCONCLUSIVE) else code
+    return ExitCode.ERROR if code in (ExitCode.PASSED, ExitCode.INCONCLUSIVE) else code
 
 
 def _text(output: TolerantStream, former: TextIO | None) -> TextIO:

@@ -2,9 +2,9 @@
 
 Chooses the next run of a search. This is a pure core.
 
-The seeds run in rounds of a fixed size. The scenario of a seed depends only on the seed, the aim, and the results
-of the rounds before the previous one. The number and speed of the workers therefore never change a search. The
-previous round is left out so that workers need not wait for its slowest run.
+The seeds run in rounds of a fixed size. The scenario of a seed depends only on the seed, the fuzz target, and
+the results of the rounds before the previous one. The number and speed of the workers therefore never change a
+search. The previous round is left out so that workers need not wait for its slowest run.
 """
 
 import re
@@ -21,7 +21,7 @@ from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.history.record.batch_result import BatchResult, Section
 from harness.randomness import Draws, derive
 from harness.scenario.generated import scenarios
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import Scenario
 from harness.text import brief, plural
 from harness.verdict import Verdict
@@ -51,10 +51,12 @@ class Fuzzing:
     Each of the `modes` that the user named is a cell, and must be judged. Otherwise all seeds are one cell.
     """
 
-    def __init__(self, aim: Aim, *, first: int, limit: int | None, modes: Sequence[str] = ()) -> None:
+    def __init__(
+        self, fuzz_target: FuzzTarget, *, first: int, limit: int | None, modes: Sequence[str] = ()
+    ) -> None:
         self._limit, self._modes = limit, modes
-        self._search = Search(aim, first=first, limit=limit)
-        self.scenarios = [scenarios.scenario(first, aim)]
+        self._search = Search(fuzz_target, first=first, limit=limit)
+        self.scenarios = [scenarios.scenario(first, fuzz_target)]
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
         """Return the next seed."""
@@ -75,10 +77,7 @@ class Fuzzing:
         gaps = [f"only {len(batch.runs)} of {self._limit} seeds ran"] if missing else []
         result = conclusion.conclude_batch(batch, cells, gaps=gaps)
         verdicts = Counter(run.summary.verdict for run in batch.runs)
-        counts = ", ".join(
-            f"{count} {'held' if verdict is Verdict.HOLDS else verdict}"
-            for verdict, count in sorted(verdicts.items())
-        )
+        counts = ", ".join(f"{count} {verdict}" for verdict, count in sorted(verdicts.items()))
         findings = f"{plural(len(result.findings), 'finding')} in " if result.findings else ""
         headline = f"{findings}{plural(len(batch.runs), 'seed')} from {self._search.first} on"
         coverage = _groups(self._search.coverage)
@@ -154,11 +153,13 @@ MOST_FAULTS: Final = 8
 class Search:
     """A coverage-guided search over `limit` seeds from `first` on. None is no limit."""
 
-    def __init__(self, aim: Aim, *, first: int, limit: int | None = None, size: int = ROUND) -> None:
+    def __init__(
+        self, fuzz_target: FuzzTarget, *, first: int, limit: int | None = None, size: int = ROUND
+    ) -> None:
         self.first = first
         self.coverage: dict[str, int] = {}
         """The features seen, each with the first seed that showed it."""
-        self._aim = aim
+        self._fuzz_target = fuzz_target
         self._limit = limit
         self._size = size
         self._handed = 0
@@ -197,10 +198,10 @@ class Search:
         draws = Draws(derive(seed, "search"))
         recording = RecordingPolicy.DISCARD if draws.below(TWICE) else RecordingPolicy.COMPARE
         if parents and draws.chance(MUTATED):
-            scenario = scenarios.mutated(draws.choice(parents), seed, self._aim)
+            scenario = scenarios.mutated(draws.choice(parents), seed, self._fuzz_target)
         else:
             scenario = scenarios.scenario(
-                seed, self._aim, lambda feature: self.coverage.get(feature, seed) < known_below
+                seed, self._fuzz_target, lambda feature: self.coverage.get(feature, seed) < known_below
             )
         return PlannedRun(
             name=f"seed-{seed}",

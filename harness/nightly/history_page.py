@@ -160,7 +160,7 @@ def _regression(name: str, nights: Sequence[_Night]) -> _Regression | None:
         if case.state is CellState.FAILING or not current.isdisjoint(night.history.open):
             bad = night
         elif (
-            bad and case.state.verdict is Verdict.HOLDS and all(cell != name for cell, _ in night.unresolved)
+            bad and case.state.verdict is Verdict.PASSED and all(cell != name for cell, _ in night.unresolved)
         ):
             good = night
             break

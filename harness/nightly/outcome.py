@@ -150,7 +150,7 @@ def _with_waiting(cells: Sequence[CellOutcome], before: NightHistory) -> Iterato
 
 def _not_repeated(cells: Sequence[CellOutcome], after: NightHistory) -> Iterator[str]:
     """Name the earlier failures of the cells that pass only because the failing seed had no run."""
-    passing = {cell.name for cell in cells if cell.state.verdict is Verdict.HOLDS}
+    passing = {cell.name for cell in cells if cell.state.verdict is Verdict.PASSED}
     for (cell, key), each in after.unresolved().items():
         if cell in passing:
             yield f"seed {each.seed} of {cell} had shown {key}, and did not run again"
@@ -229,7 +229,7 @@ def _changes(
         if old and build and old != build:
             yield NightChange("version", subject, f"{old} is now {build}.")
     for cell in cells:
-        was = before.states.get(cell.name, CellState.WAITING if cell.rotation else CellState.NOT_REACHED)
+        was = before.states.get(cell.name, CellState.WAITING if cell.rotation else CellState.NOT_RUN)
         only_its_turn = cell.state is CellState.WAITING or (
             was is CellState.WAITING and cell.state in (CellState.PASSING, CellState.INAPPLICABLE)
         )
@@ -237,7 +237,7 @@ def _changes(
             yield NightChange("cell added", cell.name, f"{cell.name} is new in the plan: {cell.state}.")
         elif cell.state is not was and not only_its_turn:
             sentence = f"{cell.name} went from {was} to {cell.state}."
-            better = cell.state.rank() > was.rank() and cell.state.verdict is Verdict.HOLDS
+            better = cell.state.rank() > was.rank() and cell.state.verdict is Verdict.PASSED
             yield NightChange("better" if better else "worse", cell.name, sentence)
     for name in before.planned:
         if name not in after.planned:
@@ -258,6 +258,6 @@ def _sections(result: NightResult) -> Iterator[Section]:
     ages = Counter(cell.last_ran for cell in result.cells if cell.state is CellState.WAITING)
     waiting = (f"{plural(count, 'cell')}: {age}" for age, count in sorted(ages.items()))
     yield Section("Cells that wait for their turn", tuple(waiting))
-    missed = (cell for cell in result.cells if cell.missed_seeds and cell.state.verdict is Verdict.HOLDS)
+    missed = (cell for cell in result.cells if cell.missed_seeds and cell.state.verdict is Verdict.PASSED)
     seeds = (f"{cell.name}: {', '.join(map(str, cell.missed_seeds))}" for cell in missed)
     yield Section("Fixed seeds that did not run", tuple(seeds))

@@ -24,12 +24,12 @@ from harness.batch.retention import KeepPolicy
 from harness.errors import MissingError, UsageError
 from harness.history.record import run_directory
 from harness.scenario import assembly, fields, overrides, scenario, scenario_file, yaml_document
-from harness.scenario.assembly import in_search
+from harness.scenario.assembly import in_fuzzing
 from harness.scenario.builtin import fault_scenarios, known_issues, matrix, timeouts
 from harness.scenario.builtin.matrix import MatrixColumn
 from harness.scenario.fields import Reader, Readers, Validator
 from harness.scenario.generated import scenarios, target
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import InvalidValue, Problem, ScenarioError, YamlNode
@@ -47,8 +47,8 @@ class CellList(Struct, frozen=True, forbid_unknown_fields=True):
 class PlannedCell(Struct, frozen=True, kw_only=True):
     """A cell with everything that its runs need. `new_seeds` is None if only the budget limits them.
 
-    With an `aim`, each seed draws its own scenario, and `scenario` is only one of them. A `provoked` cell has a
-    planted bug, and passes once a seed is violated.
+    With a `fuzz_target`, each seed draws its own scenario, and `scenario` is only one of them. A `provoked` cell
+    has a planted bug, and passes once a seed fails.
     """
 
     cell: NightCell
@@ -57,13 +57,17 @@ class PlannedCell(Struct, frozen=True, kw_only=True):
     share: float = 1.0
     fixed_seeds: tuple[int, ...] = (1,)
     new_seeds: int | None = None
-    aim: Aim | None = None
+    fuzz_target: FuzzTarget | None = None
     provoked: bool = False
     guards: str = ""
 
     def scenario_of(self, seed: int) -> Scenario:
         """Return the scenario of a seed."""
-        return scenarios.scenario(seed, self.aim) if self.aim else replace(self.scenario, seed=seed)
+        return (
+            scenarios.scenario(seed, self.fuzz_target)
+            if self.fuzz_target
+            else replace(self.scenario, seed=seed)
+        )
 
     @property
     def name(self) -> str:
@@ -105,8 +109,13 @@ class NightPlan(Struct, frozen=True, kw_only=True):
     def fit_to_host(self) -> "NightPlan":
         """Return the plan that generates only the faults that this host can inject. Raises UsageError."""
         cells = (
-            replace(each, aim=availability.fit(each.aim, () if each.provoked else each.aim.faults))
-            if each.aim
+            replace(
+                each,
+                fuzz_target=availability.fit(
+                    each.fuzz_target, () if each.provoked else each.fuzz_target.faults
+                ),
+            )
+            if each.fuzz_target
             else each
             for each in self.cells
         )
@@ -115,7 +124,7 @@ class NightPlan(Struct, frozen=True, kw_only=True):
     def limit_s(self, cell: PlannedCell) -> float:
         """Return the time after which a run counts as hung."""
         waits_s = sum(step.longest_wait_s for step in cell.scenario.faults)
-        waits_s += cell.scenario.recovery_s if cell.aim or cell.scenario.final_power_cut else 0
+        waits_s += cell.scenario.recovery_s if cell.fuzz_target or cell.scenario.final_power_cut else 0
         return self.run_limit_s or cell.least_s + waits_s + max(30.0, self.budget_s / 4)
 
 
@@ -149,7 +158,7 @@ _SEEDS: Readers = {
     "fixed": lambda node: tuple(dict.fromkeys(map(fields.integer(0, 2**63 - 1), node.elements))),
     "new": fields.integer(0, 10**6),
 }
-_SUITES = ("scenarios", "failures", "faults", "drawn", "bugs")
+_SUITES = ("scenarios", "failures", "faults", "generated", "bugs")
 """The keys of an entry that name its suite."""
 
 _ENTRY: Readers = {
@@ -192,8 +201,8 @@ class _MatrixCell(NamedTuple):
             plan, _ = matrix.fit_to_machines(usual, configured=False)
         if plan != usual:
             cluster = self._cluster(plan, changes)
-        if plan.timer_s and not self.column.variant:
-            cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, plan.timer_s))
+        if plan.least_timeout_s and not self.column.variant:
+            cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, plan.least_timeout_s))
         return matrix.scenario(cluster, self.column, plan.seed)
 
     def _cluster(self, plan: matrix.Plan, changes: Sequence[Override]) -> Scenario:
@@ -207,19 +216,21 @@ class _MatrixCell(NamedTuple):
 
 
 class _Search(NamedTuple):
-    """An entry with `drawn`, and the `faults` that it may draw, or an element of `bugs`."""
+    """An entry with `generated`, and the `faults` that it may draw, or an element of `bugs`."""
 
     base: Path
     faults: tuple[str, ...] = ()
     bug: str | None = None
 
-    def aim(self, changes: Sequence[Override]) -> Aim:
-        """Return the aim of the cell. Raises UsageError."""
+    def fuzz_target(self, changes: Sequence[Override]) -> FuzzTarget:
+        """Return the fuzz target of the cell. Raises UsageError."""
         named = {each.path[0] for each in changes}
-        blank = {"name": "drawn"} if "config" in named else {"name": "drawn", "mode": Mode.ASYNC.value}
-        cluster = scenario_file.parse(blank, self.bug or "drawn", changes, base=self.base)
+        blank = (
+            {"name": "generated"} if "config" in named else {"name": "generated", "mode": Mode.ASYNC.value}
+        )
+        cluster = scenario_file.parse(blank, self.bug or "generated", changes, base=self.base)
         own = ("system", "machines", "mode", "nodes", "name")
-        return target.aim(
+        return target.fuzz_target(
             system=cluster.system,
             machines=cluster.machines,
             changes=[each for each in changes if each.path[0] not in own],
@@ -230,7 +241,7 @@ class _Search(NamedTuple):
         )
 
     def load(self, changes: Sequence[Override]) -> Scenario:
-        return scenarios.scenario(1, self.aim(changes))
+        return scenarios.scenario(1, self.fuzz_target(changes))
 
 
 _Source = Path | _MatrixCell | _Search
@@ -333,7 +344,9 @@ def _cells(
             cell=cell, scenario=scenario, commit=system.commit, share=values.get("share", 1.0), **seeds
         )
         if isinstance(source, _Search):
-            planned = replace(planned, aim=source.aim(changes), provoked=source.bug is not None)
+            planned = replace(
+                planned, fuzz_target=source.fuzz_target(changes), provoked=source.bug is not None
+            )
         elif isinstance(source, _MatrixCell):
             planned = replace(planned, guards=matrix.guarded(scenario, source.column))
         yield planned
@@ -359,18 +372,18 @@ def _note(problems: Iterable[Problem], cell: NightCell, validator: Validator) ->
 
 def _sources(entry: YamlNode, offered: Collection[str], validator: Validator) -> Iterator[_Source]:
     scenarios, faults = entry["scenarios"].elements, entry["faults"].elements
-    drawn, named = entry["drawn"], [key for key in _SUITES if entry[key].elements]
+    generated, named = entry["generated"], [key for key in _SUITES if entry[key].elements]
     if named[1:]:
         validator.reject(entry[named[1]], f"an entry has `{named[0]}` or `{named[1]}`; make two entries")
         return
     if not named:
         validator.reject(
-            entry["scenarios"], "missing; name `scenarios`, `failures`, `faults`, `drawn` or `bugs`"
+            entry["scenarios"], "missing; name `scenarios`, `failures`, `faults`, `generated` or `bugs`"
         )
-    if drawn.value == "all":
+    if generated.value == "all":
         yield _Search(validator.base)
-    elif drawn.elements:
-        kinds = (validator.read(each, fields.choice(*in_search())) for each in drawn.elements)
+    elif generated.elements:
+        kinds = (validator.read(each, fields.choice(*in_fuzzing())) for each in generated.elements)
         yield _Search(validator.base, tuple(filter(None, kinds)))
     for node in entry["bugs"].elements:
         if (pattern := validator.read(node, fields.text)) is not None:
@@ -394,7 +407,7 @@ def _identity(source: _Source, changes: Sequence[Override], system: str) -> Nigh
     if isinstance(source, Path):
         title, document = source.stem, yaml_document.read(yaml_document.read_text(source), str(source))
     else:
-        title = source.column.title if isinstance(source, _MatrixCell) else source.bug or "drawn"
+        title = source.column.title if isinstance(source, _MatrixCell) else source.bug or "generated"
         document = YamlNode({}, title)
     root = overrides.applied(document, changes)
 

@@ -106,7 +106,7 @@ class NightSchedule:
         account.spent_s += run.seconds
         account.errors += run.summary.verdict is Verdict.ERROR
         account.retired |= run.hung or bool(run.summary.skipped) or account.errors >= MOST_ERRORS
-        account.retired |= run.provoked and run.summary.verdict is Verdict.VIOLATED
+        account.retired |= run.provoked and run.summary.verdict is Verdict.FAILED
         if run.hung:
             for other in self._accounts.values():
                 other.suspect |= other.cell.cell.system == account.cell.cell.system
@@ -184,12 +184,12 @@ class NightSuite:
 
     def _planned(self, turn: NextRun) -> PlannedRun:
         cell, fixed = turn.cell, turn.seed in turn.cell.fixed_seeds
-        keep = cell.aim is None or fixed or turn.seed in self._earlier.open_seeds(cell.name)
+        keep = cell.fuzz_target is None or fixed or turn.seed in self._earlier.open_seeds(cell.name)
         return ScheduledRun(
             name=f"{cell.name}-s{turn.seed}",
             cell=cell.name,
             scenario=cell.scenario_of(turn.seed),
-            purpose=Purpose.TEST if cell.aim is None else Purpose.FUZZING,
+            purpose=Purpose.TEST if cell.fuzz_target is None else Purpose.FUZZING,
             recording=RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD,
             subject=None if cell.provoked else cell.cell.system,
             due=turn.due,

@@ -33,8 +33,13 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
     addresses = {folder: quote(f"{folder}/{REPORT_FILE}") for folder in with_pages}
     examples = overview.examples(result.cells)
     commands = [("Run all of it again", shlex.join(info.command))] if info else []
-    if result.failed:
-        commands.append(("Run what failed again", batch_text.again(Path(result.folder, result.failed))))
+    if result.failed_scenarios_directory:
+        commands.append(
+            (
+                "Run what failed again",
+                batch_text.again(Path(result.folder, result.failed_scenarios_directory)),
+            )
+        )
     return pages.render(
         "batch.html",
         result=result,

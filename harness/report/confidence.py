@@ -34,7 +34,7 @@ def of(runs: Iterable[RunSummary]) -> Certainty:
     failovers = sum(run.failovers for run in counted)
     tally = f"{lost:,} of {writes:,} writes lost over {plural(failovers, 'failover')}"
     lost_at_first = sum(run.first_try.lost or 0 for run in runs if run.first_try)
-    clean = not lost and not lost_at_first and not any(run.verdict is Verdict.VIOLATED for run in runs)
+    clean = not lost and not lost_at_first and not any(run.verdict is Verdict.FAILED for run in runs)
     sentence, weaknesses = None, []
     if clean and failovers >= FEWEST_FAILOVERS:
         sentence = (
@@ -64,7 +64,7 @@ def of(runs: Iterable[RunSummary]) -> Certainty:
 def by_mode(cells: Sequence[RunSummary]) -> Mapping[str, Certainty]:
     """Return the certainty of each mode of a verification. Different systems are never added up.
 
-    If a mode has cells in the matrix, its cases that hold don't count. Cases have settings of their own, and many
+    If a mode has cells in the matrix, its cases that pass don't count. Cases have settings of their own, and many
     are built to lose writes.
     """
     systems = Counter(mode for mode, _ in {(cell.mode, cell.system) for cell in cells if cell.system})
@@ -78,7 +78,7 @@ def by_mode(cells: Sequence[RunSummary]) -> Mapping[str, Certainty]:
 def _of_mode(cells: Sequence[RunSummary]) -> Certainty:
     if not any(cell.fault for cell in cells):
         return of(cells)
-    cases = [cell for cell in cells if cell.fault is None and cell.verdict is Verdict.HOLDS]
+    cases = [cell for cell in cells if cell.fault is None and cell.verdict is Verdict.PASSED]
     found = of(cell for cell in cells if cell not in cases)
     if losing := [cell.name for cell in cases if cell.lost]:
         note = f"The count leaves out the cases, which had permitted losses in {', '.join(losing)}."
@@ -87,7 +87,7 @@ def _of_mode(cells: Sequence[RunSummary]) -> Certainty:
 
 
 def _decided(run: RunSummary) -> bool:
-    return run.verdict in (Verdict.HOLDS, Verdict.VIOLATED)
+    return run.verdict in (Verdict.PASSED, Verdict.FAILED)
 
 
 def _each_seed_once(runs: Sequence[RunSummary]) -> Sequence[RunSummary]:
@@ -101,7 +101,7 @@ def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
     for count, what in (
         (sum(bool(run.skipped) for run in runs), "had to be skipped"),
         (sum(not run.skipped and not _decided(run) for run in runs), "could not be judged"),
-        (sum(run.flaky for run in runs), "held only at the second try"),
+        (sum(run.flaky for run in runs), "passed only at the second try"),
         (sum(is_simulator(run.machines) for run in runs), "used simulated machines"),
     ):
         if 0 < count < len(runs):

@@ -1,8 +1,8 @@
 """JUnit XML, for continuous integration. A run or a cell is a test case, whose message is the finding.
 
-holds         a passed test case, with the checks as its output
+passed        a passed test case, with the checks as its output
 flaky         a passed test case with a `flakyFailure` or `flakyError`, as Maven Surefire writes them
-violated      a failure of type `violated`
+failed        a failure of type `failed`
 inconclusive  a failure of type `inconclusive`, because it must not look like a pass
 skipped       a skipped test case, with the reason; so is a cell that waits, does not apply, or shows only
               known findings
@@ -66,7 +66,7 @@ def _case(
     element = _element("testcase", classname=classname, name=name, time=f"{seconds:.3f}")
     if verdict is None:
         child = _element("skipped", message=message)
-    elif verdict is Verdict.HOLDS:
+    elif verdict is Verdict.PASSED:
         child = _element("system-out")
     else:
         child = _element("error" if verdict is Verdict.ERROR else "failure", type=verdict, message=message)

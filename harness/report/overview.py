@@ -23,10 +23,10 @@ _WHAT_HAPPENED = {
     CellState.FAILING: "broke {its} promise",
     CellState.ERROR: "ended in an error",
     CellState.INCONCLUSIVE: "could not be judged",
-    CellState.NOT_REACHED: "{was} not reached",
+    CellState.NOT_RUN: "{was} not run",
     CellState.SKIPPED: "{was} skipped",
     CellState.KNOWN: "showed only known findings",
-    CellState.FLAKY: "held only at the second try (flaky)",
+    CellState.FLAKY: "passed only at the second try (flaky)",
     CellState.WAITING: "must wait for {its} turn",
     CellState.INAPPLICABLE: "did not apply",
 }
@@ -35,13 +35,13 @@ _WHAT_HAPPENED = {
 def kept(cells: Sequence[CellResult], what: str = "") -> str:
     """Return "62 of 63 kept their promise". `what` names what is counted."""
     cells = [cell for cell in cells if cell.state is not CellState.INAPPLICABLE]
-    held = sum(cell.state in (CellState.PASSING, CellState.FLAKY) for cell in cells)
+    passed = sum(cell.state in (CellState.PASSING, CellState.FLAKY) for cell in cells)
     total = plural(len(cells), what) if what else len(cells)
-    return f"{held} of {total} kept {'its' if held == 1 else 'their'} promise"
+    return f"{passed} of {total} kept {'its' if passed == 1 else 'their'} promise"
 
 
 def troubles(cells: Sequence[CellResult], what: str = "") -> Iterator[str]:
-    """Yield a part like "1 could not be judged: sync-kill" for each way in which cells did not simply hold."""
+    """Yield a part like "1 could not be judged: sync-kill" for each way in which cells did not simply pass."""
     groups: dict[str, list[str]] = {}
     for cell in sorted(cells, key=lambda cell: (cell.state.rank(), _only_unexpected(cell))):
         if how := "missed an expectation" if _only_unexpected(cell) else _WHAT_HAPPENED.get(cell.state):
@@ -60,7 +60,7 @@ def some(names: Sequence[str]) -> str:
 
 def _only_unexpected(cell: CellResult) -> bool:
     checks = cell.example.checks if cell.example and cell.state is CellState.FAILING else ()
-    return {check.checker for check in checks if check.verdict is Verdict.VIOLATED} == {EXPECTATIONS}
+    return {check.checker for check in checks if check.verdict is Verdict.FAILED} == {EXPECTATIONS}
 
 
 def examples(cells: Sequence[CellResult]) -> list[RunSummary]:
@@ -69,7 +69,7 @@ def examples(cells: Sequence[CellResult]) -> list[RunSummary]:
 
 
 def to_look_at(result: BatchResult) -> list[list[CellResult]]:
-    """Return the cells that did not simply hold and that no finding explains, in groups of equals."""
+    """Return the cells that did not simply pass and that no finding explains, in groups of equals."""
     explained = {name for finding in result.findings for name in finding.cells}
     groups: dict[tuple[CellState, str], list[CellResult]] = {}
     for cell in sorted(result.cells, key=lambda cell: cell.state.rank()):

@@ -23,10 +23,10 @@ from harness.text import brief, plural, visible
 from harness.verdict import Verdict
 
 SYMBOLS: Mapping[Verdict, str] = {
-    Verdict.HOLDS: "✔",
+    Verdict.PASSED: "✔",
     Verdict.INCONCLUSIVE: "?",
     Verdict.ERROR: "!",
-    Verdict.VIOLATED: "✘",
+    Verdict.FAILED: "✘",
 }
 """Symbols distinguish the verdicts for readers who can't rely on colour."""
 

@@ -105,7 +105,7 @@ class RunPage(Struct, frozen=True, kw_only=True):
     files: RunFiles = RunFiles()
     back: PageLink | None = None
     sequence: Chart | None = None
-    """The sequence chart. Only a violated run has one."""
+    """The sequence chart. Only a failed run has one."""
     sequence_error: str | None = None
 
     @property
@@ -150,7 +150,7 @@ def load(recording: Recording, result: RunResult | None = None) -> RunPage:
         from harness.report.timeline import build
 
         timeline = build.of_run(recording, result, system)
-        if system and result.verdict is Verdict.VIOLATED:
+        if system and result.verdict is Verdict.FAILED:
             try:
                 chart = sequence.of(recording, result.causes)
             except (AckedError, OSError) as error:  # the page is useful without the chart

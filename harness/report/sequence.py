@@ -225,7 +225,7 @@ class Chart(Struct, frozen=True, kw_only=True):
 
 def of(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     """Return the chart of a judged run; raises DamagedError or UsageError if the recording can't be read."""
-    violations = tuple(cause for cause in causes if cause.verdict is Verdict.VIOLATED)
+    violations = tuple(cause for cause in causes if cause.verdict is Verdict.FAILED)
     moments_ns = [step.at_ns for cause in violations[:1] for step in cause.steps if step.at_ns is not None]
     moments_ns += [cause.lost_ns for cause in violations[:1] if cause.lost_ns is not None]
     operations, events = recording.history.operations, recording.reports.events
@@ -425,7 +425,7 @@ def _side_by_side(cells: Sequence[str], width: int) -> str:
 def _violations(chart: Chart) -> Iterator[str]:
     for cause in chart.violations[:MOST_STORIES]:
         yield ""
-        yield f"VIOLATED, says {cause.checker}: {brief(cause.title)}"
+        yield f"FAILED, says {cause.checker}: {brief(cause.title)}"
         yield from (f"  {brief(line)}" for line in (cause.sentence, *cause.consequences) if line)
     if len(chart.violations) > MOST_STORIES:
         yield ""

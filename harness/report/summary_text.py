@@ -30,7 +30,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     """
     # A run that failed before its first write shows only the error.
     judged = bool(result.checks) and bool(
-        result.acknowledged + result.failed + result.unknown or not result.error
+        result.acknowledged + result.failed_operations + result.unknown or not result.error
     )
     yield from finding(result)
     system = f"{result.system} {result.version}".rstrip() + ", " if result.system else ""
@@ -43,7 +43,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         yield "  interrupted: the verdict covers only the recorded part"
     if judged:
         writes = plural(result.acknowledged, "write")
-        yield f"  {writes} acknowledged, {result.failed} failed, {result.unknown} unknown"
+        yield f"  {writes} acknowledged, {result.failed_operations} failed, {result.unknown} unknown"
         yield f"  {losses(result)}, {plural(result.failovers, 'failover')}"
         yield f"  RPO {rpo(result.rpo)}; RTO {seconds(result.rto)}; latency {latency(result.latency)}"
         if result.saturation:
@@ -51,7 +51,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         yield from (f"  {line}" for line in outages(result.outages))
         yield from (f"  {line}" for line in premises(result))
         yield from (_checks_by_outcome if short else _check_lines)(result.checks)
-        if result.verdict is not Verdict.VIOLATED:  # a violation needs no statistics
+        if result.verdict is not Verdict.FAILED:  # a violation needs no statistics
             sure = confidence.of([summarise(result, folder=None)])
             yield " ".join((f"  certainty     {sure.sentence or sure.tally}.", *sure.weaknesses))
     yield from (f"  warning: {warning}" for warning in result.warnings)
@@ -62,7 +62,7 @@ def finding(result: RunResult) -> Iterator[str]:
     """Yield the verdict with its headline, and then each cause once. `>` marks the step that broke the promise."""
     yield f"{result.verdict.upper()}: {result.headline}"
     for number, cause in enumerate(result.causes):
-        permitted = cause.verdict is Verdict.HOLDS
+        permitted = cause.verdict is Verdict.PASSED
         all_losses = cause.lost and not any(other.lost for other in result.causes[1:])
         if (
             number

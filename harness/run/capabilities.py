@@ -21,7 +21,7 @@ BUILT_IN: Mapping[Ability, str] = {
     capabilities.WipeableDisk: "machines that can lose their disk",
     capabilities.CrashPoints: "machines whose processes can be crashed at a chosen step",
     capabilities.FaultyDisk: "machines whose disks can be made to fail",
-    capabilities.HoldsFlushes: "machines whose disks can hold their flushes",
+    capabilities.StallsFlushes: "machines whose disks can stall their flushes",
     capabilities.RottingDisk: "machines on whose disks bits can flip",
     capabilities.Clocks: "machines with clocks of their own",
     capabilities.Switch: "a network whose links can be cut",

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from harness.analysis import step_preconditions
 from harness.api.injection import Episode
-from harness.api.system import MOST_ADVANCED, NodeStatus, Role, primary_of, shortest_timer_s
+from harness.api.system import MOST_ADVANCED, NodeStatus, Role, primary_of, shortest_timeout_s
 from harness.errors import NodeError
 from harness.run.context import RunContext
 from harness.run.status import applied_offset
@@ -30,7 +30,7 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
         case Condition.CATCHING_UP | Condition.CAUGHT_UP:
             await _catch_up(run, targets, whole=condition is Condition.CAUGHT_UP)
         case Condition.OVERDUE:
-            await run.traffic.wait_until_overdue(shortest_timer_s(run.system) / 3)
+            await run.traffic.wait_until_overdue(shortest_timeout_s(run.system) / 3)
         case Condition.REPLICAS_RECOVERED:
             await _replicas_recovered(run, targets)
 

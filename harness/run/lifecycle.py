@@ -1,6 +1,7 @@
 """Runs the phases in order: up, start, run, heal, recover, read, logs, judge, down.
 
-A final power cut comes after the reads, if the run holds until then. The recovery and the reads are then repeated.
+A final power cut comes after the reads, if the run passes until then. The recovery and the reads are then
+repeated.
 
 Whatever fails, the run heals its faults, judges what it recorded, and then tears down the machines. After the
 first interrupt (Ctrl-C, SIGTERM) it stops the clients and goes through the remaining phases quickly. After the
@@ -135,7 +136,7 @@ async def _recorded_phases(run: RunContext, stack: contextlib.ExitStack) -> None
     if run.state.started_ns is not None and not run.state.stranger:
         await _recover_and_read(run)
         with _recording_errors(run):
-            if run.final_plan and await _holds_so_far(run):
+            if run.final_plan and await _passes_so_far(run):
                 await recovery.cut_power(run)
                 await _recover_and_read(run)
             elif run.final_plan and run.interrupts.stop.is_set():
@@ -155,7 +156,7 @@ async def _recover_and_read(run: RunContext) -> None:
         await final_reads.read(run)
 
 
-async def _holds_so_far(run: RunContext) -> bool:
+async def _passes_so_far(run: RunContext) -> bool:
     """Judge the run as if it ended now. A power cut could excuse a loss, or mend a node that is stuck or wrong."""
     if run.interrupts.stop.is_set() or run.state.error:
         return False
@@ -165,7 +166,7 @@ async def _holds_so_far(run: RunContext) -> bool:
     judge = partial(analyse, so_far, live=True)
     with run.phase("judge"):  # in a thread, because an adapter takes a blocked loop for silent nodes
         result = judge() if run.simulated else await run.with_grace(asyncio.to_thread(judge))
-    return result.verdict is Verdict.HOLDS and not run.interrupts.stop.is_set()
+    return result.verdict is Verdict.PASSED and not run.interrupts.stop.is_set()
 
 
 async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> None:

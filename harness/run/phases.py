@@ -104,7 +104,9 @@ async def _start(run: RunContext) -> None:
             run.state.settings = run.mask.record(tuple(await system.settings(primary)))
         except NodeError as error:
             run.warn(f"{primary} did not show its settings: {error}")
-        files.write_json(run.folder / CONTRACT_FILE, {"contract": system.contract(), "timers": system.timers})
+        files.write_json(
+            run.folder / CONTRACT_FILE, {"contract": system.contract(), "timeouts": system.timeouts}
+        )
 
 
 async def _first_write(run: RunContext, session: Session) -> str:

@@ -124,7 +124,7 @@ class ProgressLog(Observer):
             left_s=round(left_s, 1) if self._phase == "run" else None,
             rate=self._rate(now_ns),
             acknowledged=self._writes[Outcome.OK],
-            failed=self._writes[Outcome.FAIL],
+            failed_operations=self._writes[Outcome.FAIL],
             unknown=self._writes[Outcome.INFO],
             latency=Latency(p50=p50, p99=p99 if len(recent) >= P99_WRITES else None),
             faults=tuple(each.removesuffix(" of ") for each in faults),

@@ -174,7 +174,7 @@ class Session:
         if scenario.keep_clients and self.process >= 0:
             if self._run.system.reusable_clients:
                 return
-            if not scenario.drawn:
+            if not scenario.generated:
                 self._run.warn(
                     f"keep_clients has no effect: {self._run.system.name} has no `reusable_clients`"
                 )

@@ -22,8 +22,8 @@ from harness.api.checker import Checker, Expectation
 from harness.api.contract import Contract
 from harness.api.fault import Fault, effects_of
 from harness.api.options import is_port
-from harness.api.planning import Column, Drawn
-from harness.api.system import System, SystemConfig, Timer
+from harness.api.planning import Column, FuzzSpec
+from harness.api.system import System, SystemConfig, Timeout
 from harness.api.workload import Workload
 from harness.errors import SettingError, UsageError
 from harness.scenario import yaml_document
@@ -124,8 +124,10 @@ def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
         raise UsageError(f"the `__init__` of {made.name} must begin with `super().__init__(config)`")
     if not isinstance(made.ports, Mapping) or not all(map(is_port, made.ports.values())):
         raise UsageError(f"the `ports` of {made.name} must map names to port numbers, not {made.ports!r}")
-    if not isinstance(made.timers, tuple | list) or not all(isinstance(each, Timer) for each in made.timers):
-        raise UsageError(f"the `timers` of {made.name} must be a tuple of Timer, not {made.timers!r}")
+    if not isinstance(made.timeouts, tuple | list) or not all(
+        isinstance(each, Timeout) for each in made.timeouts
+    ):
+        raise UsageError(f"the `timeouts` of {made.name} must be a tuple of Timeout, not {made.timeouts!r}")
     if (mode := contract(made).mode) != scenario.mode and scenario.config is None:
         why = f"with these nodes and settings, {made.name} has the mode {mode}, not {scenario.mode}"
         raise SettingError("mode", why, (mode,))
@@ -238,35 +240,35 @@ FUZZ_ORDER = (
     "lying-flush",
     "stop",
     "switchover",
-    "flush-hold",
+    "flush-stall",
 )
 """All built-in faults that `acked fuzz` can generate.
 
 The scenario that a seed generates depends on this order, so add a new fault at the end.
 """
 
-Declared = TypeVar("Declared", Drawn, Column)
+Declared = TypeVar("Declared", FuzzSpec, Column)
 
 
 @functools.cache
-def in_search() -> Mapping[str, Drawn]:
+def in_fuzzing() -> Mapping[str, FuzzSpec]:
     """Return how a search draws each fault. Raises UsageError or PluginError if a fault can't be loaded.
 
     The built-in faults come first, in `FUZZ_ORDER`. Third-party faults follow, sorted by name.
     """
-    found = _declared("in_search", Drawn)
+    found = _declared("in_fuzzing", FuzzSpec)
     built_in = sorted(filter(ours, found), key=FUZZ_ORDER.index)
     return {name: found[name] for name in built_in} | dict(found)
 
 
 @functools.cache
 def in_matrix() -> Mapping[str, Column]:
-    """Return the column that each fault has in the matrix; raises as `in_search` does."""
+    """Return the column that each fault has in the matrix; raises as `in_fuzzing` does."""
     return _declared("in_matrix", Column)
 
 
 def ours(name: str) -> bool:
-    """Return whether a fault is built in. A third-party fault is drawn only on request."""
+    """Return whether a fault is built in. A third-party fault is generated only on request."""
     return name not in plugins.third_party(_GROUP)
 
 

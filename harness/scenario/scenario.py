@@ -231,10 +231,10 @@ class Scenario(Struct, frozen=True, kw_only=True):
     faults: tuple[FaultStep, ...] = ()
     """the fault plan: a list of steps"""
     final_power_cut: bool = False
-    """if the run holds after its recovery, cut the power of all nodes, and then recover, read and judge again"""
+    """if the run passes after its recovery, cut the power of all nodes, and then recover, read and judge again"""
     does_not_apply: str = ""
     """why the contract rules out the premises of the faults; such a scenario does not run, and does not count"""
-    drawn: bool = False
+    generated: bool = False
     """a search chose the faults, so an idle fault does not make the run inconclusive"""
     checkers: tuple[Asked, ...] = ()
     """further checkers, with their options"""

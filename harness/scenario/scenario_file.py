@@ -70,7 +70,7 @@ FIELDS: Readers = {
     "faults": None,
     "final_power_cut": fields.flag,
     "does_not_apply": fields.text,
-    "drawn": fields.flag,
+    "generated": fields.flag,
     "checkers": None,
     "expect": fields.mapping,
 }

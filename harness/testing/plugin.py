@@ -74,12 +74,12 @@ def acked_cluster(acked: "Acked") -> "LiveCluster":
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
-    """Fail a test that leaves a cluster running, unless the cluster's run holds."""
+    """Fail a test that leaves a cluster running, unless the cluster's run passes."""
     __tracebackhide__ = True
     yield
     if _ACKED in item.stash:
         for run in item.stash[_ACKED].finish_clusters():
-            run.assert_holds()
+            run.assert_passed()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -51,9 +51,9 @@ class FinishedRun(RunResult, frozen=True, kw_only=True):
         """The HTML report."""
         return self.folder / REPORT_FILE
 
-    def assert_holds(self) -> None:
-        """Raise AssertionError with the run's findings, unless the verdict is `holds`."""
-        if self.verdict is not Verdict.HOLDS:
+    def assert_passed(self) -> None:
+        """Raise AssertionError with the run's findings, unless the verdict is `passed`."""
+        if self.verdict is not Verdict.PASSED:
             raise AssertionError("\n".join(map(escape_invisible, summary_text.lines(self))))
 
     def __repr__(self) -> str:
@@ -163,8 +163,8 @@ class LiveCluster:
     def _episode(self, request: SteeringRequest) -> Episode:
         reply = self._ask(request)
         if reply.episode is None:
-            if (run := self.finish()).verdict is Verdict.VIOLATED:  # a skip must not hide it
-                run.assert_holds()
+            if (run := self.finish()).verdict is Verdict.FAILED:  # a skip must not hide it
+                run.assert_passed()
             pytest.skip(str(reply.lacking))
         if reply.episode.error:
             pytest.fail(escape_invisible(f"{reply.episode.fault}: {reply.episode.error}"))

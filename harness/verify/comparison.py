@@ -25,7 +25,7 @@ MODES = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY, Mode.SEMI_SYNC, Mode.SYNC)
 FEWEST_WRITES = 5
 """A median needs this many acknowledged writes."""
 
-_PRIMARY_LOST, _POWER_TOO = "primary-lost", "flush-pending"
+_PRIMARY_DESTROYED, _POWER_TOO = "primary-destroyed", "flush-pending"
 _CELL = "latency"
 # A plan with a condition keeps its order, so a slow injection can't make two measurements overlap.
 _NEAR = FaultStep(
@@ -101,9 +101,11 @@ class _ModeRuns(Struct, frozen=True):
     by_name: Mapping[str, RunResult]
 
     def failure(self, name: str) -> tuple[str, RunResult]:
-        """Return the name and the result of a failure's cell, if it lost writes or held."""
+        """Return the name and the result of a failure's cell, if it lost writes or passed."""
         for cell, result in self.matrix:
-            if cell.fault == name and (result.lost or (result.lost == 0 and result.verdict is Verdict.HOLDS)):
+            if cell.fault == name and (
+                result.lost or (result.lost == 0 and result.verdict is Verdict.PASSED)
+            ):
                 return cell.name, result
         raise _Unmeasured(f"{name} was not judged")
 
@@ -112,7 +114,7 @@ class _ModeRuns(Struct, frozen=True):
         name = f"{self.mode}-{_CELL}"
         if (result := self.by_name.get(name)) is None:
             raise _Unmeasured("no such cell ran")
-        if result.verdict is not Verdict.HOLDS:
+        if result.verdict is not Verdict.PASSED:
             raise _Unmeasured(
                 "the cell was skipped" if result.skipped else f"the cell ended as {result.verdict}", name
             )
@@ -167,9 +169,9 @@ def _blocked(stretch: Stretch) -> bool:
 
 def _best_for(runs: _ModeRuns) -> MeasuredValue:
     for cell, result in runs.matrix:
-        if result.verdict is Verdict.VIOLATED:
-            return MeasuredValue("no advice", "a cell of this mode is violated", cell.name)
-    if runs.failure(_PRIMARY_LOST)[1].lost:
+        if result.verdict is Verdict.FAILED:
+            return MeasuredValue("no advice", "a cell of this mode fails", cell.name)
+    if runs.failure(_PRIMARY_DESTROYED)[1].lost:
         return MeasuredValue("data that you can afford to lose", "caches, metrics, copies at a distant site")
     for cell, result in runs.matrix:
         if (
@@ -189,7 +191,7 @@ def _best_for(runs: _ModeRuns) -> MeasuredValue:
 
 _ROWS: Mapping[str, Callable[[_ModeRuns], MeasuredValue]] = {
     "Copies at the acknowledgement": _copies,
-    "The primary is lost": lambda runs: _loss(runs, _PRIMARY_LOST),
+    "The primary is lost": lambda runs: _loss(runs, _PRIMARY_DESTROYED),
     "The primary is lost, and replicas lose power as well": lambda runs: _loss(runs, _POWER_TOO),
     "Latency at a round trip of 2 ms": lambda runs: _latency(runs, _NEAR),
     "Latency at a round trip of 20 ms": lambda runs: _latency(runs, _FAR),

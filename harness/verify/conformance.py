@@ -357,8 +357,8 @@ async def _strike(subject: Subject, name: str, node: str) -> api.Proof:
     return proof
 
 
-async def _timers(subject: Subject) -> str:
-    """Compare the declared timers with a failover. A second try allows for a split vote or a busy host."""
+async def _timeouts(subject: Subject) -> str:
+    """Compare the declared timeouts with a failover. A second try allows for a split vote or a busy host."""
     contract = subject.system.contract()
     others = [node for node in subject.cluster.machines if node != subject.primary]
     if contract.failover.kind is Failover.MANUAL or not contract.elects(others):
@@ -368,9 +368,11 @@ async def _timers(subject: Subject) -> str:
         took_s = min(took_s, await _time_failover(subject))
     took = f"a silent primary was replaced after {took_s:.1f} s"
     declared = (
-        f"the longest of the `timers` is {subject.timer_s:g} s" if subject.timer_s else "`timers` has none"
+        f"the longest of the `timeouts` is {subject.longest_timeout_s:g} s"
+        if subject.longest_timeout_s
+        else "`timeouts` has none"
     )
-    if took_s > subject.failover_s or not subject.timer_s:
+    if took_s > subject.failover_s or not subject.longest_timeout_s:
         raise Wrong(f"{took}, but {declared}. Failures would end too early: declare that time-out")
     return f"{took}, and {declared}"
 
@@ -388,7 +390,8 @@ async def _time_failover(subject: Subject) -> float:
                 if subject.is_needed(subject.primary):
                     raise _Missing("the other nodes are too few to replace a silent primary")
                 raise Wrong(
-                    f"a silent primary was not replaced within {took_s:.0f} s: declare the time-out in `timers`, "
+                    f"a silent primary was not replaced within {took_s:.0f} s: "
+                    f"declare the time-out in `timeouts`, "
                     "or a manual `failover` in the contract"
                 )
         # A replaced primary that wakes would test the system's fencing, and not the adapter.
@@ -462,7 +465,7 @@ _STEPS = (  # the name, the step, and whether the later steps depend on it
     ("rejoin", _rejoin, True),
     ("stop", _stop, True),
     ("switchover", _switch_over, False),
-    ("timers", _timers, False),
+    ("timeouts", _timeouts, False),
     ("order", _order, False),
     ("time-out", _time_out, False),  # last, because some servers refuse to fail over after a long pause
 )

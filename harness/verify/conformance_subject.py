@@ -20,7 +20,7 @@ ANSWER_S = 5.0
 """How long one call may take. A client's own time-out is tested only if it is shorter."""
 
 PROMOTION_S = 2.0
-"""A failover may take this much longer than two rounds of the longest timer."""
+"""A failover may take this much longer than two rounds of the longest timeout."""
 
 KEY = "l0"
 """The list to which all steps append."""
@@ -43,9 +43,9 @@ class Subject:
         self.numbers, self._processes = itertools.count(1), itertools.count()
         self.primary = self.killed = ""
         self.written = 0
-        self.timer_s = timeouts.longest_s(scenario)
-        self.failover_s = 2 * self.timer_s + PROMOTION_S + assembly.patience_s(scenario)
-        self.recovery_s = scenario.recovery_s + 2 * self.timer_s
+        self.longest_timeout_s = timeouts.longest_s(scenario)
+        self.failover_s = 2 * self.longest_timeout_s + PROMOTION_S + assembly.patience_s(scenario)
+        self.recovery_s = scenario.recovery_s + 2 * self.longest_timeout_s
         self.watchdog = Watchdog(assembly.patience_s(scenario))
         self.watchdog.guard(system)
 

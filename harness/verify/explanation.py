@@ -65,7 +65,7 @@ class Explainer:
         """Explain the runs of failures. `tried` has the runs of the remedy by name; all are below `folder`."""
         runs = [run for run in runs if run.fault in losses.failures]
         remedy = self.remedy(runs)
-        wrong = (run for run in runs if run.verdict is Verdict.VIOLATED or self._behind(run))
+        wrong = (run for run in runs if run.verdict is Verdict.FAILED or self._behind(run))
         explained = [
             self._explain(
                 run, losses.failures[str(run.fault)][0], remedy, tried.get(REMEDY + run.name), folder
@@ -149,7 +149,7 @@ class Explainer:
         others = (
             cause.title
             for cause in run.causes
-            if cause.verdict is Verdict.VIOLATED and cause.checker != EXPECTATIONS and not run.lost
+            if cause.verdict is Verdict.FAILED and cause.checker != EXPECTATIONS and not run.lost
         )
         return Explanation(
             failure=str(run.fault),
@@ -195,11 +195,11 @@ def plan_trial(planned: VerifyRun, scenario: Scenario) -> VerifyRun:
 
 
 def _was_judged(run: RunSummary) -> bool:
-    return run.lost is not None and run.verdict in (Verdict.HOLDS, Verdict.VIOLATED)
+    return run.lost is not None and run.verdict in (Verdict.PASSED, Verdict.FAILED)
 
 
 def _lacks_copies(run: RunSummary) -> bool:
-    return any(check.checker == "copies" and check.verdict is Verdict.VIOLATED for check in run.checks)
+    return any(check.checker == "copies" and check.verdict is Verdict.FAILED for check in run.checks)
 
 
 def _lost(run: RunSummary) -> str:
@@ -207,21 +207,21 @@ def _lost(run: RunSummary) -> str:
 
 
 def _caveat(before: RunSummary, after: RunSummary | None) -> str:
-    """Return a warning if a failure lost writes or copies, unless it then held with the remedy."""
+    """Return a warning if a failure lost writes or copies, unless it then passed with the remedy."""
     if after and after.lost:
         return f"NOT ENOUGH: {before.fault} still loses writes with the remedy ({_lost(after)})."
     if (before.lost or _lacks_copies(before)) and not (
-        after and after.lost == 0 and after.verdict is Verdict.HOLDS
+        after and after.lost == 0 and after.verdict is Verdict.PASSED
     ):
         return f"NO PROOF: {before.fault} may still lose writes. No run with the remedy has passed it."
     return ""
 
 
 def _trial(before: RunSummary, after: RunSummary) -> str:
-    """Say what a remedy achieved, and what it cost. Only a run that held shows that it helps."""
+    """Say what a remedy achieved, and what it cost. Only a run that passed shows that it helps."""
     if not after.applies and not after.lost:
         return f"with the remedy, this failure does not apply: {after.skipped}"
-    if after.lost is None or (not after.lost and after.verdict is not Verdict.HOLDS):
+    if after.lost is None or (not after.lost and after.verdict is not Verdict.PASSED):
         return (
             f"no proof that it helps, because that run ended as {after.outcome}: {overview.headline(after)}"
         )

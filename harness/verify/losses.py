@@ -41,7 +41,7 @@ def losses_by_mode(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) ->
 
 
 def count_losses(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) -> Iterator[str]:
-    """Yield the parts of the headline. A failure counts once, and as passed only if it held wherever it applies.
+    """Yield the parts of the headline. A failure counts once, and as passed only if it passed wherever it applies.
 
     The baseline and the cells that are not `planned` never count as passes, but their troubles are named.
     """
@@ -50,7 +50,7 @@ def count_losses(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) -> I
     runs = [run for run in tests if run.fault in of_system(run.scenario.system)]
     asked = [run for run in runs if by_name[run.cell].state.counts]
     if names := {run.fault for run in asked}:
-        passed = names - {run.fault for run in asked if by_name[run.cell].state.verdict is not Verdict.HOLDS}
+        passed = names - {run.fault for run in asked if by_name[run.cell].state.verdict is not Verdict.PASSED}
         mode, *more = {run.scenario.mode for run in asked}
         who = f"each of {len(more) + 1} modes" if more else mode
         share = f"{len(passed)} of {plural(len(names), 'failure')}"
@@ -64,7 +64,7 @@ def count_losses(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) -> I
     yield from () if tests else [*_probed(cells), "no failure was tried"]
     yield from overview.troubles(cells, "run")
     made = {run.cell: example for run in runs if (example := by_name[run.cell].example)}
-    permitted = {name for name, run in made.items() if run.permitted and run.verdict is Verdict.HOLDS}
+    permitted = {name for name, run in made.items() if run.permitted and run.verdict is Verdict.PASSED}
     if losing := {run.scenario.mode for run in runs if run.cell in permitted}:
         yield f"{' and '.join(sorted(losing))} had permitted losses"
     if calm := [name for name, run in made.items() if run.lost and run.only_planned_work]:
@@ -121,7 +121,7 @@ def _probed(cells: Sequence[CellResult]) -> Iterator[str]:
 def _describe(planned: Sequence[VerifyRun], cells: Sequence[CellResult], *, counted: bool) -> str:
     """Name the failures by what they did. If they are only `counted`, each counts once, for the worst it did.
 
-    A failure is harmless only if all its cells held, and lost writes were looked for.
+    A failure is harmless only if all its cells passed, and lost writes were looked for.
     """
     by_name = {cell.name: cell for cell in cells}
     void = [
@@ -138,7 +138,7 @@ def _describe(planned: Sequence[VerifyRun], cells: Sequence[CellResult], *, coun
         if cell.state is CellState.FAILING:
             if not run or not run.lost or _breaks_more(run):
                 broken.append(name)
-        elif not run or run.lost is None or cell.state.verdict is not Verdict.HOLDS:
+        elif not run or run.lost is None or cell.state.verdict is not Verdict.PASSED:
             unjudged.append(name)
     names, told = {each.fault for each in planned}, set(losing)
     harmless = names - {*losing, *broken, *unjudged}
@@ -157,6 +157,6 @@ def _describe(planned: Sequence[VerifyRun], cells: Sequence[CellResult], *, coun
 
 
 def _breaks_more(run: RunSummary) -> bool:
-    """Return whether a violated run has a violation that its lost writes do not explain."""
-    checkers = {check.checker for check in run.checks if check.verdict is Verdict.VIOLATED}
+    """Return whether a failed run has a violation that its lost writes do not explain."""
+    checkers = {check.checker for check in run.checks if check.verdict is Verdict.FAILED}
     return not run.forbidden and checkers != {overview.EXPECTATIONS}

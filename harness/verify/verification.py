@@ -59,7 +59,7 @@ class Verification(ListedRuns[VerifyRun]):
         _require_plugins(plan)
         self._plan, self._changes, columns = plan, changes, matrix.columns(plan)
         self._refusals: list[ScenarioError] = []
-        self._not_offered: dict[str, str] = {}
+        self._not_applicable: dict[str, str] = {}
         self._notes: dict[str, None] = {}
         cells = [cell for mode in plan.modes or Mode if columns for cell in self._row(mode, columns)]
         modes = tuple(dict.fromkeys(cell.scenario.mode for cell in cells if not cell.skipped))
@@ -67,11 +67,13 @@ class Verification(ListedRuns[VerifyRun]):
         self._tests = [_on(kind, cell, plan) for cell in cells for kind in plan.machines]
         measurements = comparison.cells(replace(plan, modes=modes)) if modes else ()
         runs = [*self._tests, *map(self._changed, measurements)]
-        lacking = any(column.name in self._not_offered for column in columns)
+        lacking = any(column.name in self._not_applicable for column in columns)
         if self._refusals and not lacking and all(run.skipped for run in runs):
             raise self._refusals[0]
         if not runs:
-            raise UsageError("; ".join(f"{name} can't run: {why}" for name, why in self._not_offered.items()))
+            raise UsageError(
+                "; ".join(f"{name} can't run: {why}" for name, why in self._not_applicable.items())
+            )
         super().__init__(runs)
 
     def next(self, left_s: float, busy: Collection[str]) -> VerifyRun | None:
@@ -120,13 +122,15 @@ class Verification(ListedRuns[VerifyRun]):
             sections=(
                 Section("Modes without a failover", () if is_gap else lines),
                 Section("What Acked chose", tuple(self._notes)),
-                Section("Not offered", tuple(f"{name}: {why}" for name, why in self._not_offered.items())),
+                Section(
+                    "Not applicable", tuple(f"{name}: {why}" for name, why in self._not_applicable.items())
+                ),
             ),
         )
         if self._explainer and (losses := result.answer):
             runs = [run for _, run in done]
             asked = [each for each in self.runs if each.fault in losses.failures]
-            gaps = () if result.verdict is Verdict.VIOLATED else result.gaps[:1]
+            gaps = () if result.verdict is Verdict.FAILED else result.gaps[:1]
             rest = gaps if len(asked) == len(self.runs) else (result.headline,)
             result = replace(
                 result,
@@ -147,7 +151,7 @@ class Verification(ListedRuns[VerifyRun]):
         cells = [each for each in self.runs if explainer.remedy([self._ended[each.name]])]
         if cells and (mended := explainer.mend(explainer.remedy([self._ended[each.name] for each in cells]))):
             for cell in (each for each in self.runs if each in cells or each.fault == PROBE):
-                # A remedy may remove a timer. A shorter failure would then pass even without the remedy.
+                # A remedy may remove a timeout. A shorter failure would then pass even without the remedy.
                 column, before_s = MatrixColumn(str(cell.fault)), timeouts.longest_s(cell.scenario)
                 scenario = matrix.scenario(mended, column, self._plan.seed, outlast_s=before_s)
                 yield explanation.plan_trial(cell, scenario)
@@ -167,7 +171,7 @@ class Verification(ListedRuns[VerifyRun]):
         )
         row = self._changed(VerifyRun(name=mode, cell=mode, scenario=blank))
         if row.skipped and not plan.modes and _is_refused(blank):
-            self._not_offered[mode] = "; ".join(each.message for each in self._refusals[-1].problems)
+            self._not_applicable[mode] = "; ".join(each.message for each in self._refusals[-1].problems)
             return
         if row.scenario.config:
             self._explainer = Explainer(row.scenario)
@@ -176,19 +180,21 @@ class Verification(ListedRuns[VerifyRun]):
             if row.skipped:
                 yield cell
             elif why := matrix.lacks(row.scenario, column):
-                self._not_offered[column.name] = why
+                self._not_applicable[column.name] = why
             else:
-                # A single fault has a fixed length, so it would not outlast longer timers.
-                cluster = row.scenario if column.variant else self._with_longer_timers(row.scenario)
+                # A single fault has a fixed length, so it would not outlast longer timeouts.
+                cluster = row.scenario if column.variant else self._with_longer_timeouts(row.scenario)
                 scenario = matrix.scenario(cluster, column, plan.seed)
                 yield replace(cell, scenario=scenario, known_bad_for=matrix.guarded(scenario, column))
                 self._notes |= dict.fromkeys(matrix.notes(cluster, column))
 
-    def _with_longer_timers(self, cluster: Scenario) -> Scenario:
-        longer = timeouts.to_lengthen(cluster, self._plan.timer_s) if self._plan.timer_s else ()
+    def _with_longer_timeouts(self, cluster: Scenario) -> Scenario:
+        longer = (
+            timeouts.to_lengthen(cluster, self._plan.least_timeout_s) if self._plan.least_timeout_s else ()
+        )
         self._notes |= dict.fromkeys(
-            f"{timer.name} is {timer.seconds:g} s. It ran with {to_s:g} s, because these machines are slow."
-            for timer, to_s in longer
+            f"{timeout.name} is {timeout.seconds:g} s. It ran with {to_s:g} s, because these machines are slow."
+            for timeout, to_s in longer
         )
         return timeouts.change(cluster, longer)
 
@@ -290,7 +296,7 @@ def _why_no_failover(runs: Sequence[VerifyRun], wanted: Sequence[VerifyRun]) -> 
 def _recorded(
     done: Sequence[tuple[VerifyRun, RunSummary]], folder: Path
 ) -> Iterator[tuple[VerifyRun, RunResult]]:
-    """Yield the whole result of each run. Without its file, a run that did not hold still says so."""
+    """Yield the whole result of each run. Without its file, a run that did not pass still says so."""
     for planned, run in done:
         try:
             result = json_lines.read_record(folder / (run.folder or run.name) / RESULTS_FILE, RunResult)

@@ -14,7 +14,7 @@ from harness.errors import NodeError
 from harness.randomness import Draws
 from nodes.agent.injectors.own_files import TrialFlush
 from nodes.agent.linux import extents, files
-from nodes.agent.linux.disk import RELEASE_S, DataDisk, HoldingDisk
+from nodes.agent.linux.disk import RELEASE_S, DataDisk, StallingDisk
 from nodes.agent.linux.files import MachineFiles
 from nodes.agent.linux.hardware import Cable, Hardware
 from nodes.agent.linux.processes import Emit, Supervisor
@@ -70,9 +70,9 @@ class MachineService:
         """Return the identity of the disk."""
         return await asyncio.to_thread(self.disk.identity)
 
-    async def hold_flushes(self) -> str | None:
-        """Call `HoldingDisk.hold`. Return None if the machine is off."""
-        return await asyncio.to_thread(self._holding_disk.hold) if self.hardware.boot else None
+    async def stall_flushes(self) -> str | None:
+        """Call `StallingDisk.stall`. Return None if the machine is off."""
+        return await asyncio.to_thread(self._stalling_disk.stall) if self.hardware.boot else None
 
     async def flush_passes(self) -> bool:
         """Begin a flush, and return whether it finishes as on a healthy disk."""
@@ -82,17 +82,17 @@ class MachineService:
         return trial.passed
 
     async def release_flushes(self) -> None:
-        """End the hold, and wait until the flush of `flush_passes` has ended; raises NodeError."""
-        await asyncio.to_thread(self._holding_disk.release)
+        """End the stall, and wait until the flush of `flush_passes` has ended; raises NodeError."""
+        await asyncio.to_thread(self._stalling_disk.release)
         if trial := self._trial:
             await asyncio.to_thread(trial.join, RELEASE_S)
             if trial.is_alive():
-                raise NodeError(f"{self.hardware.name}: a flush still waits {RELEASE_S:g} s after its hold")
+                raise NodeError(f"{self.hardware.name}: a flush still waits {RELEASE_S:g} s after its stall")
 
     @property
-    def _holding_disk(self) -> HoldingDisk:
-        if not isinstance(self.disk, HoldingDisk):
-            raise NodeError(f"the disk of {self.hardware.name} can't hold its flushes")
+    def _stalling_disk(self) -> StallingDisk:
+        if not isinstance(self.disk, StallingDisk):
+            raise NodeError(f"the disk of {self.hardware.name} can't stall its flushes")
         return self.disk
 
     async def rot(self, bits: int, seed: int) -> int:

@@ -20,18 +20,18 @@ from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from harness.api.injection import Hold
+from harness.api.injection import Stall
 from harness.api.machine import ClusterConfig, Completed, OnLine
 from harness.errors import FolderError, NodeError
 from harness.files import claim
 from harness.randomness import Draws, derive
 from harness.tasks import run_to_completion, together
 from nodes.agent.linux import files
-from nodes.agent.linux.disk import LONGEST_HOLD_S
+from nodes.agent.linux.disk import LONGEST_STALL_S
 from nodes.agent.linux.files import CHUNK_BYTES, MachineFiles
 from nodes.agent.linux.programs import last_line
 from nodes.agent.service import MachineService
-from nodes.backends.flush_stalls import HoldTimes
+from nodes.backends.flush_stalls import StallTimes
 from nodes.backends.process_output import ProcessHandle, ProcessTable
 
 
@@ -52,10 +52,10 @@ class AgentMachine:
         self.processes = processes
         self._limit_mb = config.log_limit_mb
         self._draws = Draws(derive(config.seed, "disk", self.name))
-        self._holds = HoldTimes(time.monotonic_ns)
-        self._holding = False
+        self._stalls = StallTimes(time.monotonic_ns)
+        self._stalling = False
         self._caveat = ""
-        self._changing_holds = asyncio.Lock()
+        self._changing_stalls = asyncio.Lock()
         self._disk_users = 0
 
     async def run(
@@ -83,7 +83,7 @@ class AgentMachine:
         """Start a supervised process; raises NodeError if it can't start, or if one of that name still runs."""
         process = self.processes.add(name, self.service.processes, on_line)
         try:
-            async with self._without_holds():
+            async with self._without_stalls():
                 await self.service.processes.start(process.number, name, list(argv), dict(env or {}))
         except Exception:
             process.abandon()
@@ -91,7 +91,7 @@ class AgentMachine:
         return process
 
     async def put(self, local: Path, remote: str) -> None:
-        async with self._without_holds():
+        async with self._without_stalls():
             await self.service.files.put(str(local), remote)
 
     async def get(self, remote: str, local: Path) -> None:
@@ -101,7 +101,7 @@ class AgentMachine:
         return await self.service.files.exists(remote)
 
     async def flush(self, remote: str, *, file_system: bool = False) -> None:
-        async with self._without_holds():
+        async with self._without_stalls():
             await self.service.files.flush(remote, file_system=file_system)
 
     async def folder_of(self, user: str) -> str:
@@ -116,19 +116,19 @@ class AgentMachine:
         return frozenset(await self.service.processes.alive())
 
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
-        async with self._without_holds():
+        async with self._without_stalls():
             await self.service.processes.terminate(name, int(by))
 
     async def find_processes(self, name: str, *, kill: bool = False) -> Collection[int]:
-        async with self._without_holds() if kill else nullcontext():
+        async with self._without_stalls() if kill else nullcontext():
             return frozenset(await self.service.processes.find(name, kill=kill))
 
     async def kill(self) -> Collection[int]:
-        async with self._without_holds():
+        async with self._without_stalls():
             return frozenset(await self.service.processes.kill())
 
     async def pause(self) -> None:
-        async with self._without_holds():
+        async with self._without_stalls():
             await self.service.processes.pause()
 
     async def resume(self) -> None:
@@ -138,18 +138,18 @@ class AgentMachine:
         return await self.service.processes.stopped()
 
     async def wipe(self) -> None:
-        async with self._without_holds(outage=True):
+        async with self._without_stalls(outage=True):
             await self.service.wipe()
 
     async def disk_identity(self) -> str:
         return await self.service.disk_identity()
 
     async def rot(self, bits: int) -> int:
-        async with self._without_holds():
+        async with self._without_stalls():
             return await self.service.rot(bits, self._draws.bits())
 
     async def cut_power(self) -> None:
-        async with self._without_holds(outage=True):
+        async with self._without_stalls(outage=True):
             await self.service.cut_power()
 
     async def restore_power(self) -> None:
@@ -158,44 +158,44 @@ class AgentMachine:
     async def powered(self) -> bool:
         return await self.service.powered()
 
-    async def hold_flushes(self, key: str) -> None:
-        async def hold() -> None:
-            async with self._changing_holds:
-                if not self._disk_users and (caveat := await self.service.hold_flushes()) is not None:
-                    self._holding, self._caveat = True, caveat
+    async def stall_flushes(self, key: str) -> None:
+        async def stall() -> None:
+            async with self._changing_stalls:
+                if not self._disk_users and (caveat := await self.service.stall_flushes()) is not None:
+                    self._stalling, self._caveat = True, caveat
                 else:
-                    self._holds.end(key)
+                    self._stalls.end(key)
 
-        self._holds.begin(key)
-        await run_to_completion(hold())
+        self._stalls.begin(key)
+        await run_to_completion(stall())
 
-    async def flushes_held(self, key: str) -> Hold:
-        for_ns = min(self._holds.lasted_ns(key), LONGEST_HOLD_S * 10**9)
-        async with self._changing_holds:
-            if key in self._holds.active and await self.service.flush_passes():
-                raise NodeError(f"a flush has passed the hold of {self.name}")
-        return Hold(for_ns=for_ns, caveat=self._caveat)
+    async def flushes_stalled(self, key: str) -> Stall:
+        for_ns = min(self._stalls.lasted_ns(key), LONGEST_STALL_S * 10**9)
+        async with self._changing_stalls:
+            if key in self._stalls.active and await self.service.flush_passes():
+                raise NodeError(f"a flush has passed the stall of {self.name}")
+        return Stall(for_ns=for_ns, caveat=self._caveat)
 
     async def release_flushes(self, key: str) -> bool:
-        async with self._changing_holds:
-            if (alone := self._holds.end(key)) and self._holding:
+        async with self._changing_stalls:
+            if (alone := self._stalls.end(key)) and self._stalling:
                 await self.service.release_flushes()
-                self._holding = False
+                self._stalling = False
         return alone
 
     @asynccontextmanager
-    async def _without_holds(self, *, outage: bool = False) -> AsyncIterator[None]:
-        """End the holds, and allow none during an action that would wait for them.
+    async def _without_stalls(self, *, outage: bool = False) -> AsyncIterator[None]:
+        """End the stalls, and allow none during an action that would wait for them.
 
-        An `outage` ends them by itself, so that the held flushes never succeed.
+        An `outage` ends them by itself, so that the stalled flushes never succeed.
         """
         self._disk_users += 1
         try:
-            async with self._changing_holds:
-                self._holds.interrupt()
-                if self._holding and not outage:
+            async with self._changing_stalls:
+                self._stalls.interrupt()
+                if self._stalling and not outage:
                     await self.service.release_flushes()
-                self._holding = False
+                self._stalling = False
             yield
         finally:
             self._disk_users -= 1

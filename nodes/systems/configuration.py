@@ -30,11 +30,11 @@ MOST_BYTES = 1 << 20
 MOST_FILES = 200
 
 LEFT_ALONE = (
-    *("primary-cut-off", "replicas-down", "replicas-stopped"),
+    *("primary-isolated", "replicas-down", "replicas-stopped"),
     *("primary-paused", "logs-diverge", "stale-node-returns"),
 )
 """The failures in which a primary gets writes without any replica, and loses its role."""
-FAILOVERS = ("primary-lost", *LEFT_ALONE, "replica-lags", "flush-pending", "replica-rebuilt")
+FAILOVERS = ("primary-destroyed", *LEFT_ALONE, "replica-lags", "flush-pending", "replica-rebuilt")
 """The failures in which a replica replaces the primary without a switchover."""
 POWER_CUTS = ("all-lose-power", "flush-fails")
 """The failures in which the primary returns without what it had not flushed."""

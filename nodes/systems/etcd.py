@@ -22,7 +22,7 @@ from harness.api import (
     Role,
     ServerSetting,
     SystemConfig,
-    Timer,
+    Timeout,
     contract_for,
 )
 from harness.api.servers import (
@@ -31,7 +31,7 @@ from harness.api.servers import (
     describe_given,
     endpoint,
     server_parameters,
-    server_timer,
+    server_timeout,
     until,
 )
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
@@ -116,8 +116,8 @@ class EtcdSystem(SystemWithBuild):
         self._guarded = options.writes == "txn"
         self._parameters = server_parameters(options, _RESERVED)
         self.ports = options.chosen_ports(client=2379, peer=2380)
-        election = server_timer(self._parameters, "election-timeout", unit_s=0.001, default=1000)
-        self.timers = (election, Timer("the longest drawn election time-out", 2 * election.seconds))
+        election = server_timeout(self._parameters, "election-timeout", unit_s=0.001, default=1000)
+        self.timeouts = (election, Timeout("the longest drawn election time-out", 2 * election.seconds))
         self._formed = False
 
     def contract(self) -> Contract:

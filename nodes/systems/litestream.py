@@ -68,7 +68,7 @@ class LitestreamSystem(SystemWithBuild):
     client_class = SqliteProgramClient
     key_bytes = 1500
     modes = (Mode.ASYNC,)
-    timers = ()
+    timeouts = ()
 
     def __init__(self, config: SystemConfig) -> None:
         super().__init__(config)

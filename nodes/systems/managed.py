@@ -99,7 +99,7 @@ class ManagedSystem(api.System):
     name = "managed"
     client_class = SqlClient
     modes = (Mode.ASYNC, Mode.SYNC)
-    timers = (api.Timer("the assumed time-out of the provider", 2.0),)
+    timeouts = (api.Timeout("the assumed time-out of the provider", 2.0),)
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
@@ -121,7 +121,7 @@ class ManagedSystem(api.System):
         self._namesake = ""
 
     def contract(self) -> api.Contract:
-        # MANUAL, because nothing is known about the provider's elections, fencing and timers.
+        # MANUAL, because nothing is known about the provider's elections, fencing and timeouts.
         contract = api.contract_for(self.config.mode, self.config.nodes, failover=api.Failover.MANUAL)
         contract = contract.with_reads(replicas_show_pending_writes=True).with_failover(reconnect_s=None)
         if contract.mode is Mode.ASYNC:

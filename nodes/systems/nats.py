@@ -37,7 +37,7 @@ from harness.api import (
     ServerSetting,
     SettingError,
     SystemConfig,
-    Timer,
+    Timeout,
     contract_for,
     derive,
 )
@@ -234,7 +234,7 @@ class NatsSystem(SystemWithBuild):
                 raise SettingError("sync_interval", f"{interval!r} is neither always nor a time such as 2m")
             self._parameters["jetstream.sync_interval"] = interval
         self.ports = options.chosen_ports(client=4222, monitor=8222, cluster=6222)
-        self.timers = (Timer("the longest drawn election time-out", 9.0),) if count > 1 else ()
+        self.timeouts = (Timeout("the longest drawn election time-out", 9.0),) if count > 1 else ()
         self._connect = partial(NatsClient, port=self.ports["client"], batch_reads=options.batch_reads)
         self._draws = Draws(derive(config.seed, "bits"))
 

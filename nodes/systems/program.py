@@ -1,6 +1,6 @@
 """A system without an adapter in Python (docs/how-to/write-an-adapter.md).
 
-The settings say what never changes: a node's command, the ports, the timers and the contract. A client program
+The settings say what never changes: a node's command, the ports, the timeouts and the contract. A client program
 answers the rest. Each request names its servers, so the program needs no state, and may crash and start again.
 """
 
@@ -30,7 +30,7 @@ from harness.api import (
     SettingError,
     System,
     SystemConfig,
-    Timer,
+    Timeout,
     UsageError,
     Visibility,
     contract_for,
@@ -47,7 +47,7 @@ class _Options(Options, frozen=True, kw_only=True):
     client: Annotated[list[str | int], Meta(min_length=1, description="the command of the client program")]
     modes: Annotated[list[str], Meta(min_length=1, description="the modes that the system has")]
     ports: Annotated[dict[str, Any], Meta(description="all TCP ports of a node, by name")]
-    timers: Annotated[
+    timeouts: Annotated[
         dict[str, _Seconds],
         Meta(description="the seconds of each time-out that changes who leads or acknowledges, by name"),
     ]
@@ -98,7 +98,7 @@ class ProgramSystem(System):
         super().__init__(config)
         vars(self).update({name: method for name, method in optional.items() if name in options.requests})
         self.ports = PortOptions().chosen_ports(**options.ports)
-        self.timers = tuple(Timer(name, seconds) for name, seconds in options.timers.items())
+        self.timeouts = tuple(Timeout(name, seconds) for name, seconds in options.timeouts.items())
         self._start_argv = list(map(str, options.start))
         known = tuple(self._values(config.nodes[0], "", ""))
         _refuse_unknown("member", _placeholders(options.member), *known)

@@ -43,7 +43,7 @@ from harness.api import (
     Stored,
     System,
     SystemConfig,
-    Timer,
+    Timeout,
     Truncated,
     Visibility,
     Waiting,
@@ -57,7 +57,7 @@ from nodes.source_code import OWN_CODE, load
 from nodes.systems import own_code, planting
 from nodes.systems.own_code import KeptConnections
 
-_TIMERS_MS = ((250, 300), (700, 710), (1400, 1500))
+_TIMEOUTS_MS = ((250, 300), (700, 710), (1400, 1500))
 """Alternative pairs of lease and election time-out: fast, almost equal, and slow."""
 
 CLIENTS = (5, 5, 5, 20)
@@ -173,7 +173,7 @@ def _settings(draws: Draws, nodes: int, wanted: Wanted) -> dict[str, Any]:
     if draws.chance(0.2):
         settings["apply_delay_ms"] = draws.choice((20, 200))
     if _likelier(draws, wanted, 0.2, Effect.SLOWED, Effect.PAUSED):
-        settings["lease_ms"], settings["election_ms"] = draws.choice(_TIMERS_MS)
+        settings["lease_ms"], settings["election_ms"] = draws.choice(_TIMEOUTS_MS)
     if draws.chance(0.2):
         lease_ms = wanted.settings.get("lease_ms", settings.get("lease_ms", default_of("lease_ms")))
         settings["heartbeat_ms"] = draws.choice((50, lease_ms // 4))
@@ -251,7 +251,7 @@ class ReferenceSystem(System):
     simulated_program = "nodes.reference"
     cases = Path(__file__).with_name("textbook")
     planted_bugs = bugs.BUGS
-    controls = (Control("primary-lost", Mode.ASYNC), Control("primary-cut-off", Mode.ASYNC))
+    controls = (Control("primary-destroyed", Mode.ASYNC), Control("primary-isolated", Mode.ASYNC))
     unsafe_settings = ("code",)
     crash_settings: Mapping[str, Any] = {"segment_kb": 16}
     probe_settings: Mapping[str, Any] = {"timeout_ms": 10_000}
@@ -265,7 +265,7 @@ class ReferenceSystem(System):
         options: _OtherOptions = _Options.read(config.settings)
         _check(options, config)
         self.ports = options.chosen_ports(store=7400)
-        self.timers = self._timers()
+        self.timeouts = self._timeouts()
         self.name += f" with the planted bug {options.bug}" if options.bug else ""
         self._failover, self._timeout_s = options.failover, options.timeout_ms / 1000
         self._data = config.nodes[:-1] if self._failover is Failover.WITNESS else config.nodes
@@ -346,7 +346,7 @@ class ReferenceSystem(System):
         """Ask the primary that `node` follows to hand over."""
         if (primary := (await self._status(node)).get("primary")) is None:
             raise OperationFailed(f"{node} follows no primary")
-        longest_s = max((timer.seconds for timer in self.timers), default=0)
+        longest_s = max((timeout.seconds for timeout in self.timeouts), default=0)
         await self._order(primary, {"op": "switchover", "to": node}, longest_s + ANSWER_S)
 
     async def compare(self, one: str, other: str) -> int:
@@ -383,13 +383,13 @@ class ReferenceSystem(System):
         """Return the folder of truncated entries."""
         return (f"{machine.directory}/store/cut",)
 
-    def _timers(self) -> tuple[Timer, ...]:
+    def _timeouts(self) -> tuple[Timeout, ...]:
         """Return the store's time-outs. An isolated primary steps down after lease plus election."""
         lease, election, *others = (
-            Timer(name, self._settings.get(name, default_of(name)) / 1000, 0.001)
+            Timeout(name, self._settings.get(name, default_of(name)) / 1000, 0.001)
             for name in ("lease_ms", "election_ms", "degrade_after_ms", "give_up_after_ms")
         )
-        both = Timer("lease_ms + election_ms", round(lease.seconds + election.seconds, 3))
+        both = Timeout("lease_ms + election_ms", round(lease.seconds + election.seconds, 3))
         return lease, election, both, *(each for each in others if each.seconds)
 
     def _client(self, node: str | None, process: int) -> "ReferenceClient":

@@ -25,11 +25,11 @@ from harness.api import (
     ServerSetting,
     SettingError,
     SystemConfig,
-    Timer,
+    Timeout,
     contract_for,
     wait_for_roles,
 )
-from harness.api.servers import asking, describe_given, endpoint, server_parameters, timer_s, write_file
+from harness.api.servers import asking, describe_given, endpoint, server_parameters, timeout_s, write_file
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
 _DEBIAN_JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
@@ -129,8 +129,8 @@ class ZooKeeperSystem(SystemWithBuild):
             )
         self.ports = options.chosen_ports(client=2181, quorum=2888, election=3888)
         written = {**_PRESETS, **self._parameters}
-        silence_s = timer_s(written, "tickTime", unit_s=0.001) * timer_s(written, "syncLimit")
-        self.timers = (Timer("tickTime × syncLimit", silence_s),)
+        silence_s = timeout_s(written, "tickTime", unit_s=0.001) * timeout_s(written, "syncLimit")
+        self.timeouts = (Timeout("tickTime × syncLimit", silence_s),)
         self._commands: dict[str, list[str]] = {}
 
     def contract(self) -> Contract:

@@ -27,7 +27,7 @@ from harness.api.checker import RecordedRun
 from harness.api.contract import Mode, contract_for
 from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored
 from harness.api.generator import Context
-from harness.api.injection import Effect, Episode, Hold, Proof
+from harness.api.injection import Effect, Episode, Proof, Stall
 from harness.history.history import Invocation, Origin, Reply
 from harness.history.reader import read_recorded
 from harness.history.recorder import Recorder, Spool
@@ -127,15 +127,15 @@ def judge(path: Path, count: int, name: str) -> None:
     )
     if name == "Blind":
         run = replace(run, reports=False, events=(), episodes=kills(count))
-    if name == "Held":
-        held = (Proof(what="held", shown=True, node="n3", hold=Hold(for_ns=100 * STEP_NS)),)
-        holds = [replace(each, effects=(), injected=held) for each in kills(count)]
-        run = replace(run, reports=False, events=(), episodes=holds)
+    if name == "Stalled":
+        stalled = (Proof(what="stalled", shown=True, node="n3", stall=Stall(for_ns=100 * STEP_NS)),)
+        stalls = [replace(each, effects=(), injected=stalled) for each in kills(count)]
+        run = replace(run, reports=False, events=(), episodes=stalls)
     loaded_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     checker = next(
         kind
         for kind in CHECKERS
-        if kind.__name__ == {"Blind": "Durability", "Held": "CopiesAtAck"}.get(name, name)
+        if kind.__name__ == {"Blind": "Durability", "Stalled": "CopiesAtAck"}.get(name, name)
     )()
     before = time.monotonic()
     (result,), _ = fold([checker.check(run)])
@@ -157,7 +157,7 @@ def main() -> None:
         path = Path(folder) / "history.jsonl"
         write_history(path, count)
         print(f"{count:,} operations, history {path.stat().st_size / 1e6:.0f} MB")
-        for name in (*(kind.__name__ for kind in CHECKERS), "Blind", "Held"):
+        for name in (*(kind.__name__ for kind in CHECKERS), "Blind", "Stalled"):
             subprocess.run([sys.executable, __file__, str(path), str(count), name], check=True)
 
 

@@ -1,4 +1,4 @@
-"""How large and how fast the page of a million operations is for a violated run.
+"""How large and how fast the page of a million operations is for a failed run.
 
     python -m tests.bench.bench_report [OPERATIONS [FOLDER]]
 

@@ -20,14 +20,14 @@ import time
 from harness.batch.simulation import SimulationReply, SimulationRequest, simulate
 from harness.batch.workers import LocalWorkers
 from harness.history.record.summary import RunSummary
-from harness.scenario.generated.scenarios import Aim, scenario
+from harness.scenario.generated.scenarios import FuzzTarget, scenario
 
-AIM = Aim(nodes=3)
+FUZZ_TARGET = FuzzTarget(nodes=3)
 JOBS = os.cpu_count() or 1
 
 
 def request(seed: int) -> SimulationRequest:
-    return SimulationRequest(scenario=scenario(seed, AIM), limit_s=600)
+    return SimulationRequest(scenario=scenario(seed, FUZZ_TARGET), limit_s=600)
 
 
 async def in_workers(seeds: int) -> tuple[list[RunSummary], list[float], float]:

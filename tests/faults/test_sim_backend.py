@@ -47,7 +47,7 @@ def simulate(
     failover: str = "automatic",
     seed: int = 1,
     time_limit_s: float = 5,
-    drawn: bool = False,
+    generated: bool = False,
 ) -> RunResult:
     """Run the reference store under faults, in segments so small that a full disk soon shows."""
     scenario = Scenario(
@@ -59,14 +59,14 @@ def simulate(
         time_limit_s=time_limit_s,
         seed=seed,
         faults=steps,
-        drawn=drawn,
+        generated=generated,
         settings={"segment_kb": 16, "failover": failover},
     )
     return lifecycle.perform(Recording(folder, scenario))
 
 
 @pytest.mark.parametrize("target", sample(["primary", "replica"], ["primary"]))
-@pytest.mark.parametrize("name", [*NAMES, "flush-hold"])
+@pytest.mark.parametrize("name", [*NAMES, "flush-stall"])
 def test_each_fault_takes_effect_heals_and_causes_no_false_accusation(
     tmp_path: Path, name: str, target: str
 ) -> None:
@@ -74,15 +74,17 @@ def test_each_fault_takes_effect_heals_and_causes_no_false_accusation(
     (episode,) = result.episodes
     assert episode.injection_proven, episode
     assert episode.heal_proven, episode
-    assert result.verdict is Verdict.HOLDS, [check for check in result.checks if check.findings]
+    assert result.verdict is Verdict.PASSED, [check for check in result.checks if check.findings]
 
 
 @pytest.mark.parametrize("for_s", [0.3, 6], ids=["short", "ended by a restart"])
-def test_no_write_is_called_and_acknowledged_while_all_flushes_are_held(tmp_path: Path, for_s: float) -> None:
-    hold = FaultStep(fault="flush-hold", target="all", at_s=1, for_s=for_s)
+def test_no_write_is_called_and_acknowledged_while_all_flushes_are_stalled(
+    tmp_path: Path, for_s: float
+) -> None:
+    stall = FaultStep(fault="flush-stall", target="all", at_s=1, for_s=for_s)
     kill = FaultStep(fault="kill", target="all", at_s=2, for_s=0.1)
-    episode = simulate(tmp_path, hold, kill, time_limit_s=8).episodes[0]
-    from_ns, until_ns = min(episode.flushes_held.values())
+    episode = simulate(tmp_path, stall, kill, time_limit_s=8).episodes[0]
+    from_ns, until_ns = min(episode.flushes_stalled.values())
     assert (until_ns - from_ns) / 1e9 == pytest.approx(min(for_s, 1.1), abs=0.05)
     operations: dict[int, dict[str, Any]] = {}
     for row in map(json.loads, (tmp_path / "history.jsonl").read_text().splitlines()):
@@ -92,9 +94,9 @@ def test_no_write_is_called_and_acknowledged_while_all_flushes_are_held(tmp_path
     assert called and all(each["return"] >= until_ns for each in called if each["outcome"] == "ok")
 
 
-def test_a_hold_strikes_though_nothing_is_flushed(tmp_path: Path) -> None:
+def test_a_stall_strikes_though_nothing_is_flushed(tmp_path: Path) -> None:
     async def scenario(world: RunWorld) -> None:
-        fault = plugins.load(Fault, "flush-hold")({})
+        fault = plugins.load(Fault, "flush-stall")({})
         await fault.inject(world, ("n1",))
         await asyncio.sleep(1)
         assert all_shown(await fault.evidence(world, ("n1",)))
@@ -163,7 +165,7 @@ def test_a_node_that_refuses_its_disk_after_a_lying_flush_gets_a_blank_one(tmp_p
         FaultStep(fault="power-cut", target="n1", at_s=2, for_s=1),
     )
     result = simulate(tmp_path, *steps, time_limit_s=6)
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.episodes[0].healed[-1].what.endswith("on a blank disk")
 
 
@@ -188,7 +190,7 @@ def test_a_node_that_has_forgotten_its_epoch_begins_a_later_one_unless_its_clock
     figures = next(check.figures for check in result.checks if check.checker == "durability")
     assert figures["lost"] > 0, "there is something to judge"
     assert (figures["unproved"] > 0) is set_back
-    assert result.verdict is (Verdict.INCONCLUSIVE if set_back else Verdict.HOLDS)
+    assert result.verdict is (Verdict.INCONCLUSIVE if set_back else Verdict.PASSED)
 
 
 def test_the_same_seed_gives_a_byte_identical_run(tmp_path: Path) -> None:
@@ -205,24 +207,24 @@ def test_the_same_seed_gives_a_byte_identical_run(tmp_path: Path) -> None:
     assert contents[0]
 
 
-def simulate_drawn(folder: Path, *steps: FaultStep, **more: Any) -> RunResult:
-    """Run faults as if a search had drawn them."""
-    return simulate(folder, *steps, drawn=True, **more)
+def simulate_generated(folder: Path, *steps: FaultStep, **more: Any) -> RunResult:
+    """Run faults as if a search had generated them."""
+    return simulate(folder, *steps, generated=True, **more)
 
 
-def test_of_two_drawn_kills_the_one_that_found_nothing_is_idle(tmp_path: Path) -> None:
+def test_of_two_generated_kills_the_one_that_found_nothing_is_idle(tmp_path: Path) -> None:
     kills = (
         FaultStep(fault="kill", target="n1", at_s=1, for_s=6),
         FaultStep(fault="kill", target="n1", at_s=1.5, for_s=0.2),
     )
-    for name in ("drawn", "named", "alone"):
+    for name in ("generated", "named", "alone"):
         (tmp_path / name).mkdir()
-    result = simulate_drawn(tmp_path / "drawn", *kills, time_limit_s=8)
+    result = simulate_generated(tmp_path / "generated", *kills, time_limit_s=8)
     assert [episode.idle for episode in result.episodes] == [False, True]
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert simulate(tmp_path / "named", *kills, time_limit_s=8).verdict is Verdict.INCONCLUSIVE
     never = {"at": "flush", "count": 10_000, "within_s": 0.5}
-    alone = simulate_drawn(
+    alone = simulate_generated(
         tmp_path / "alone", FaultStep(fault="kill", options=never, target="n1", at_s=1, for_s=1)
     )
     assert alone.verdict is Verdict.INCONCLUSIVE, "nothing bit"
@@ -256,7 +258,7 @@ def test_a_power_cut_of_a_dead_primary_takes_its_unflushed_data(tmp_path: Path) 
 def test_a_flush_error_lasts_until_a_flush_has_met_it(tmp_path: Path) -> None:
     result = simulate(tmp_path, FaultStep(fault="flush-error", target="n1", at_s=1, for_s=0.001))
     assert result.episodes[0].injection_proven
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
 
 
 def test_two_drifts_of_one_clock_at_once_are_both_seen(tmp_path: Path) -> None:
@@ -475,7 +477,7 @@ def test_a_swizzled_cluster_comes_together_again(tmp_path: Path) -> None:
     )
     (episode,) = result.episodes
     assert episode.injection_proven and episode.heal_proven
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
 
 
 def test_faults_of_clocks_are_proved_by_reading_them(tmp_path: Path) -> None:

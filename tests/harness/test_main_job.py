@@ -26,16 +26,16 @@ def cell(folder: Path, mode: str, failure: str, *options: str, code: int = 0) ->
 
 
 def test_async_loses_writes_and_the_report_shows_them(tmp_path: Path) -> None:
-    run = cell(tmp_path, "async", "primary-cut-off", "--expect-no-loss", code=1)
+    run = cell(tmp_path, "async", "primary-isolated", "--expect-no-loss", code=1)
     assert run["lost"] == run["permitted"] > 0
     page = (tmp_path / "runs/latest/report.html").read_text()
-    assert "VIOLATED" in page and f"{run['lost']} lost" in page
+    assert "FAILED" in page and f"{run['lost']} lost" in page
     assert f'href="{run["folder"]}/report.html' in page
-    assert "VIOLATED" in (tmp_path / "runs/latest" / run["folder"] / "report.html").read_text()
+    assert "FAILED" in (tmp_path / "runs/latest" / run["folder"] / "report.html").read_text()
 
 
 def test_sync_survives_the_same_failover(tmp_path: Path) -> None:
-    run = cell(tmp_path, "sync", "primary-cut-off", "--expect-no-loss")
+    run = cell(tmp_path, "sync", "primary-isolated", "--expect-no-loss")
     assert run["acknowledged"] > run["lost"] == 0 and run["failovers"]
 
 
@@ -61,7 +61,7 @@ def test_the_probe_sees_a_replica_confirm_before_its_flush(tmp_path: Path) -> No
 
 def test_a_planted_bug_is_caught(tmp_path: Path) -> None:
     run = cell(tmp_path, "sync", "none", "--set=settings.bug=ack-before-replica-flush", code=1)
-    assert {each["checker"] for each in run["checks"] if each["verdict"] == "violated"} == {"copies"}
+    assert {each["checker"] for each in run["checks"] if each["verdict"] == "failed"} == {"copies"}
 
 
 def test_ctrl_c_heals_the_fault_and_judges_the_history(tmp_path: Path) -> None:

@@ -30,14 +30,14 @@ def run(name, *keys, seed=1, on=0, seconds=1.0, hung=False, doubt=False, losing=
 
     The causes with the keys in `losing` lost writes.
     """
-    found = [*((Verdict.VIOLATED, key) for key in keys), *[(Verdict.INCONCLUSIVE, "doubt")] * doubt]
+    found = [*((Verdict.FAILED, key) for key in keys), *[(Verdict.INCONCLUSIVE, "doubt")] * doubt]
     causes = tuple(
         RootCause(
             verdict=v, checker="c", key=key, title=f"title of {key}", lost_write=1 if key in losing else None
         )
         for v, key in found
     )
-    more.setdefault("verdict", found[0][0] if found else Verdict.HOLDS)
+    more.setdefault("verdict", found[0][0] if found else Verdict.PASSED)
     summary = summarise(
         RunResult(name=name, mode="sync", system="db", seed=seed, causes=causes, **more), folder=folder
     )

@@ -16,6 +16,6 @@ def timeline_of(
     recording = Recording(Path("/nonexistent"))
     recording.history = history
     result = RunResult(
-        name="r", verdict=Verdict.HOLDS, mode="async", seed=0, causes=tuple(causes), episodes=tuple(episodes)
+        name="r", verdict=Verdict.PASSED, mode="async", seed=0, causes=tuple(causes), episodes=tuple(episodes)
     )
     return build.of_run(recording, result, None)

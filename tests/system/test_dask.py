@@ -54,7 +54,7 @@ def acked(cluster: Any, folder: Path, *args: str) -> dict[str, Any]:
 def test_the_runs_of_a_verification_come_back_with_their_pages(cluster: Any, tmp_path: Path) -> None:
     options = ("--machines", "sim", "--mode", "quorum", "--failure", "none", "--time-limit", "2")
     result = acked(cluster, tmp_path, "verify", *options)
-    assert result["verdict"] == "holds", result["headline"]
+    assert result["verdict"] == "passed", result["headline"]
     run = Path(result["folder"], result["cells"][0]["example"]["folder"])
     assert {"report.html", "scenario.yaml", "evidence"} <= {each.name for each in run.iterdir()}
 

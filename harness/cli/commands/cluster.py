@@ -31,4 +31,4 @@ def clean(*, machines: str, hosts: batch_options.HostOptions | None, as_json: bo
     errors = asyncio.run(kind.clean_up())
     result = {"hosts": [{"host": host, "error": error} for host, error in errors.items()]}
     print_result(result, (error or f"{host}: clean" for host, error in errors.items()), as_json=as_json)
-    return ExitCode.ERROR if any(errors.values()) else ExitCode.HOLDS
+    return ExitCode.ERROR if any(errors.values()) else ExitCode.PASSED

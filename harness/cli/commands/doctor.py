@@ -42,8 +42,8 @@ def command(*, results: Path, as_json: bool) -> int:
     for check in examine(results):
         checks.append(check)
         if not as_json:
-            severity = Verdict.VIOLATED if check.needed else Verdict.INCONCLUSIVE
-            state = Coloured("ok      ", Verdict.HOLDS) if check.ok else Coloured("missing ", severity)
+            severity = Verdict.FAILED if check.needed else Verdict.INCONCLUSIVE
+            state = Coloured("ok      ", Verdict.PASSED) if check.ok else Coloured("missing ", severity)
             display.say(state, f" {check.what:<14} {' '.join(check.detail.split())}")
     missing = [check for check in checks if not check.ok]
     if needed := ", ".join(check.what for check in missing if check.needed):
@@ -56,7 +56,7 @@ def command(*, results: Path, as_json: bool) -> int:
     result = {"verify": not needed, "checks": rows, "systems": [state._asdict() for state in states]}
     lines = (f"{'ok' if each.ok else 'missing':<8} {each.what:<14} {each.detail}" for each in states)
     print_result(result, ["", "Systems", *lines, "", conclusion], as_json=as_json)
-    return ExitCode.INCONCLUSIVE if needed else ExitCode.HOLDS
+    return ExitCode.INCONCLUSIVE if needed else ExitCode.PASSED
 
 
 def examine(results: Path) -> Iterator[Check]:

@@ -35,4 +35,4 @@ def command(*, path: Path, target: str, out: Path | None, as_json: bool) -> int:
     result = {"file": str(file), "format": target, "operations": len(history), "notes": notes}
     head = f"{file}: {plural(len(history), 'operation')}, as {target}"
     print_result(result, [head, *(f"  note: {note}" for note in notes)], as_json=as_json)
-    return ExitCode.HOLDS
+    return ExitCode.PASSED

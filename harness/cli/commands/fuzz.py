@@ -46,13 +46,15 @@ def command(*, batch: BatchOptions, seeds: int | None, first: int, **what: Any) 
     system = batch.system or scenario.DEFAULT_SYSTEM
     kind = batch.one_kind or scenario.DEFAULT_BACKEND
     batch, _ = batches.with_answers(batch, system=system, machines=kind, nodes=what["nodes"] or NODES)
-    aim = target.aim(system=system, machines=batch.one_kind, changes=batch.changes, **what)
-    batches.check_kind(aim.machines, batch)
-    aim = availability.fit(aim, what["faults"])
+    fuzz_target = target.fuzz_target(system=system, machines=batch.one_kind, changes=batch.changes, **what)
+    batches.check_kind(fuzz_target.machines, batch)
+    fuzz_target = availability.fit(fuzz_target, what["faults"])
     if seeds is None and batch.budget_s is None:
-        seeds = DEFAULT_SEEDS if assembly.is_simulator(aim.machines) else REAL_SEEDS
-    bug = f" with the planted bug {aim.settings[BUG]}" if BUG in aim.settings else ""
-    outline = [f"  {aim.system}{bug} on {aim.machines} machines"]
+        seeds = DEFAULT_SEEDS if assembly.is_simulator(fuzz_target.machines) else REAL_SEEDS
+    bug = f" with the planted bug {fuzz_target.settings[BUG]}" if BUG in fuzz_target.settings else ""
+    outline = [f"  {fuzz_target.system}{bug} on {fuzz_target.machines} machines"]
     modes = tuple(dict.fromkeys(what["modes"]))
-    chosen = SuiteDefaults("fuzz", first, (aim, first, modes), runs=seeds, shrink=True, outline=outline)
-    return batches.execute(Fuzzing(aim, first=first, limit=seeds, modes=modes), batch, chosen)
+    chosen = SuiteDefaults(
+        "fuzz", first, (fuzz_target, first, modes), runs=seeds, shrink=True, outline=outline
+    )
+    return batches.execute(Fuzzing(fuzz_target, first=first, limit=seeds, modes=modes), batch, chosen)

@@ -54,7 +54,7 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
     if only_list:
         cells = [each.cell for each in plan.cells]
         print_result(CellList(tuple(cells)), (cell.name for cell in cells), as_json=batch.as_json)
-        return ExitCode.HOLDS
+        return ExitCode.PASSED
     root = batch.results.resolve()
     if batch.resume and name:
         raise UsageError("--resume names the night's folder, so leave out --night")

@@ -92,7 +92,7 @@ def command(
     if len(set(names)) < len(names):  # the failures of a night can come from one scenario
         names = [re.sub(r"[^A-Za-z0-9._-]|^[._-]", "x", each.path.stem) for each in sources]
     runs = [run for each in zip(names, scenarios, strict=True) for run in _planned(*each, repeat, times)]
-    suite = ListedRuns(runs, until_violated=repeat > 1)
+    suite = ListedRuns(runs, until_failed=repeat > 1)
     name, jobs = (names[0], 1) if len(names) == 1 else ("run", None)
     chosen = SuiteDefaults(name, scenarios[0].seed, runs, runs=len(runs), jobs=jobs, folder=folder)
     return batches.execute(suite, batch, chosen)

@@ -24,7 +24,7 @@ from harness.text import plural
 from harness.verdict import Verdict, exit_code, merge
 from harness.verify import conformance
 
-_VERDICTS = {"wrong": Verdict.VIOLATED, "not tried": Verdict.INCONCLUSIVE}
+_VERDICTS = {"wrong": Verdict.FAILED, "not tried": Verdict.INCONCLUSIVE}
 
 _MODES = ("quorum", "semi_sync", "semi_sync_memory", "sync", "hybrid", "async")
 """The modes in which most steps can be tried come first: writes wait for copies, and a node can be spared."""
@@ -127,7 +127,7 @@ def check(
 
     checked = lifecycle.on_loop_of(kind, main())
     steps.record_end(folder)
-    verdict = merge(_VERDICTS.get(each.state, Verdict.HOLDS) for each in checked)
+    verdict = merge(_VERDICTS.get(each.state, Verdict.PASSED) for each in checked)
     result = {"verdict": verdict, "steps": [each._asdict() for each in checked], "folder": str(folder)}
     print_result(result, [f"The servers' logs are in {folder / 'logs'}"], as_json=as_json)
     return exit_code(verdict)
@@ -156,6 +156,6 @@ async def _run_steps(
             teardown.enter_context(masking.withhold())
         async for each in conformance.check_adapter(scenario, system, cluster, alarms):
             checked.append(each)
-            state = Coloured(f"{each.state:<10}", _VERDICTS.get(each.state, Verdict.HOLDS))
+            state = Coloured(f"{each.state:<10}", _VERDICTS.get(each.state, Verdict.PASSED))
             display.say(state, f"{each.step:<10} {each.detail}")
     return checked

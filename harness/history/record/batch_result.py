@@ -22,7 +22,7 @@ class CellState(enum.StrEnum):
     FAILING = "failing"
     ERROR = "error"
     INCONCLUSIVE = "inconclusive"
-    NOT_REACHED = "not reached"
+    NOT_RUN = "not run"
     SKIPPED = "skipped"
     KNOWN = "known"
     FLAKY = "flaky"
@@ -39,8 +39,8 @@ class CellState(enum.StrEnum):
     def verdict(self) -> Verdict:
         """What the state contributes to the verdict of the batch. It does so only if it `counts`."""
         if self in (CellState.KNOWN, CellState.FLAKY, CellState.PASSING):
-            return Verdict.HOLDS
-        gravest = {CellState.FAILING: Verdict.VIOLATED, CellState.ERROR: Verdict.ERROR}
+            return Verdict.PASSED
+        gravest = {CellState.FAILING: Verdict.FAILED, CellState.ERROR: Verdict.ERROR}
         return gravest.get(self, Verdict.INCONCLUSIVE)
 
     @property
@@ -82,7 +82,7 @@ class Counterexample(Struct, frozen=True, kw_only=True):
     """The shortest known scenario of a finding, in `file`. It is `complete` if shrinking ran to its end.
 
     `operations` is None unless the scenario lists its operations. A real run never repeats exactly, so the
-    scenario ran `repeats` more times and was violated in `repeated` of them. `run` is the folder of a run of it.
+    scenario ran `repeats` more times and failed in `repeated` of them. `run` is the folder of a run of it.
     """
 
     file: str
@@ -212,8 +212,8 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     """The content of `batch.json`. All other paths in it start at `folder`.
 
     Each of the `gaps`, such as an interruption, rules out a pass. `damaged` says that a record could not be read
-    or written, which may hide a violation. `failed` is a folder with the scenarios that failed, as files for
-    `acked run`.
+    or written, which may hide a violation. `failed_scenarios_directory` is a folder with the scenarios that
+    failed, as files for `acked run`.
     """
 
     command: str
@@ -236,5 +236,5 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     configuration: ConfigAnswer | None = None
     comparison: Comparison | None = None
     sections: tuple[Section, ...] = ()
-    failed: str | None = None
+    failed_scenarios_directory: str | None = None
     folder: str

@@ -23,7 +23,7 @@ Ids = Annotated[str, Meta(pattern=r"^([0-9]{1,19}([,-][0-9]{1,19})*)?$")]
 
 
 class RootCause(Struct, frozen=True, kw_only=True):
-    """One cause of findings. With the verdict `holds`, it is a loss that the contract permits.
+    """One cause of findings. With the verdict `passed`, it is a loss that the contract permits.
 
     `key` is "checker/clause/shape", as far as the checker names a clause and a shape. Seeds, node names and times
     don't change the key, so it groups the findings of different runs. `title` says what broke, and `sentence` why.
@@ -195,7 +195,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """How long the clients worked; virtual time in a simulation."""
     faults: FaultTally = FaultTally()
     acknowledged: int = 0
-    failed: int = 0
+    failed_operations: int = 0
     unknown: int = 0
     looked_for: int = 0
     lost: int | None = None
@@ -232,7 +232,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
     @property
     def headline(self) -> str:
         """The finding in one line, without the verdict."""
-        if self.verdict is Verdict.VIOLATED:
+        if self.verdict is Verdict.FAILED:
             return _forbidden(self) if self.forbidden else gravest_title(self.verdict, self.causes)
         if self.error:
             return self.error.strip().partition("\n")[0]
@@ -240,7 +240,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
             return (
                 f"{'the run was skipped' if self.applies else 'the failure does not apply'}: {self.skipped}"
             )
-        if self.verdict is Verdict.HOLDS:
+        if self.verdict is Verdict.PASSED:
             return _kept(self)
         if self.interrupted and self.verdict is Verdict.INCONCLUSIVE:
             return "the run was interrupted" + ("" if self.checks else " before it could be judged")

@@ -84,7 +84,7 @@ class RunProgress(Struct, frozen=True, kw_only=True):
     left_s: float | None = None
     rate: float = 0.0
     acknowledged: int = 0
-    failed: int = 0
+    failed_operations: int = 0
     unknown: int = 0
     latency: Latency = Latency()
     faults: tuple[str, ...] = ()

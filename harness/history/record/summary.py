@@ -81,7 +81,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
 
     Most fields come from `RunResult`, and `seconds` is the total duration. Only the runs of a batch have a
     `title`, which is the same on all kinds of machines. Only those of the matrix have a `fault`, which names
-    their failure or their single fault. A run is `flaky` if it held only after a `first_try` without a verdict.
+    their failure or their single fault. A run is `flaky` if it passed only after a `first_try` without a verdict.
     """
 
     name: str
@@ -102,7 +102,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     clients_s: float = 0.0
     faults: FaultTally = FaultTally()
     acknowledged: int
-    failed: int
+    failed_operations: int
     unknown: int
     looked_for: int
     lost: int | None

@@ -80,7 +80,9 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
         if facts.reported:
             ticks_ns = range(every_ns, axis.end_ns, every_ns)
             facts = replace(facts, samples=list(samples(facts.reported, system.contract().nodes, ticks_ns)))
-    agreed = any(check.checker == "convergence" and check.outcome == Verdict.HOLDS for check in result.checks)
+    agreed = any(
+        check.checker == "convergence" and check.outcome == Verdict.PASSED for check in result.checks
+    )
     if agreed and not facts.reported:
         dropped = dict[str, list[int]]()
         for op in _lost_writes(history, result.causes):
@@ -180,7 +182,7 @@ def _story(history: History, causes: Sequence[RootCause]) -> list[Track]:
         timed = [
             (number, step.at_ns, step) for number, step in enumerate(cause.steps, 1) if step.at_ns is not None
         ]
-        decisive = "tl-pin tl-decisive" if cause.verdict is Verdict.VIOLATED else "tl-pin"
+        decisive = "tl-pin tl-decisive" if cause.verdict is Verdict.FAILED else "tl-pin"
         if timed and not place:
             for number, at_ns, step in timed[:MOST_PINS]:
                 look = decisive if step.decisive else "tl-pin"

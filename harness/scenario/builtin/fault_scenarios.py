@@ -1,7 +1,7 @@
 """The *failures*: sequences of faults that each attack one thing on which an acknowledgement rests.
 
 A failure has the same steps for every mode, system and kind of machines. Only its waits follow the system's
-timers, and Acked acts as the operator of a system that can't replace its own primary. The *premises* of the
+timeouts, and Acked acts as the operator of a system that can't replace its own primary. The *premises* of the
 steps say what must have happened for the failure to have asked its question.
 
 *Cut off* means from the other nodes: the clients still write. *Lost* means that the power and the disk
@@ -56,7 +56,7 @@ FILLING_S = 20
 """How long the clients write to a full disk at most, until the system needs room."""
 
 PENDING_MS = 1000
-"""How long a flush is held back, so that the power fails while it is pending."""
+"""How long a flush is stalled, so that the power fails while it is pending."""
 
 PENDING_CLIENTS = 4
 """So many clients write meanwhile. A server may flush for each in turn, and the last must get its answer."""
@@ -90,11 +90,11 @@ def usual(offered: Iterable[str]) -> tuple[str, ...]:
 def _own(failure: OwnFailure, pace: Pace) -> Iterator[FaultStep]:
     end_s, last = after_loss_s(pace.calm_s), None
     for faults, at_s, for_s in ((failure.before, 0.0, end_s), (failure.after, end_s, BEAT_S)):
-        for number, (fault, strike) in enumerate(faults.items(), 1):
-            step = FaultStep(fault=fault, target=strike.target, at_s=at_s, options=strike.options)
+        for number, (fault, injection) in enumerate(faults.items(), 1):
+            step = FaultStep(fault=fault, target=injection.target, at_s=at_s, options=injection.options)
             if not at_s:
                 step = replace(step, bind=(last := f"before-{number}"))
-            yield replace(step, for_s=strike.for_s or for_s, during=STRUCK if strike.target else ())
+            yield replace(step, for_s=injection.for_s or for_s, during=STRUCK if injection.target else ())
     yield from lose_primary(pace, pace.calm_s, tried(last, pace.bound_s))
 
 
@@ -120,7 +120,7 @@ def _cut_off(for_s: float, *premises: Premise) -> FaultStep:
 def _back(pace: Pace, after: str) -> Iterator[Premise]:
     """Yield the premises of an old primary's return. One that still leads may give up waiting at a time-out."""
     yield Premise(Claim.RETURNED, of="old", after=after, count=2)
-    if pace.real and pace.timer_s:
+    if pace.real and pace.longest_timeout_s:
         yield replace(tried(None, pace.beyond_s, "old"), after=after)
 
 
@@ -144,13 +144,13 @@ def _all_lose_power(pace: Pace) -> Iterator[FaultStep]:
     )
 
 
-def _primary_lost(pace: Pace) -> Iterator[FaultStep]:
-    unsent_s = min(UNSENT_S, pace.shortest_timer_s / 4) or UNSENT_S
+def _primary_destroyed(pace: Pace) -> Iterator[FaultStep]:
+    unsent_s = min(UNSENT_S, pace.shortest_timeout_s / 4) or UNSENT_S
     yield replace(_cut_off(after_loss_s(unsent_s)), target="primary")
     yield from lose_primary(pace, unsent_s, replace(_alone(pace, unsent_s), of="alone"), primary="$alone")
 
 
-def _primary_cut_off(pace: Pace) -> Iterator[FaultStep]:
+def _primary_isolated(pace: Pace) -> Iterator[FaultStep]:
     yield _cut_off(after_loss_s(pace.beyond_s))
     yield from _lose_lonely_primary(pace)
 
@@ -264,9 +264,9 @@ def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
 FAILURES: Mapping[str, Failure] = {
     PROBE: Failure(
         group=Group.NONE,
-        what="flushes are held and links are cut, each for a moment",
+        what="flushes are stalled and links are cut, each for a moment",
         asks="what does an acknowledgement wait for?",
-        steps=lambda pace: probe.steps(pace.contract, pace.shortest_timer_s),
+        steps=lambda pace: probe.steps(pace.contract, pace.shortest_timeout_s),
         operation_timeout_s=probe.TIMEOUT_S,
     ),
     NONE: Failure(group=Group.NONE, what="nothing fails", asks="the baseline", steps=_nothing),
@@ -276,18 +276,18 @@ FAILURES: Mapping[str, Failure] = {
     "all-lose-power": Failure(
         what="all nodes lose power at once", asks="was anything flushed?", steps=_all_lose_power
     ),
-    "primary-lost": Failure(
+    "primary-destroyed": Failure(
         what="the primary is lost, with data that it has not sent",
         asks="was there another copy?",
-        steps=_primary_lost,
+        steps=_primary_destroyed,
         nodes=2,
         failover=True,
     ),
-    "primary-cut-off": Failure(
+    "primary-isolated": Failure(
         group=Group.NETWORK,
         what="the primary is cut off beyond its time-outs, then lost",
         asks="does it go on alone?",
-        steps=_primary_cut_off,
+        steps=_primary_isolated,
         nodes=2,
         failover=True,
     ),

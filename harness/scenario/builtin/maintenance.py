@@ -74,7 +74,7 @@ def _rolling_restart(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _replicas_stopped(pace: Pace) -> Iterator[FaultStep]:
-    """Each stop is given time to shrink the quorum. `replicas-down` waits for timers that nobody declared."""
+    """Each stop is given time to shrink the quorum. `replicas-down` waits for timeouts that nobody declared."""
     names = [*(f"turn-{number}" for number in range(1, len(pace.contract.nodes) - 1)), "alone"]
     lost_s = len(names) * LAG_S
     yield pin(after_loss_s(lost_s))

@@ -18,7 +18,7 @@ from harness.api.backend import MachineKind
 from harness.api.contract import Failover, Mode
 from harness.api.planning import Control, Variant
 from harness.api.replica_group import ReplicaGroup
-from harness.api.system import System, shortest_timer_s
+from harness.api.system import System, shortest_timeout_s
 from harness.errors import UsageError
 from harness.scenario import assembly
 from harness.scenario.assembly import in_matrix
@@ -65,7 +65,7 @@ class Plan(Struct, frozen=True, kw_only=True):
     system: str = DEFAULT_SYSTEM
     time_limit_s: float = 4.0
     operation_timeout_s: float = 1.0
-    timer_s: float = 0.0
+    least_timeout_s: float = 0.0
     rate: float = RATE
     seed: int = 1
     full: bool = False
@@ -122,7 +122,7 @@ def fit_to_machines(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
         plan,
         modes=plan.modes or default.modes,
         time_limit_s=default.time_limit_s or plan.time_limit_s,
-        timer_s=default.timer_s,
+        least_timeout_s=default.least_timeout_s,
         rate=default.rate or plan.rate,
     )
     timeout_s = max(each.server_timeout_s for each in choices)
@@ -227,7 +227,7 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
 def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: float = 0) -> Scenario:
     """Return the scenario of a cell. `cluster` gives all but the faults, and its time limit sets their pace.
 
-    A failure outlasts the cluster's timers, and also a timer of `outlast_s`.
+    A failure outlasts the cluster's timeouts, and also a timeout of `outlast_s`.
     """
     seed = seed_of(seed, column.title)
     if column.variant:
@@ -240,8 +240,8 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
     pace = Pace(
         contract=assembly.contract(system),
         calm_s=cluster.time_limit_s / 4,
-        timer_s=max(timeouts.longest_s(cluster), outlast_s),
-        shortest_timer_s=shortest_timer_s(system),
+        longest_timeout_s=max(timeouts.longest_s(cluster), outlast_s),
+        shortest_timeout_s=shortest_timeout_s(system),
         operated=system.switchover_by == ReplicaGroup.OPERATOR,
         start_s=cluster.ready_s + assembly.patience_s(cluster),
         real=not assembly.can_simulate(cluster.system),

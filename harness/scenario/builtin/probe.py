@@ -1,9 +1,9 @@
 """The steps of the *probe*, which measures what an acknowledgement waits for. No node crashes.
 
-It holds the flushes, and then cuts the links, of one set of nodes at a time: of each replica, and of growing sets.
-That tells "any k" from certain replicas, at a cost that is linear in the nodes. Each hold is short, so that no
-timer fires. It begins on idle disks, because a replica that is stuck in one flush may confirm nothing more.
-`checkers.durability.waits` reads the result.
+It stalls the flushes, and then cuts the links, of one set of nodes at a time: of each replica, and of growing
+sets. That tells "any k" from certain replicas, at a cost that is linear in the nodes. Each stall is short, so
+that no timeout fires. It begins on idle disks, because a replica that is stuck in one flush may confirm nothing
+more. `checkers.durability.waits` reads the result.
 """
 
 from collections.abc import Iterator
@@ -18,10 +18,10 @@ from harness.scenario.scenario import NOTHING, Asked, Condition, FaultStep, Scen
 PROBE = "probe"
 
 TIMEOUT_S = 10.0
-"""Clients wait this long, so that a write outlasts its hold even where the heal takes seconds."""
+"""Clients wait this long, so that a write outlasts its stall even where the heal takes seconds."""
 
-TIMER_S = 2.0
-"""If all timers are shorter than this, they are lengthened. TCP can take 0.6 s to get over even a short cut."""
+LEAST_TIMEOUT_S = 2.0
+"""If all timeouts are shorter than this, they are lengthened. TCP can take 0.6 s to get over even a short cut."""
 
 _RATE = 60.0
 _ROUNDS = 3
@@ -31,8 +31,8 @@ _RESEND_S = 0.2
 
 
 def prepare(cluster: Scenario) -> Scenario:
-    """Return the cluster with the checker that measures, a light load, and time-outs that outlast a hold."""
-    cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, TIMER_S))
+    """Return the cluster with the checker that measures, a light load, and time-outs that outlast a stall."""
+    cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, LEAST_TIMEOUT_S))
     settings = {**assembly.system(cluster).probe_settings, **cluster.settings}
     return replace(
         cluster,
@@ -46,14 +46,14 @@ def notes(cluster: Scenario) -> Iterator[str]:
     """Say which settings `prepare` changes."""
     settings = prepare(cluster).settings.items()
     if changed := [f"{name} = {value}" for name, value in settings if cluster.settings.get(name) != value]:
-        yield f"The probe ran with {', '.join(changed)}, so that these time-outs outlast a hold."
+        yield f"The probe ran with {', '.join(changed)}, so that these time-outs outlast a stall."
 
 
-def steps(contract: Contract, shortest_timer_s: float) -> Iterator[FaultStep]:
-    """Yield the holds, and then the cuts. Their times count from the first."""
-    for_s = min(max(shortest_timer_s / 8, _SHORTEST_S), _LONGEST_S)
-    hold = FaultStep(
-        fault="flush-hold",
+def steps(contract: Contract, shortest_timeout_s: float) -> Iterator[FaultStep]:
+    """Yield the stalls, and then the cuts. Their times count from the first."""
+    for_s = min(max(shortest_timeout_s / 8, _SHORTEST_S), _LONGEST_S)
+    stall = FaultStep(
+        fault="flush-stall",
         otherwise=NOTHING,
         at_s=0,
         for_s=for_s,
@@ -62,7 +62,7 @@ def steps(contract: Contract, shortest_timer_s: float) -> Iterator[FaultStep]:
         wait_s=TIMEOUT_S,
         quiet=True,
     )
-    cut = replace(hold, fault="partition", options={"shape": "isolated", "brief": True})
+    cut = replace(stall, fault="partition", options={"shape": "isolated", "brief": True})
     replicas = numbered_replicas(len(contract.nodes))
     # The sets grow from the end, because a system that prefers some replicas usually takes the first.
     sets = [*replicas, *("+".join(replicas[-size:]) for size in range(2, len(replicas) + 1))]
@@ -70,7 +70,7 @@ def steps(contract: Contract, shortest_timer_s: float) -> Iterator[FaultStep]:
     if contract.mode is Mode.QUORUM and len(replicas) > 1:  # another replica may stand in for the leader
         own.append("+".join(("primary", *replicas[contract.copies.count - 1 :])))
     at_s = 0.0
-    for step, targets, pause_s in ((hold, own + sets, _FLOW_S), (cut, sets, for_s + _RESEND_S)):
+    for step, targets, pause_s in ((stall, own + sets, _FLOW_S), (cut, sets, for_s + _RESEND_S)):
         for target in targets:
             for _ in range(_ROUNDS):
                 yield replace(step, target=target, at_s=at_s)

@@ -39,29 +39,29 @@ class Group(enum.StrEnum):
 class Pace(Struct, frozen=True, kw_only=True):
     """What the steps of a failure depend on.
 
-    Clients work undisturbed for `calm_s` before the first fault. `timer_s` is the system's longest timer.
-    A node may need `start_s` to start.
+    Clients work undisturbed for `calm_s` before the first fault. `longest_timeout_s` is the system's longest
+    timeout. A node may need `start_s` to start.
     """
 
     contract: Contract
     calm_s: float
-    timer_s: float
+    longest_timeout_s: float
     start_s: float
     real: bool
-    """The system is a real database, which may have timers that nobody has declared."""
-    shortest_timer_s: float = 0.0
+    """The system is a real database, which may have timeouts that nobody has declared."""
+    shortest_timeout_s: float = 0.0
     operated: bool = False
     """Acked's operator does the planned work, because the system has no manager of its own."""
 
     @property
     def beyond_s(self) -> float:
-        """A time after which all timers have fired."""
-        return 1.2 * self.timer_s + self.calm_s
+        """A time after which all timeouts have fired."""
+        return 1.2 * self.longest_timeout_s + self.calm_s
 
     @property
     def bound_s(self) -> float:
         """The longest wait for an event. It leaves room for a second round of an election."""
-        return 2 * self.timer_s + self.calm_s
+        return 2 * self.longest_timeout_s + self.calm_s
 
     @property
     def manual(self) -> bool:

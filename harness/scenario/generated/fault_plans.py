@@ -1,7 +1,7 @@
 """Draws the faults of one scenario: their kinds, times, durations and targets.
 
 Each plan uses only a few kinds of fault, because one kind can hide the bugs that another kind exposes (swarm
-testing: Groce and others, 2012). The plan makes faults collide with each other and with the system's timers:
+testing: Groce and others, 2012). The plan makes faults collide with each other and with the system's timeouts:
 
 - Half of the crashes hit a step on the way to an acknowledgement.
 - A fault may begin or end within tens of milliseconds of the expiry of a lease, election or degrade time-out that
@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from harness.api.planning import ONE, SOON_S
 from harness.api.runbook import PROMOTE
 from harness.scenario import assembly
-from harness.scenario.assembly import in_search
+from harness.scenario.assembly import in_fuzzing
 from harness.scenario.generated.fault_steps import FAILOVER_S, NEAR_S, Chains, StepDraws, ends_at_s
 from harness.scenario.scenario import FaultStep
 
@@ -57,7 +57,7 @@ class Planner:
     def __init__(self, steps: StepDraws) -> None:
         self._steps, self._draws, kinds = steps, steps.draws, steps.kinds
         self._chains = Chains(steps)
-        self._between = {kind: options for kind in kinds if (options := in_search()[kind].between)}
+        self._between = {kind: options for kind in kinds if (options := in_fuzzing()[kind].between)}
 
     def plan(self, seen: Callable[[str], bool], *, long: bool) -> tuple[FaultStep, ...]:
         """Draw a plan. A `long` one goes on until it fills the run. `seen` says whether a feature is known."""
@@ -136,7 +136,7 @@ class Planner:
     def _isolation(self, at_s: float) -> Iterator[FaultStep]:
         """Yield a fault that keeps the primary from its replicas for longer than a time-out, and a failover."""
         fault, options = next(iter(self._steps.isolating.items()))
-        for_s = self._draws.choice(self._steps.timers_s) * (1.5 + self._draws.unit())
+        for_s = self._draws.choice(self._steps.timeouts_s) * (1.5 + self._draws.unit())
         yield (cut := FaultStep(fault=fault, target="primary", at_s=at_s, for_s=for_s, options=options))
         if self._steps.manual:
             yield from self._steps.failover(cut)
@@ -160,13 +160,13 @@ class Planner:
         at_s = min(self._steps.end_s, during.at_s + (0.2 + 0.6 * self._draws.unit()) * (during.for_s or 0))
         step = self._steps.step_of(kind, at_s, self._steps.duration_s())
         target = f"${during.bind}" if same else "replica" if during.target == "primary" else step.target
-        steps.append(step if in_search()[kind].own_target else replace(step, target=target))
+        steps.append(step if in_fuzzing()[kind].own_target else replace(step, target=target))
 
     def _allows_lease_race(self) -> bool:
         """Return whether the clients pause for long enough that a replica starts an election."""
         long = (
-            len(self._steps.timers_s) > 1
-            and self._steps.timers_s[1] < self._steps.quiet_s <= self._steps.end_s / 2
+            len(self._steps.timeouts_s) > 1
+            and self._steps.timeouts_s[1] < self._steps.quiet_s <= self._steps.end_s / 2
         )
         return long and self._steps.nodes > 2 and bool(self._between)
 
@@ -185,8 +185,8 @@ class Planner:
             bind="f0",
             options=options(draws),
         )
-        if crashes := [kind for kind in self._steps.kinds if in_search()[kind].crash]:
-            at_s = round(2 * quiet_s - draws.unit() * self._steps.timers_s[0], 3)
+        if crashes := [kind for kind in self._steps.kinds if in_fuzzing()[kind].crash]:
+            at_s = round(2 * quiet_s - draws.unit() * self._steps.timeouts_s[0], 3)
             yield FaultStep(fault=draws.choice(crashes), target="$f0", at_s=at_s, for_s=draws.choice(SOON_S))
 
     def _gap_s(self, before: FaultStep) -> float:
@@ -195,7 +195,7 @@ class Planner:
         lasted_s = before.for_s or 0.5
         match draws.below(6):
             case 0:
-                return self._steps.near_timer_s()
+                return self._steps.near_timeout_s()
             case 1:
                 return 0.02 + draws.unit() * 0.5
             case 2:
@@ -218,7 +218,7 @@ class Planner:
         """Sometimes aim a step at the targets of an earlier step. Otherwise bind a name to its targets."""
         named = [one.bind for one in steps if one.bind is not None and one.at_s <= step.at_s]
         draws = self._draws
-        if named and not in_search()[step.fault].own_target and draws.chance(0.3):
+        if named and not in_fuzzing()[step.fault].own_target and draws.chance(0.3):
             return replace(step, target=f"${draws.choice(named)}")
         taken = {one.bind for one in steps}
         name = next(name for number in range(len(steps) + 1) if (name := f"f{number}") not in taken)

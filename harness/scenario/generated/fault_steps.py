@@ -1,4 +1,4 @@
-"""Draws single fault steps that suit a system's timers and its machines. Plans and chains are made of them.
+"""Draws single fault steps that suit a system's timeouts and its machines. Plans and chains are made of them.
 
 Draws *chains*: faults that wait for events, and so reach states that faults at random times seldom do.
 
@@ -22,7 +22,7 @@ from harness.api.system import MOST_ADVANCED
 from harness.errors import SettingError
 from harness.randomness import Draws
 from harness.scenario import assembly
-from harness.scenario.assembly import in_search, ours
+from harness.scenario.assembly import in_fuzzing, ours
 from harness.scenario.scenario import Condition, FaultStep, Scenario
 
 NEAR_S = 0.06
@@ -34,12 +34,12 @@ FAILOVER_S = 1.0
 
 def usual(lacking: Collection[str] = ()) -> Sequence[str]:
     """Return the kinds of fault that a search uses by default, on machines that are `lacking` these abilities."""
-    return tuple(kind for kind in possible(lacking) if ours(kind) and in_search()[kind].covered)
+    return tuple(kind for kind in possible(lacking) if ours(kind) and in_fuzzing()[kind].covered)
 
 
 def possible(lacking: Collection[str]) -> Sequence[str]:
     """Return the kinds of fault that need none of the `lacking` abilities."""
-    return tuple(kind for kind in in_search() if not lacking or needs(kind).keys().isdisjoint(lacking))
+    return tuple(kind for kind in in_fuzzing() if not lacking or needs(kind).keys().isdisjoint(lacking))
 
 
 @functools.cache
@@ -64,7 +64,7 @@ class Timing(Struct, frozen=True, kw_only=True):
     A `careful` operator promotes only the most advanced replica, after a crash of the primary.
     """
 
-    timers_s: tuple[float, ...]
+    timeouts_s: tuple[float, ...]
     scale: float = 1.0
     manual: bool = False
     careful: bool = False
@@ -86,11 +86,11 @@ class StepDraws:
     ) -> None:
         self.draws, self.kinds, self.lacking = draws, kinds, timing.lacking
         self.manual, self.careful, self.scale = timing.manual, timing.careful, timing.scale
-        self.isolating = {kind: cut for kind in kinds if (cut := in_search()[kind].isolating)}
+        self.isolating = {kind: cut for kind in kinds if (cut := in_fuzzing()[kind].isolating)}
         self.removing = [
             kind for kind in kinds if kind in self.isolating or effects(kind) & {Effect.KILLED, Effect.PAUSED}
         ]
-        self.timers_s = [each / self.scale for each in timing.timers_s]
+        self.timeouts_s = [each / self.scale for each in timing.timeouts_s]
         self.nodes = scenario.nodes
         span_s = scenario.time_limit_s / self.scale
         self.end_s = max(span_s - last_s, span_s / 4)
@@ -98,14 +98,14 @@ class StepDraws:
 
     def step_of(self, kind: str, at_s: float, for_s: float) -> FaultStep:
         """Let the fault draw its target and options. The fault may also override the duration `for_s`."""
-        with plugins.blame(f"the fault {kind} can't be drawn"):
-            strike = in_search()[kind].strike(self.draws, self.nodes)
+        with plugins.blame(f"the fault {kind} can't be generated"):
+            injection = in_fuzzing()[kind].injection(self.draws, self.nodes)
             step = FaultStep(
                 fault=kind,
-                target=strike.target,
+                target=injection.target,
                 at_s=at_s,
-                for_s=strike.for_s or for_s,
-                options=strike.options,
+                for_s=injection.for_s or for_s,
+                options=injection.options,
             )
         if self.lacking and any(each.__name__ in self.lacking for each in assembly.fault(step).needs):
             return replace(step, options={})
@@ -114,7 +114,7 @@ class StepDraws:
     def failover(self, during: FaultStep) -> Iterator[FaultStep]:
         """Yield a crash of the primary late in another fault, and the promotion of the most advanced replica."""
         at_s = min(self.end_s, during.at_s + 0.8 * (during.for_s or 0.5))
-        for crash in [kind for kind in usual(self.lacking) if in_search()[kind].crash][:1]:
+        for crash in [kind for kind in usual(self.lacking) if in_fuzzing()[kind].crash][:1]:
             yield FaultStep(fault=crash, target="primary", at_s=at_s, for_s=FAILOVER_S)
         yield careful_promotion(at_s)
 
@@ -122,12 +122,12 @@ class StepDraws:
         """Draw how long a fault lasts."""
         if self.draws.chance(0.7):
             return self.draws.choice((0.05, 0.3, 0.8, 1.5, 3.0))
-        return round(self.near_timer_s(), 3)
+        return round(self.near_timeout_s(), 3)
 
-    def near_timer_s(self) -> float:
-        """Return a time close to one of the system's timers."""
+    def near_timeout_s(self) -> float:
+        """Return a time close to one of the system's timeouts."""
         near_s = (2 * self.draws.unit() - 1) * NEAR_S
-        return max(0.02, self.draws.choice(self.timers_s) + near_s)
+        return max(0.02, self.draws.choice(self.timeouts_s) + near_s)
 
 
 def careful_promotion(crash_s: float) -> FaultStep:
@@ -195,7 +195,7 @@ class Chains:
         away_s = draws.choice((0.5, 1.5, 3.0))
         yield replace(self._removal(draws.choice(("replica", "replica", "primary")), at_s, away_s), bind=name)
         at_s += away_s + BRIEF_S[0]
-        kinds = [kind for kind in self._steps.kinds if not in_search()[kind].own_target]
+        kinds = [kind for kind in self._steps.kinds if not in_fuzzing()[kind].own_target]
         for target in draws.shuffled((f"${name}", "primary"))[: 1 + draws.below(2)]:
             step = self._steps.step_of(draws.choice(kinds), at_s, self._steps.duration_s())
             yield self._link(step, target=target, when=draws.choice((None, Condition.CATCHING_UP)))
@@ -207,7 +207,7 @@ class Chains:
         The absent replicas return first.
         """
         draws = self._steps.draws
-        lag_s = draws.choice((0.1, 0.5, self._steps.near_timer_s()))
+        lag_s = draws.choice((0.1, 0.5, self._steps.near_timeout_s()))
         alone = self._steps.nodes < 3 or draws.chance(0.3)
         yield self._removal("replicas" if alone else "slowest", at_s, lag_s + 2 * NEAR_S)
         holders = ("primary",) if alone else draws.choice((("holder", "primary"), ("primary+holder",)))
@@ -227,4 +227,4 @@ class Chains:
     def _link(self, step: FaultStep, **changes: Condition | str | None) -> FaultStep:
         """Return a step with changed fields. Its waits outlast the system's time-outs."""
         step = replace(step, **changes)
-        return replace(step, wait_s=1.5 * max(self._steps.timers_s)) if step.when or step.until else step
+        return replace(step, wait_s=1.5 * max(self._steps.timeouts_s)) if step.when or step.until else step

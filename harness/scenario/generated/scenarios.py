@@ -16,7 +16,7 @@ from harness.api.system import System
 from harness.errors import SettingError, UsageError
 from harness.randomness import Draws, derive
 from harness.scenario import assembly
-from harness.scenario.assembly import in_search
+from harness.scenario.assembly import in_fuzzing
 from harness.scenario.generated.fault_plans import Planner
 from harness.scenario.generated.fault_steps import (
     StepDraws,
@@ -51,7 +51,7 @@ REMOVAL = 0.6
 REAL_FINAL_CUT = 0.3
 """The share of real runs with a final power cut, if the search may draw power cuts. All simulated runs have it."""
 
-TIMERS_S: tuple[float, ...] = (1.0, 2.0)
+TIMEOUTS_S: tuple[float, ...] = (1.0, 2.0)
 """The time-outs that a search assumes of a system that declares none."""
 
 PLANNED_S = 1.4
@@ -59,7 +59,7 @@ LONGEST_S = 60.0
 """Plans suit time-outs up to `PLANNED_S`, and are stretched for longer ones. No run waits beyond `LONGEST_S`."""
 
 
-class Aim(Struct, frozen=True, kw_only=True):
+class FuzzTarget(Struct, frozen=True, kw_only=True):
     """The constraints on the scenarios of a search.
 
     The search draws from `modes` and `faults`; () means all. `settings`, `nodes` and `workload` are fixed if
@@ -88,46 +88,55 @@ class Aim(Struct, frozen=True, kw_only=True):
         return msgspec.convert({**msgspec.to_builtins(scenario), **self.kept, "settings": settings}, Scenario)
 
 
-def scenario(seed: int, aim: Aim, seen: Callable[[str], bool] = lambda feature: False) -> Scenario:
-    """Return the scenario of a seed. It depends only on the seed, the aim, and the features that were `seen`."""
-    draws, simulated = Draws(derive(seed, "scenario")), assembly.is_simulator(aim.machines)
-    mode = draws.choice(aim.modes or tuple(Mode))
-    kinds = aim.faults or _few_kinds(draws, mode, usual(aim.lacking))
-    long = simulated and aim.span_s >= SPAN_S and "time_limit_s" not in aim.kept and draws.chance(LONG)
-    cut = simulated or (POWER_CUT in (aim.faults or usual()) and draws.chance(REAL_FINAL_CUT))
-    setup = asdict(_setup(draws, seed, mode, kinds, aim))
-    setup["rate"] = setup.pop("pace") * aim.rate
-    drawn = Scenario(
+def scenario(
+    seed: int, fuzz_target: FuzzTarget, seen: Callable[[str], bool] = lambda feature: False
+) -> Scenario:
+    """Return the scenario of a seed. It depends only on the seed, the fuzz target, and the `seen` features."""
+    draws, simulated = Draws(derive(seed, "scenario")), assembly.is_simulator(fuzz_target.machines)
+    mode = draws.choice(fuzz_target.modes or tuple(Mode))
+    kinds = fuzz_target.faults or _few_kinds(draws, mode, usual(fuzz_target.lacking))
+    long = (
+        simulated
+        and fuzz_target.span_s >= SPAN_S
+        and "time_limit_s" not in fuzz_target.kept
+        and draws.chance(LONG)
+    )
+    cut = simulated or (POWER_CUT in (fuzz_target.faults or usual()) and draws.chance(REAL_FINAL_CUT))
+    setup = asdict(_setup(draws, seed, mode, kinds, fuzz_target))
+    setup["rate"] = setup.pop("pace") * fuzz_target.rate
+    generated = Scenario(
         name=f"seed-{seed}",
-        system=aim.system,
+        system=fuzz_target.system,
         mode=mode,
-        machines=aim.machines,
+        machines=fuzz_target.machines,
         seed=seed,
         keep_clients=draws.chance(KEEP_CLIENTS),
-        drawn=True,
+        generated=True,
         **setup,
     )
-    if "settings" in aim.kept:
+    if "settings" in fuzz_target.kept:
         try:
-            assembly.system(aim.applied_to(drawn))
-        except SettingError:  # a drawn setting contradicts one of the user's
-            drawn = replace(drawn, nodes=aim.nodes or NODES, settings=aim.settings)
-    timing = _timing(aim.applied_to(drawn), aim)
-    span_s = round(aim.span_s * timing.scale * (LONG_FACTOR if long else 1), 3)
-    drawn = aim.applied_to(replace(drawn, time_limit_s=span_s, final_power_cut=cut and timing.final_cut))
-    faults = _planner(draws, drawn, timing, aim, kinds).plan(seen, long=long)
+            assembly.system(fuzz_target.applied_to(generated))
+        except SettingError:  # a generated setting contradicts one of the user's
+            generated = replace(generated, nodes=fuzz_target.nodes or NODES, settings=fuzz_target.settings)
+    timing = _timing(fuzz_target.applied_to(generated), fuzz_target)
+    span_s = round(fuzz_target.span_s * timing.scale * (LONG_FACTOR if long else 1), 3)
+    generated = fuzz_target.applied_to(
+        replace(generated, time_limit_s=span_s, final_power_cut=cut and timing.final_cut)
+    )
+    faults = _planner(draws, generated, timing, fuzz_target, kinds).plan(seen, long=long)
     if faults and (simulated or any(step.longest_wait_s for step in faults)):
         # Waits prolong a run, and calm seconds cost a simulation as much as others. So end soon after the faults.
-        last_s = aim.last_s * timing.scale
+        last_s = fuzz_target.last_s * timing.scale
         end_s = round(max(faults[-1].at_s + last_s, max(map(ends_at_s, faults)) + last_s / 4), 3)
-        drawn = aim.applied_to(replace(drawn, time_limit_s=min(span_s, end_s)))
-    return replace(drawn, faults=faults)
+        generated = fuzz_target.applied_to(replace(generated, time_limit_s=min(span_s, end_s)))
+    return replace(generated, faults=faults)
 
 
-def mutated(parent: Scenario, seed: int, aim: Aim) -> Scenario:
+def mutated(parent: Scenario, seed: int, fuzz_target: FuzzTarget) -> Scenario:
     """Return the parent scenario with one fault removed, moved or added."""
     draws = Draws(derive(seed, "mutation"))
-    planner = _planner(draws, parent, _timing(parent, aim), aim)
+    planner = _planner(draws, parent, _timing(parent, fuzz_target), fuzz_target)
     return replace(parent, name=f"seed-{seed}", seed=seed, faults=planner.mutate(parent.faults))
 
 
@@ -135,31 +144,35 @@ def _few_kinds(draws: Draws, mode: Mode, kinds: Sequence[str]) -> Sequence[str]:
     """Draw the kinds of fault of one plan. Only a loss of power tests a copy in memory."""
     ending = Effect.MEMORY_LOST if mode is Mode.SEMI_SYNC_MEMORY else Effect.KILLED
     groups = (
-        [each for each in kinds if in_search()[each].isolating],
+        [each for each in kinds if in_fuzzing()[each].isolating],
         [each for each in kinds if ending in effects(each)],
     )
     removing = [draws.choice(group) for group in groups if group and draws.chance(REMOVAL)]
     return [*removing, *draws.shuffled(kinds)[: 2 + draws.below(4) - len(removing)]]
 
 
-def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], aim: Aim) -> Setup:
-    space = plugins.load(System, aim.system)
+def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_target: FuzzTarget) -> Setup:
+    space = plugins.load(System, fuzz_target.system)
     if not plugins.implements(space, System.draw_setup):
-        return Setup(nodes=aim.nodes or NODES, settings=aim.settings, workload=aim.workload or "append")
+        return Setup(
+            nodes=fuzz_target.nodes or NODES,
+            settings=fuzz_target.settings,
+            workload=fuzz_target.workload or "append",
+        )
     wanted = Wanted(
         seed=seed,
         mode=mode,
-        nodes=aim.nodes,
-        settings=aim.settings,
-        workload=aim.workload,
-        faults=tuple(in_search()[kind] for kind in aim.faults),
+        nodes=fuzz_target.nodes,
+        settings=fuzz_target.settings,
+        workload=fuzz_target.workload,
+        faults=tuple(in_fuzzing()[kind] for kind in fuzz_target.faults),
         effects=effects(*kinds),
     )
-    with plugins.blame(f"the search space of {aim.system}"):
+    with plugins.blame(f"the search space of {fuzz_target.system}"):
         return space.draw_setup(draws, wanted)
 
 
-def _timing(scenario: Scenario, aim: Aim) -> Timing:
+def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     """Ask the system for its time-outs and its failover. A search space has time-outs that suit the plans."""
     try:
         system = assembly.system(scenario)
@@ -167,31 +180,41 @@ def _timing(scenario: Scenario, aim: Aim) -> Timing:
             system, System.promote
         )
     except SettingError:  # the run reports it
-        return Timing(timers_s=TIMERS_S, lacking=aim.lacking)
-    timers_s = tuple(each.seconds for each in system.timers if each.seconds <= LONGEST_S) or TIMERS_S
-    scale = 1.0 if plugins.implements(system, System.draw_setup) else max(1.0, max(timers_s) / PLANNED_S)
-    methods = (each for kind in in_search() for each in needs(kind).values() if not isinstance(each, type))
+        return Timing(timeouts_s=TIMEOUTS_S, lacking=fuzz_target.lacking)
+    timeouts_s = tuple(each.seconds for each in system.timeouts if each.seconds <= LONGEST_S) or TIMEOUTS_S
+    scale = 1.0 if plugins.implements(system, System.draw_setup) else max(1.0, max(timeouts_s) / PLANNED_S)
+    methods = (each for kind in in_fuzzing() for each in needs(kind).values() if not isinstance(each, type))
     lacking = tuple(each.__name__ for each in methods if not plugins.implements(system, each))
     # A careless promotion excuses the loss of all that the node lacked. Without reports, that can hide a bug.
     return Timing(
-        timers_s=timers_s,
+        timeouts_s=timeouts_s,
         scale=scale,
         manual=manual,
         careful=not plugins.implements(system, System.report),
-        final_cut=POWER_CUT in possible(aim.lacking) and not plugins.implements(system, System.open_copy),
-        lacking=aim.lacking + lacking,
+        final_cut=POWER_CUT in possible(fuzz_target.lacking)
+        and not plugins.implements(system, System.open_copy),
+        lacking=fuzz_target.lacking + lacking,
     )
 
 
-def _planner(draws: Draws, scenario: Scenario, timing: Timing, aim: Aim, few: Sequence[str] = ()) -> Planner:
-    """Return a planner for those of the `few` kinds of fault that are possible, or else for all of the aim's."""
-    operates = timing.manual and (aim.faults or not timing.careful)
-    kinds = [kind for kind in aim.faults or usual(aim.lacking) if operates or not in_search()[kind].operated]
+def _planner(
+    draws: Draws, scenario: Scenario, timing: Timing, fuzz_target: FuzzTarget, few: Sequence[str] = ()
+) -> Planner:
+    """Return a planner for the possible ones of the `few` kinds of fault, or else for all of the fuzz target."""
+    operates = timing.manual and (fuzz_target.faults or not timing.careful)
+    kinds = [
+        kind
+        for kind in fuzz_target.faults or usual(fuzz_target.lacking)
+        if operates or not in_fuzzing()[kind].operated
+    ]
     kinds = [kind for kind in kinds if kind in possible(timing.lacking)]
     if not kinds:
         raise UsageError(
-            f"no fault can be drawn for {aim.system} on {aim.machines} machines with these options"
+            f"no fault can be generated for {fuzz_target.system} on {fuzz_target.machines} machines "
+            f"with these options"
         )
     return Planner(
-        StepDraws(draws, [kind for kind in kinds if kind in few] or kinds, scenario, timing, aim.last_s)
+        StepDraws(
+            draws, [kind for kind in kinds if kind in few] or kinds, scenario, timing, fuzz_target.last_s
+        )
     )

@@ -1,4 +1,4 @@
-"""Turns the system, modes, faults, settings and planted bug that a user names into the aim of a search."""
+"""Turns the system, modes, faults, settings and planted bug that a user names into the fuzz target of a search."""
 
 import difflib
 from collections.abc import Iterable, Mapping, Sequence
@@ -13,8 +13,8 @@ from harness.api.planning import BUG, Bug
 from harness.api.system import System
 from harness.errors import UsageError
 from harness.scenario import assembly, overrides, scenario, scenario_file
-from harness.scenario.assembly import in_search
-from harness.scenario.generated.scenarios import NODES, Aim
+from harness.scenario.assembly import in_fuzzing
+from harness.scenario.generated.scenarios import NODES, FuzzTarget
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
 from harness.scenario.scenario_file import LEAST_NODES
@@ -28,10 +28,10 @@ NEAREST = 6
 REAL_PATIENCE = {"ready_s": 180.0, "recovery_s": 60.0}
 """Real servers get this time to start and to recover, because several runs share the host."""
 
-_DRAWN = ("name", "system", "mode", "nodes", "machines", "seed", "faults", "drawn")
+_GENERATED = ("name", "system", "mode", "nodes", "machines", "seed", "faults", "generated")
 
 
-def aim(
+def fuzz_target(
     *,
     system: str = scenario.DEFAULT_SYSTEM,
     machines: str | None = None,
@@ -41,18 +41,18 @@ def aim(
     nodes: int | None = None,
     bug: str | None = None,
     no_hints: bool = False,
-) -> Aim:
-    """Return the aim for the user's options; raises UsageError for an unknown name.
+) -> FuzzTarget:
+    """Return the fuzz target for the user's options; raises UsageError for an unknown name.
 
     The hints of a planted bug supply the defaults, unless `no_hints` is set. The `changes` are those of `--set`.
-    Unless the user names modes, the aim has those that the system accepts.
+    Unless the user names modes, the fuzz target has those that the system accepts.
     """
     if no_hints and bug is None:
         raise UsageError("--no-hints needs --bug. Run `acked list bugs` to see all planted bugs.")
-    named = tuple(one_of(name, in_search(), "--fault") for name in faults)
-    base = Aim() if bug is None else planted(of(bug, system))
+    named = tuple(one_of(name, in_fuzzing(), "--fault") for name in faults)
+    base = FuzzTarget() if bug is None else planted(of(bug, system))
     if no_hints:
-        base = Aim(settings={BUG: bug})
+        base = FuzzTarget(settings={BUG: bug})
     wanted = tuple(Mode(one_of(name, tuple(Mode), "--mode")) for name in modes) or base.modes
     for mode in wanted or tuple(Mode):
         least, why = LEAST_NODES.get(mode, (1, ""))
@@ -102,7 +102,7 @@ def _assigned(changes: Sequence[Override], scenario: Scenario) -> dict[str, Any]
     names = set()
     for change in changes:
         first, *rest = change.path
-        if first in _DRAWN:
+        if first in _GENERATED:
             raise UsageError(f"{change.label}: a search chooses that itself, or has an option for it")
         if first != "workload":
             names.add(first)
@@ -112,11 +112,11 @@ def _assigned(changes: Sequence[Override], scenario: Scenario) -> dict[str, Any]
     return {name: value for name, value in msgspec.to_builtins(scenario).items() if name in names}
 
 
-def planted(bug: Bug) -> Aim:
-    """Return the aim with the modes, settings and faults that expose a planted bug."""
-    return Aim(
+def planted(bug: Bug) -> FuzzTarget:
+    """Return the fuzz target with the modes, settings and faults that expose a planted bug."""
+    return FuzzTarget(
         modes=bug.where.modes,
-        faults=tuple(name for name in bug.needs if name in in_search()),
+        faults=tuple(name for name in bug.needs if name in in_fuzzing()),
         nodes=bug.where.nodes,
         settings={**bug.where.settings, BUG: bug.name},
         workload=bug.where.workload,

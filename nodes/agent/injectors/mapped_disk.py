@@ -21,7 +21,7 @@ from nodes.agent.injectors.flush_errors import OneShotWatch
 from nodes.agent.injectors.mapper import MemoryDevice
 from nodes.agent.injectors.write_cache import VolatileCache
 from nodes.agent.linux import kernel
-from nodes.agent.linux.disk import LONGEST_HOLD_S, RELEASE_S, make_ext4, mount_ext4
+from nodes.agent.linux.disk import LONGEST_STALL_S, RELEASE_S, make_ext4, mount_ext4
 from nodes.agent.linux.extents import BlockDevice
 from nodes.agent.linux.programs import call, find, last_line
 
@@ -44,7 +44,7 @@ class ActiveFault(NamedTuple):
 
 
 class MappedDisk:
-    """A `DataDisk` and `HoldingDisk` on `device`, mounted on `folder/disk`. Only `LOOP` heeds `size_mb`."""
+    """A `DataDisk` and `StallingDisk` on `device`, mounted on `folder/disk`. Only `LOOP` heeds `size_mb`."""
 
     def __init__(self, folder: Path, device: str, size_mb: int) -> None:
         self.directory = folder / "disk"
@@ -55,7 +55,7 @@ class MappedDisk:
         self._journal = mapper.Range(0, 0)
         self._active: dict[str, ActiveFault] = {}
         self._bites: Counter[str] = Counter()
-        self._holding = False
+        self._stalling = False
 
     def format(self) -> None:
         self.directory.mkdir(parents=True, exist_ok=True)
@@ -68,14 +68,14 @@ class MappedDisk:
         self._journal = mapper.journal(str(mapper.PATH))
         return f"mkdir -p {shlex.quote(str(self.directory))}\n{mount_ext4(mapper.PATH, self.directory, 'noatime')}"
 
-    def hold(self) -> str | None:
+    def stall(self) -> str | None:
         if self._faults() - {"full"}:
             return None  # the table is theirs
         writes = not mapper.needs_flushes(str(mapper.PATH))
-        if not self._holding:
-            delay_ms = 2000 * LONGEST_HOLD_S  # twice as long, because this host's clock may run fast
-            mapper.exchange(mapper.holding(self._device, self._sectors, delay_ms, writes=writes))
-            self._holding = True
+        if not self._stalling:
+            delay_ms = 2000 * LONGEST_STALL_S  # twice as long, because this host's clock may run fast
+            mapper.exchange(mapper.stalling(self._device, self._sectors, delay_ms, writes=writes))
+            self._stalling = True
         return (
             "This disk can make a write durable without a flush, so direct writes waited too"
             if writes
@@ -83,9 +83,9 @@ class MappedDisk:
         )
 
     def release(self) -> None:
-        if self._holding:
+        if self._stalling:
             mapper.exchange(mapper.linear(self._device, self._sectors))
-            self._holding = False
+            self._stalling = False
 
     def lose_power(self, root: Path) -> None:
         self.release()
@@ -250,7 +250,7 @@ def check() -> str:
 
 
 def unblock() -> None:
-    """Take the disk of a killed agent away, because a process can't die while it waits for a held flush.
+    """Take the disk of a killed agent away, because a process can't die while it waits for a stalled flush.
 
     A device that delays nothing stays as it is. It may be the host's own, and only have the same name.
     """

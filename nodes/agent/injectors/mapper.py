@@ -40,7 +40,7 @@ def linear(device: str, sectors: int) -> str:
 
 
 def slow(device: str, sectors: int, spared: Range, delay_ms: int) -> str:
-    """Return a table that holds back all writes outside the spared range.
+    """Return a table that stalls all writes outside the spared range.
 
     A flush of a file waits for its writes, and a power cut meanwhile destroys them. The device's own flush is not
     delayed, because the writes would survive a power cut during that time.
@@ -49,8 +49,8 @@ def slow(device: str, sectors: int, spared: Range, delay_ms: int) -> str:
     return _around(device, sectors, spared, target)
 
 
-def holding(device: str, sectors: int, delay_ms: int, *, writes: bool) -> str:
-    """Return a table that holds back all flushes, and perhaps all `writes`. The next table releases them."""
+def stalling(device: str, sectors: int, delay_ms: int, *, writes: bool) -> str:
+    """Return a table that stalls all flushes, and perhaps all `writes`. The next table releases them."""
     return f"0 {sectors} delay {device} 0 0 {device} 0 {delay_ms if writes else 0} {device} 0 {delay_ms}\n"
 
 

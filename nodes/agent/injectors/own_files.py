@@ -54,7 +54,7 @@ def probe(folder: Path) -> dict[str, Any]:
 
 
 class TrialFlush(threading.Thread):
-    """Flushes a nameless file in `folder`. It has its own thread, because held flushes could use up a pool."""
+    """Flushes a nameless file in `folder`. It has its own thread, because stalled flushes could use up a pool."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(name="trial flush", daemon=True)

@@ -67,16 +67,16 @@ class WatchingDisk(Protocol):
         """Observe the new PID 1 of the machine, and the processes that it starts from now on. May block."""
 
 
-LONGEST_HOLD_S = 300
-"""A disk may let a flush pass that it has held for longer, so that nothing hangs forever."""
+LONGEST_STALL_S = 300
+"""A disk may let a flush pass that it has stalled for longer, so that nothing hangs forever."""
 
 
 @runtime_checkable
-class HoldingDisk(Protocol):
-    """A `DataDisk` that can keep flushes from finishing. A power cut ends the hold. The methods may block."""
+class StallingDisk(Protocol):
+    """A `DataDisk` that can keep flushes from finishing. A power cut ends the stall. The methods may block."""
 
-    def hold(self) -> str | None:
-        """Hold all flushes. Return a sentence about what else waits, or None if another fault is in the way."""
+    def stall(self) -> str | None:
+        """Stall all flushes. Return a sentence about what else waits, or None if another fault is in the way."""
 
     def release(self) -> None:
         """Let the flushes finish. Idempotent."""

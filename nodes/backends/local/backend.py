@@ -12,7 +12,7 @@ from pathlib import Path
 
 from harness import files, host, interpreter
 from harness.api.backend import MachineKind
-from harness.api.capabilities import Clocks, FaultyDisk, HoldsFlushes, ResetsConnections
+from harness.api.capabilities import Clocks, FaultyDisk, ResetsConnections, StallsFlushes
 from harness.api.machine import CLIENTS, Check, Cluster, ClusterConfig, Elsewhere, require
 from harness.errors import HarnessError, MissingError, UsageError
 from harness.files import temporary_folder
@@ -37,7 +37,7 @@ ELSEWHERE: Mapping[str, Elsewhere] = {
 
 LEAST_OPEN_FILES = 256
 
-_ON_FUSE = (FaultyDisk, HoldsFlushes)
+_ON_FUSE = (FaultyDisk, StallsFlushes)
 _NEEDED = ("ip", "nft", "unshare", "mount")
 _SELF_CHECK_S = 60.0
 

@@ -24,11 +24,11 @@ from nodes.agent.linux.disk import Ext4Disk
 from nodes.agent.linux.extents import BLOCK
 from nodes.agent.linux.programs import last_line
 from nodes.backends.local import fuse_image
-from nodes.backends.local.fuse_image import HELD
+from nodes.backends.local.fuse_image import STALLED
 
 
 class FuseDisk(Ext4Disk):
-    """An `Ext4Disk` that can fail (also `WatchingDisk`, `HoldingDisk`). The first `format` starts its server."""
+    """An `Ext4Disk` that can fail (also `WatchingDisk`, `StallingDisk`). The first `format` starts its server."""
 
     def __init__(self, folder: Path, size_mb: int, draws: Draws) -> None:
         super().__init__(folder, size_mb, draws)
@@ -60,20 +60,20 @@ class FuseDisk(Ext4Disk):
         """Let the server count the calls of the machine's processes."""
         self._ask("watch", init)
 
-    def hold(self) -> str:
-        """Hold all flushes. A loop device passes its requests on one by one, so others wait behind a flush."""
-        self._ask("begin", HELD, HELD, 0)
+    def stall(self) -> str:
+        """Stall all flushes. A loop device passes its requests on one by one, so others wait behind a flush."""
+        self._ask("begin", STALLED, STALLED, 0)
         return "Once a flush waits on a local disk, direct writes wait behind it, and buffered writes may"
 
     def release(self) -> None:
         """Let the flushes finish."""
-        self._ask("end", HELD)
+        self._ask("end", STALLED)
 
     def lose_power(self, root: Path) -> None:
         """End the faults first, because the shutdown of ext4 would wait for a slow flush."""
-        held = self._ask("lose_power")
+        stalled = self._ask("lose_power")
         super().lose_power(root)
-        if held:
+        if stalled:
             self._survivors = []
 
     async def ask(self, method: str, *arguments: Any) -> Any:

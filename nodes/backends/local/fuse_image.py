@@ -1,7 +1,7 @@
-"""The image of an ext4 file system as a disk that can delay, hold, fail and lie about its flushes.
+"""The image of an ext4 file system as a disk that can delay, stall, fail and lie about its flushes.
 
 Every write goes to the image at once, and the disk keeps the blocks that it replaces until the next real flush. If
-the power is cut while the disk is slow, holds, lies or has a volatile cache, it puts those blocks back.
+the power is cut while the disk is slow, stalls, lies or has a volatile cache, it puts those blocks back.
 
 Counts what the processes of a machine do, at the kernel's tracepoints (perf_event_open(2)).
 
@@ -27,7 +27,7 @@ from nodes.agent.linux.extents import BLOCK
 
 _ERROR, _FULL, _LYING, _SLOW, _VOLATILE = "flush error", "full", "lying flush", "slow", "write cache"
 """The values of `harness.api.capabilities.DiskFault`, which takes long to import."""
-HELD = "held"
+STALLED = "stalled"
 
 _CHOOSY_S = 1.0
 """For this long, a flush error waits for a write that fills its block. A log writes a partly filled block again
@@ -120,15 +120,15 @@ class FaultyImage:
         return self._refusals
 
     def lose_power(self) -> bool:
-        """End all faults, and return whether one held writes back. No later write becomes durable."""
+        """End all faults, and return whether one stalled writes. No later write becomes durable."""
         self._count()
-        held = bool(self.amounts(_SLOW) or self.amounts(HELD) or self.amounts(_LYING))
-        if not held and not self._off and not self.amounts(_VOLATILE):
+        stalled = bool(self.amounts(_SLOW) or self.amounts(STALLED) or self.amounts(_LYING))
+        if not stalled and not self._off and not self.amounts(_VOLATILE):
             self._replaced.clear()
         self._active.clear()
         self._off, self._armed_at, self._repair, self._striking = True, None, None, False
         self.lock.notify_all()
-        return held
+        return stalled
 
     def settle(self) -> list[int]:
         """Undo the writes that were not durable, after the unmount. Return the blocks whose last write failed."""
@@ -161,7 +161,7 @@ class FaultyImage:
             begun = time.monotonic()
             while (left_s := begun + sum(self.amounts(_SLOW)) / 1e9 - time.monotonic()) > 0:
                 self.lock.wait(left_s)
-        self.lock.wait_for(lambda: not self.amounts(HELD))
+        self.lock.wait_for(lambda: not self.amounts(STALLED))
         if (lost := self._lost_by_flush()) is not None:
             for offset in lost:
                 os.pwrite(self._image, self._replaced.pop(offset), offset)

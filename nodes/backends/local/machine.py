@@ -53,7 +53,7 @@ class LocalMachine(AgentMachine):
         if not (victims := await self.alive()):
             return frozenset()
         arguments = [point, str(count), self._nodes, self._clients, *map(str, victims)]
-        async with self._without_holds(), _trapped(arguments, within_s) as sprung:
+        async with self._without_stalls(), _trapped(arguments, within_s) as sprung:
             if not sprung:
                 return frozenset()
             await (self.cut_power() if power else self.kill())
@@ -63,7 +63,7 @@ class LocalMachine(AgentMachine):
         """Start a fault, unless the machine is off. A power cut or a wipe ends all faults."""
         if boot := self.service.hardware.boot:
             if fault is DiskFault.FLUSH_ERROR:
-                async with self._without_holds():
+                async with self._without_stalls():
                     places = await asyncio.to_thread(extents.allocated, Path(f"{boot.root}{self.directory}"))
                 await self._disk.ask("locate", places)
             await self._disk.ask("begin", key, fault, amount)
@@ -90,7 +90,7 @@ class LocalMachine(AgentMachine):
     async def probe_disk(self) -> DiskProbe:
         boot = self.service.hardware.powered_boot()
         # One probe at a time, because the end of another one would make room on a full disk.
-        async with self._without_holds(), self.service.injecting:
+        async with self._without_stalls(), self.service.injecting:
             lying = await self._disk.ask("amounts", DiskFault.LYING_FLUSH)
             fields = await asyncio.to_thread(own_files.probe, Path(f"{boot.root}{self.directory}"))
         if self.service.hardware.boot is not boot:
@@ -108,7 +108,7 @@ class LocalMachine(AgentMachine):
 
     async def _fill(self) -> None:
         """Leave as much room as the fullest of the active faults does."""
-        async with self._without_holds(), self.service.injecting:
+        async with self._without_stalls(), self.service.injecting:
             free_bytes = min(await self._disk.ask("amounts", DiskFault.FULL), default=None)
             if (boot := self.service.hardware.boot) is None:
                 return

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from harness import files, plugins
 from harness.api.capabilities import ClockReading, DiskFault, DiskProbe, Point
-from harness.api.injection import Hold
+from harness.api.injection import Stall
 from harness.api.machine import Completed, OnLine
 from harness.errors import NodeError
 from harness.interpreter import Imports
@@ -178,15 +178,15 @@ class SimulatedMachine:
     async def disk_use(self, fault: DiskFault) -> int:
         return self._injector.use(fault)
 
-    async def hold_flushes(self, key: str) -> None:
+    async def stall_flushes(self, key: str) -> None:
         if self._kernel.station.powered:
-            self._kernel.holds.begin(key)
+            self._kernel.stalls.begin(key)
 
-    async def flushes_held(self, key: str) -> Hold:
-        return Hold(for_ns=self._kernel.holds.lasted_ns(key))
+    async def flushes_stalled(self, key: str) -> Stall:
+        return Stall(for_ns=self._kernel.stalls.lasted_ns(key))
 
     async def release_flushes(self, key: str) -> bool:
-        if alone := self._kernel.holds.end(key):
+        if alone := self._kernel.stalls.end(key):
             self._kernel.release_flushes()
         return alone
 

@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from harness.api.capabilities import Point
 from harness.api.machine import Death, OnDeath, OnLine
-from nodes.backends.flush_stalls import HoldTimes
+from nodes.backends.flush_stalls import StallTimes
 from nodes.backends.links import MS
 from nodes.backends.sim.disk import SimulatedDisk
 from nodes.backends.sim.loop import Owner, ProcessDied
@@ -144,7 +144,7 @@ class SimulatedProcess(Owner):
                 self.reach(Point.FLUSHED)
                 then(None)
 
-        self._scheduler.at_ns(self._loop.time_ns() + wait_ns, self._unless_held, end, owner=self)
+        self._scheduler.at_ns(self._loop.time_ns() + wait_ns, self._unless_stalled, end, owner=self)
 
     def work(self, job: Callable[[], T], then: Callable[[T | None, BaseException | None], None]) -> None:
         self.spent_ns += HANDING_OVER_NS
@@ -158,16 +158,16 @@ class SimulatedProcess(Owner):
             else:
                 then(result, None)
 
-        self._scheduler.at_ns(self._jobs_end_ns, self._unless_held, carry_out, owner=self)
+        self._scheduler.at_ns(self._jobs_end_ns, self._unless_stalled, carry_out, owner=self)
 
-    def _unless_held(self, finish: Callable[[], None]) -> None:
-        """Finish the work of a background thread, in its order, as soon as the disk holds no flushes."""
+    def _unless_stalled(self, finish: Callable[[], None]) -> None:
+        """Finish the work of a background thread, in its order, as soon as the disk stalls no flushes."""
         self._unfinished.append(finish)
         self.catch_up()
 
     def catch_up(self) -> None:
         """Finish the background work that has waited for the disk. Call this as the process."""
-        while self._unfinished and not self.kernel.holds.active:
+        while self._unfinished and not self.kernel.stalls.active:
             self._unfinished.pop(0)()
 
     def _background(self, job: Callable[[], T]) -> T:
@@ -211,7 +211,7 @@ class SimulatedProcess(Owner):
                 self.reach(Point.WRITE)
         elif call.startswith("sync"):
             if not self._in_background:
-                if self.kernel.holds.active:  # a callback can't wait half-way for an unknown time
+                if self.kernel.stalls.active:  # a callback can't wait half-way for an unknown time
                     self.kernel.release_flushes()
                 self.spent_ns += self.kernel.sync_ns()
             self.reach(Point.FLUSH)
@@ -257,7 +257,7 @@ class SimulatedKernel:
         self.running: dict[int, SimulatedProcess] = {}
         self.traps: list[CrashTrap] = []
         self.last_death_ns = 0
-        self.holds = HoldTimes(lambda: self.loop.scheduler.now_ns)
+        self.stalls = StallTimes(lambda: self.loop.scheduler.now_ns)
         self.mean_flush_ns = tape.choice(f"disk speed {name}", (MS // 2, 1 * MS, 2 * MS, 4 * MS))
         self._disk_times = tape.stream(f"disk times {name}")
         self._net = net
@@ -299,8 +299,8 @@ class SimulatedKernel:
             self.disk.power_cut()
 
     def release_flushes(self) -> None:
-        """End all holds."""
-        self.holds.interrupt()
+        """End all stalls."""
+        self.stalls.interrupt()
         for process in self.running.values():
             self.loop.scheduler.run_as(process, process.catch_up)
 

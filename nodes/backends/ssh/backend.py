@@ -8,7 +8,7 @@ from harness.api.planning import DefaultMatrix
 from harness.errors import UsageError
 
 _FAILURES = (
-    *("probe", "primary-restarts", "all-lose-power", "primary-lost", "primary-cut-off"),
+    *("probe", "primary-restarts", "all-lose-power", "primary-destroyed", "primary-isolated"),
     *("replicas-down", "replica-lags", "primary-paused", "logs-diverge"),
     *("switchover", "rolling-restart", "replicas-stopped", "stale-node-returns", "replica-rebuilt"),
 )

@@ -24,8 +24,8 @@ from harness.api.capabilities import (
     Cloggable,
     CrashPoints,
     FaultyDisk,
-    HoldsFlushes,
     ResetsConnections,
+    StallsFlushes,
     Switch,
 )
 from harness.api.machine import CLIENTS, ClusterConfig, Elsewhere, OnLine
@@ -82,7 +82,7 @@ class SshMachine(AgentMachine):
             with local.open("rb") as file:
                 while chunk := file.read(CHUNK_BYTES):
                     await self.host.upload(upload, chunk)
-                async with self._without_holds():
+                async with self._without_stalls():
                     await self.host.put_upload(upload, remote, os.fstat(file.fileno()).st_mode)
         except OSError as error:
             raise HarnessError(f"{local}: can't be read: {error.strerror or error}") from error
@@ -110,7 +110,7 @@ _ELSEWHERE: Mapping[type, str | Elsewhere] = {
     Cloggable: Elsewhere("the network between hosts can't hold packets back", ["sim"]),
     ResetsConnections: Elsewhere("connections between hosts can't be reset", ["sim"]),
     FaultyDisk: Elsewhere("the disks of hosts can't be made to fail", ["sim", "vagrant"]),
-    HoldsFlushes: Elsewhere("the disks of hosts can't hold their flushes", ["sim", "local", "vagrant"]),
+    StallsFlushes: Elsewhere("the disks of hosts can't stall their flushes", ["sim", "local", "vagrant"]),
     CrashPoints: Elsewhere("processes on hosts can't be crashed at a chosen step", ["sim"]),
 }
 _ANSWER_S = 2.0

@@ -39,15 +39,15 @@ _EMULATED_FAILURES = (
     "probe",
     "primary-restarts",
     "all-lose-power",
-    "primary-lost",
-    "primary-cut-off",
+    "primary-destroyed",
+    "primary-isolated",
     "flush-fails",
 )
 _EMULATED_MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
 _TIME_LIMIT_S = 12.0
 _EMULATED_SERVER_TIMEOUT_S = 5.0
 """A client logs in anew after each time-out, and an emulated server needs seconds for the logins of all."""
-_EMULATED_TIMER_S = 11.0
+_EMULATED_TIMEOUT_S = 11.0
 _EMULATED_RATE = 60.0
 """More operations would leave a machine's one processor no time for Acked's commands."""
 
@@ -71,7 +71,7 @@ class VagrantMachines(MachineKind):
                 why=why,
                 saves_time=True,
                 server_timeout_s=_EMULATED_SERVER_TIMEOUT_S,
-                timer_s=_EMULATED_TIMER_S,
+                least_timeout_s=_EMULATED_TIMEOUT_S,
                 rate=_EMULATED_RATE,
             )
         return DefaultMatrix(time_limit_s=_TIME_LIMIT_S)

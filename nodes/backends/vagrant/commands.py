@@ -61,7 +61,7 @@ def up(*, nodes: int, provider: str, **choices: Any) -> int:
             raise UsageError("a cluster with other settings exists: run `acked cluster down --vagrant` first")
         asyncio.run(VirtualMachines(wanted, settings.cluster_folder()).up(click.echo))
     click.echo(f"{nodes} machines are up after {time.monotonic() - begun:.0f} s")
-    return ExitCode.HOLDS
+    return ExitCode.PASSED
 
 
 @click.command()
@@ -73,7 +73,7 @@ def status() -> int:
     for name in machines.settings.names:
         click.echo(f"{name:<4} {states.get(name, 'unknown')}")
     running = all(states.get(name) == "running" for name in machines.settings.names)
-    return ExitCode.HOLDS if running else ExitCode.INCONCLUSIVE
+    return ExitCode.PASSED if running else ExitCode.INCONCLUSIVE
 
 
 @click.command(context_settings={"ignore_unknown_options": True})
@@ -98,7 +98,7 @@ def reset() -> int:
     with lifecycle.reserved():
         asyncio.run(together(map(machines.reset, machines.settings.names)))
     click.echo(f"{machines.settings.nodes} machines were reset in {time.monotonic() - begun:.1f} s")
-    return ExitCode.HOLDS
+    return ExitCode.PASSED
 
 
 @click.command()
@@ -107,7 +107,7 @@ def down() -> int:
     """Remove the machines with their disks and networks, if they exist."""
     with lifecycle.reserved():
         click.echo("the machines are removed" if lifecycle.remove(click.echo) else "no cluster exists")
-    return ExitCode.HOLDS
+    return ExitCode.PASSED
 
 
 COMMANDS = (up, status, ssh, reset, down)

@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from harness.api.capabilities import DiskFault, DiskProbe, FaultyDisk, HoldsFlushes
+from harness.api.capabilities import DiskFault, DiskProbe, FaultyDisk, StallsFlushes
 from harness.api.machine import CLIENTS, ClusterConfig
 from harness.errors import NodeError, UsageError
 from nodes.agent.host import MachineFacts, MachineSpec
@@ -46,7 +46,7 @@ class VagrantMachine(SshMachine):
     async def cut_power(self) -> None:
         if self._off:
             return
-        async with self._without_holds(outage=True):
+        async with self._without_stalls(outage=True):
             await self._before_outage()
             self._off = True
         await self._vms.power.cut(self.name)
@@ -114,17 +114,17 @@ class VagrantMachine(SshMachine):
         self._require_power()
         return await super().rot(bits)
 
-    async def hold_flushes(self, key: str) -> None:
+    async def stall_flushes(self, key: str) -> None:
         if not self._off:
-            await super().hold_flushes(key)
+            await super().stall_flushes(key)
 
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
         self._caching |= fault is DiskFault.VOLATILE
-        async with self._without_holds():
+        async with self._without_stalls():
             await self._injectors.break_disk(key, fault, amount)
 
     async def mend_disk(self, key: str) -> bool:
-        async with self._without_holds():
+        async with self._without_stalls():
             return self._off or await self._injectors.mend_disk(key)
 
     async def disk_bites(self) -> Mapping[DiskFault, int]:
@@ -133,7 +133,7 @@ class VagrantMachine(SshMachine):
         return {fault: total[fault.value] for fault in DiskFault}
 
     async def probe_disk(self) -> DiskProbe:
-        async with self._without_holds():
+        async with self._without_stalls():
             return DiskProbe(**await self._injectors.probe_disk())
 
     async def disk_needs_repair(self) -> bool:
@@ -142,7 +142,7 @@ class VagrantMachine(SshMachine):
 
     async def repair_disk(self) -> str:
         self._require_power()
-        async with self._without_holds():
+        async with self._without_stalls():
             return await self._injectors.repair_disk()
 
     async def _bites(self) -> Counter[str]:
@@ -176,7 +176,7 @@ class VagrantCluster(SshCluster):
         super().__init__(config, vms.hosts, partial(VagrantMachine, vms=vms, network=self))
         self.patience_s = vms.settings.patience_s
         self._vms = vms
-        for ability in (FaultyDisk, HoldsFlushes):
+        for ability in (FaultyDisk, StallsFlushes):
             del self.missing[ability.__name__]
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:

@@ -35,7 +35,7 @@ from harness.api import (
     SettingError,
     System,
     SystemConfig,
-    Timer,
+    Timeout,
     contract_for,
 )
 from harness.api.servers import output_of, until
@@ -102,10 +102,12 @@ class MirrorSystem(System):
         self._mode, self._sides, self._witness = config.mode, config.nodes[:2], config.nodes[2]
         server = sqlite.PORT if options.application == "sqlite" else 5432
         self.ports = options.chosen_ports(mirror=settings.PORT, application=server)
-        lease = Timer("lease_ms", options.lease_ms / 1000, 0.001)
-        takeover = Timer("1.5 times lease_ms", round(flush_rules.Rules(lease_s=lease.seconds).takeover_s, 3))
-        alone = Timer("alone_after_ms", options.alone_after_ms / 1000, 0.001)
-        self.timers = (lease, takeover, alone) if alone.seconds else (lease, takeover)
+        lease = Timeout("lease_ms", options.lease_ms / 1000, 0.001)
+        takeover = Timeout(
+            "1.5 times lease_ms", round(flush_rules.Rules(lease_s=lease.seconds).takeover_s, 3)
+        )
+        alone = Timeout("alone_after_ms", options.alone_after_ms / 1000, 0.001)
+        self.timeouts = (lease, takeover, alone) if alone.seconds else (lease, takeover)
         self._connections = KeptConnections(self._exchange_proofs)
         self._processes: dict[str, Process] = {}
         self._folders: dict[str, str] = {}

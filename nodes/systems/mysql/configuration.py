@@ -191,7 +191,7 @@ class Flavor(Struct, frozen=True, kw_only=True):
     manual: str
     dialect: Dialect
     reconnecting: Mapping[str, str]
-    """The timers that pass before a replica connects again, with Acked's presets."""
+    """The timeouts that pass before a replica connects again, with Acked's presets."""
 
 
 def for_version(origin: str, version: str) -> bool:
@@ -406,7 +406,7 @@ _GALERA_RULES = {
     "options-in-address": Rule(
         names="wsrep_cluster_address",
         values=r".*[?&](pc\.(ignore_|weight|npvo|recovery)|evs\.).*",
-        effect="sets timers or rules of the quorum, and Acked takes nothing from an address",
+        effect="sets timeouts or rules of the quorum, and Acked takes nothing from an address",
         way_on=f"Move them to {PROVIDER_OPTIONS}",
     ),
     "new-cluster": Rule(

@@ -33,7 +33,7 @@ from harness.api import (
     ServerSetting,
     SettingError,
     SystemConfig,
-    Timer,
+    Timeout,
     UserFolders,
     cancel_and_wait,
     contract_for,
@@ -52,7 +52,7 @@ from nodes.systems.sql.account import COMMAND_S, EmptyFolders
 from nodes.systems.sql.system import SqlSystem, shared_password
 
 _PRESETS = {"wsrep_on": "1", "innodb_flush_log_at_trx_commit": "1", "innodb_lock_wait_timeout": "3"}
-_TIMERS = {"evs.suspect_timeout": "PT5S", "evs.inactive_timeout": "PT15S"}
+_TIMEOUTS = {"evs.suspect_timeout": "PT5S", "evs.inactive_timeout": "PT15S"}
 _PERIOD = re.compile("P?(?:{0}D)?T?(?:{0}H)?(?:{0}M)?(?:{0}S?)?".format(r"([0-9]*\.?[0-9]+)"))
 _REJOIN_S = 40.0
 """Time for a restart, a new view and a state transfer."""
@@ -84,7 +84,7 @@ class GaleraSettings(BaseSettings):
         self._no_quorum = [
             name for name in ("pc.ignore_sb", "pc.ignore_quorum") if is_on(self.provider.get(name))
         ]
-        self.timers = tuple(map(self._timer, _TIMERS))
+        self.timeouts = tuple(map(self._timeout, _TIMEOUTS))
         self.ports = options.chosen_ports(server=3306, group=4567, ist=4568, sst=4444)
         # Each new view needs only a majority of the one before. So crashes can leave two members of any number.
         contract = (
@@ -119,7 +119,7 @@ class GaleraSettings(BaseSettings):
             yield Risk(
                 setting=PROVIDER_OPTIONS,
                 effect=f"With {' and '.join(self._no_quorum)}, a node without a quorum goes on alone.",
-                failures=("primary-cut-off", "replicas-down", "primary-paused", "logs-diverge"),
+                failures=("primary-isolated", "replicas-down", "primary-paused", "logs-diverge"),
                 remedy={
                     _PROVIDER_PATH: join_options(self.provider | dict.fromkeys(self._no_quorum, "false"))
                 },
@@ -154,11 +154,11 @@ class GaleraSettings(BaseSettings):
         afterwards = (*found.afterwards, "A node without a quorum refuses queries.")
         return replace(found, steps=(*steps, *found.steps), afterwards=afterwards)
 
-    def _timer(self, name: str) -> Timer:
-        if not (found := _PERIOD.fullmatch(self.provider.get(name, _TIMERS[name]))):
+    def _timeout(self, name: str) -> Timeout:
+        if not (found := _PERIOD.fullmatch(self.provider.get(name, _TIMEOUTS[name]))):
             raise self.parameters.refusal(PROVIDER_OPTIONS, f"must give {name} as a period, such as PT5S")
         parts = zip(found.groups("0"), (86_400, 3600, 60, 1), strict=True)
-        return Timer(name, sum(float(count) * unit_s for count, unit_s in parts))
+        return Timeout(name, sum(float(count) * unit_s for count, unit_s in parts))
 
 
 def join_options(options: Mapping[str, str]) -> str:
@@ -324,7 +324,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         options = GaleraOptions.read(config.settings)
         self._settings = GaleraSettings(config, options)
         self._configure(self._settings, options.isolation)
-        self.timers = self._settings.timers
+        self.timeouts = self._settings.timeouts
         self._views: dict[str, set[str]] = {}
         """The members that each node has listed in its last answer. A node that takes no queries lists none."""
         self._writer, self._epoch, self._formed = config.nodes[0], 1, False

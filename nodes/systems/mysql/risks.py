@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from harness.api import Copy, Procedure, Remedy, Risk
-from harness.api.servers import timer_s
+from harness.api.servers import timeout_s
 from nodes.systems.configuration import (
     FAILOVERS,
     FLUSH_STEP,
@@ -106,7 +106,7 @@ def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
         risk = _risk(settings, off, "semi-sync", effect, *FAILOVERS, LATE_RESTART, LATE_POWER, log=gave_up)
         yield replace(risk, remedy={f"parameters.{name}": value for name, value in on.items()})
         return
-    if (seconds := timer_s(values, timeout, unit_s=0.001)) < NEVER_MS // 1000:
+    if (seconds := timeout_s(values, timeout, unit_s=0.001)) < NEVER_MS // 1000:
         effect = "After this many milliseconds the primary stops waiting for replicas, and tells no client."
         failures = (*LEFT_ALONE, "flush-pending") if seconds < 2 else LEFT_ALONE if seconds <= _DAY_S else ()
         log = gave_up if failures else ""

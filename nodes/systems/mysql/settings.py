@@ -17,7 +17,7 @@ from harness.api import (
     Visibility,
     contract_for,
 )
-from harness.api.servers import FAILOVER_AFTER_S, FailoverAfter, timer_s
+from harness.api.servers import FAILOVER_AFTER_S, FailoverAfter, timeout_s
 from nodes.systems.configuration import ALONE, Parameters, is_on, roles
 from nodes.systems.mysql.configuration import (
     GALERA,
@@ -113,7 +113,7 @@ class BinlogSettings(BaseSettings):
                 self.of_source("wait_for_{}_count" if k > 1 else "enabled"), k, replicas
             )
         unconfirmed = self.semi_sync and not is_on(values[f"{self.replica}_enabled"])
-        if unconfirmed and timer_s(values, self.of_source("timeout"), unit_s=0.001) > _FIRST_WRITE_S:
+        if unconfirmed and timeout_s(values, self.of_source("timeout"), unit_s=0.001) > _FIRST_WRITE_S:
             side = f"{self.replica}_enabled"
             why = f"makes commits wait in vain, because {side} is off"
             way_on = f"If your replicas have it on, add --set settings.parameters.{side}=ON"
@@ -128,7 +128,7 @@ class BinlogSettings(BaseSettings):
                 snapshot_reads=options.isolation == "repeatable-read",
             )
             .with_failover(
-                reconnect_s=CONNECT_RETRY_S + sum(timer_s(values, name) for name in flavor.reconnecting)
+                reconnect_s=CONNECT_RETRY_S + sum(timeout_s(values, name) for name in flavor.reconnecting)
             )
         )
 

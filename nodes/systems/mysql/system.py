@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 from harness.api import (
     Deployment,
     Effect,
+    InjectionSpec,
     Machine,
     Mode,
     NodeError,
@@ -26,10 +27,9 @@ from harness.api import (
     Remedy,
     Risk,
     ServerSetting,
-    Strike,
     SystemConfig,
 )
-from harness.api.servers import WAIT_S, server_timer, until
+from harness.api.servers import WAIT_S, server_timeout, until
 from nodes.systems.mysql.configuration import MARIADB, MYSQL, REFUSAL, Flavor
 from nodes.systems.mysql.risks import LATE_POWER, LATE_RESTART, find_risks, procedure
 from nodes.systems.mysql.server import BaseServer, BinlogServer, SettingsT
@@ -39,19 +39,19 @@ from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUp
 
 ServerT = TypeVar("ServerT", bound=BinlogServer)
 
-_APPLY_LATE = {"operate": Strike(target="replicas", options={"method": "stop_applying"})}
+_APPLY_LATE = {"operate": InjectionSpec(target="replicas", options={"method": "stop_applying"})}
 _FAILURES = {
     LATE_RESTART: OwnFailure(
         what="all replicas apply late, the primary is lost, and they restart",
         asks="do they keep their relay logs?",
         before=_APPLY_LATE,
-        after={"kill": Strike(target="replicas")},
+        after={"kill": InjectionSpec(target="replicas")},
     ),
     LATE_POWER: OwnFailure(
         what="all replicas apply late, the primary is lost, and they lose power",
         asks="were their relay logs flushed?",
         before=_APPLY_LATE,
-        after={"power-cut": Strike(target="replicas")},
+        after={"power-cut": InjectionSpec(target="replicas")},
     ),
 }
 _OPERATIONS: Mapping[str, Collection[Effect]] = {"stop_applying": ()}
@@ -76,7 +76,7 @@ class BinlogSystem(OperatedSystem[ServerT]):
         self._fail_over_after(options.failover_after_s)
         if self._settings.semi_sync:
             timeout = self._settings.of_source("timeout")
-            self.timers += (server_timer(self._settings.parameters.values, timeout, unit_s=0.001),)
+            self.timeouts += (server_timeout(self._settings.parameters.values, timeout, unit_s=0.001),)
 
     async def form(self) -> None:
         """A replica that can't connect looks up to date while the log is empty, so wait for the connections."""

@@ -33,12 +33,12 @@ from harness.api import (
     ServerSetting,
     SettingError,
     SystemConfig,
-    Timer,
+    Timeout,
     UsageError,
     cancel_and_wait,
     together,
 )
-from harness.api.servers import WAIT_S, endpoint, output_of, timer_s
+from harness.api.servers import WAIT_S, endpoint, output_of, timeout_s
 from nodes.systems.postgresql import patroni_configuration
 from nodes.systems.postgresql.configuration import NAMES, REFUSAL
 from nodes.systems.postgresql.fixes import patroni_procedure
@@ -115,8 +115,8 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         self._cluster = tuple(self._describe_cluster()) if files else ()
         self._configure(self._settings, options.isolation)
         # The leader renews its key in etcd every loop_wait, and steps down after retry_timeout without etcd.
-        self.timers = tuple(
-            Timer(f"patroni.{name}", timer_s(self._dynamic, name), 1)
+        self.timeouts = tuple(
+            Timeout(f"patroni.{name}", timeout_s(self._dynamic, name), 1)
             for name in ("ttl", "retry_timeout", "loop_wait")
         )
         self._password = secrets.token_hex(16)
@@ -137,7 +137,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         # The standbys that a commit has waited for are never beyond `maximum_lag_on_failover`.
         refuses_lagging = contract.copies.count == 1 or degrades_silently
         # Patroni tells a standby whom to follow only once it has reached etcd, and has found a leader there.
-        reconnect_s = (contract.failover.reconnect_s or 0) + sum(timer.seconds for timer in self.timers)
+        reconnect_s = (contract.failover.reconnect_s or 0) + sum(timeout.seconds for timeout in self.timeouts)
         return contract.with_failover(
             fenced_by_supervisor=True, refuses_lagging_replicas=refuses_lagging, reconnect_s=reconnect_s
         ).with_copies(degrades_silently=degrades_silently)

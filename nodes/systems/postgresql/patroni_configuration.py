@@ -1,4 +1,4 @@
-"""What Acked knows of Patroni's file: its timers, its replication mode, and how they lose writes.
+"""What Acked knows of Patroni's file: its timeouts, its replication mode, and how they lose writes.
 
 Patroni's own settings are called `patroni.NAME` here. PostgreSQL's parameters keep their names.
 """

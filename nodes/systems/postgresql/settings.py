@@ -11,7 +11,7 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from harness.api import Failover, IsolationLevel, Mode, SettingError, SystemConfig, contract_for
-from harness.api.servers import timer_s
+from harness.api.servers import timeout_s
 from nodes.systems.configuration import ALONE, Dialect, Parameters
 from nodes.systems.postgresql.configuration import DELAY, DIALECT, LEVEL, NAMES, SENDERS, commit_level
 from nodes.systems.releases import Build, ReleaseOptions
@@ -101,10 +101,10 @@ class PostgresSettings(SqlSettings):
         self.build = Build("postgresql", config.settings)
         self.ignore_warnings = options.warnings == "ignore"
         self.cancel_after_s = options.cancel_after_ms / 1000 or None
-        timer, degrades = partial(timer_s, values, unit_s=0.001), k > 0 and not self.ignore_warnings
-        delay_s = timer(DELAY)
+        timeout, degrades = partial(timeout_s, values, unit_s=0.001), k > 0 and not self.ignore_warnings
+        delay_s = timeout(DELAY)
         if level == "off":
-            delay_s += 3 * timer("wal_writer_delay") + _IDLE_FLUSH_S
+            delay_s += 3 * timeout("wal_writer_delay") + _IDLE_FLUSH_S
         self.contract = (
             contract_for(
                 mode, config.nodes, k=k, degrades=degrades, gives_up=managed is not None, failover=failover
@@ -113,7 +113,8 @@ class PostgresSettings(SqlSettings):
                 replicas_show_pending_writes=True, apply_delay_s=delay_s, isolation=_MODELS[options.isolation]
             )
             .with_failover(
-                reconnect_s=(timer("wal_receiver_timeout") or _TCP_S) + timer("wal_retrieve_retry_interval")
+                reconnect_s=(timeout("wal_receiver_timeout") or _TCP_S)
+                + timeout("wal_retrieve_retry_interval")
             )
         )
 
@@ -137,7 +138,7 @@ class PostgresSettings(SqlSettings):
                 f"{parameters.cite(NAMES)} has {name}, which looks like a WAL archiver. Acked ran only standbys. "
                 "An archiver can't be promoted, so your failover can lose the commits that it alone confirmed."
             )
-        if timer_s(parameters.written, DELAY, unit_s=0.001) > _LONGEST_DELAY_S:
+        if timeout_s(parameters.written, DELAY, unit_s=0.001) > _LONGEST_DELAY_S:
             if k and commit_level(values) == "remote_apply":
                 why = f"delays each commit, too, because {LEVEL} is remote_apply"
                 raise parameters.refusal(DELAY, f"{why}. Add --set settings.parameters.{DELAY}=0")

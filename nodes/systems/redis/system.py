@@ -29,9 +29,9 @@ from harness.api import (
 from harness.api.servers import (
     FAILOVER_AFTER_S,
     FailoverAfter,
-    failover_timers,
-    server_timer,
-    timer_s,
+    failover_timeouts,
+    server_timeout,
+    timeout_s,
     until,
 )
 from nodes.systems.configuration import Parameters, roles
@@ -81,8 +81,8 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
             server=6379, **({"sentinel": 26379} if self._failover == "sentinel" else {})
         )
         # A replica checks its link once a second, and a full copy begins after the primary's delay.
-        self._reconnect_s = 1 + timer_s(values, "repl-timeout")
-        self._reconnect_s += timer_s(values, "repl-diskless-sync-delay")
+        self._reconnect_s = 1 + timeout_s(values, "repl-timeout")
+        self._reconnect_s += timeout_s(values, "repl-diskless-sync-delay")
         self._silence_s = options.failover_after_s
         usual_wait = 1 if config.mode is Mode.SEMI_SYNC_MEMORY and not config.configuration else 0
         self._wait = ReplicaWait(
@@ -90,9 +90,9 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
             timeout_ms=options.wait_ms,
             ignore_count=options.ignore_count,
         )
-        self.timers = failover_timers(self._failover, self._silence_s)
+        self.timeouts = failover_timeouts(self._failover, self._silence_s)
         if values["min-replicas-to-write"] != "0":
-            self.timers += (server_timer(values, "min-replicas-max-lag"),)
+            self.timeouts += (server_timeout(values, "min-replicas-max-lag"),)
         if self._wait.replicas >= len(config.nodes):
             raise SettingError("wait", f"wait must be less than the number of nodes, {len(config.nodes)}")
         waits = self._wait.replicas and not self._wait.ignore_count and self._failover != "sentinel"

@@ -29,7 +29,7 @@ from harness.api import (
     sharing,
     together,
 )
-from harness.api.servers import failover_timers
+from harness.api.servers import failover_timeouts
 from nodes.systems.releases import Build, SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import AdminPool, SqlClient, WorkloadClient
@@ -136,7 +136,7 @@ class OperatedSystem(SqlSystem[ServerT]):
 
     def _fail_over_after(self, silence_s: float) -> None:
         self._silence_s = silence_s
-        self.timers = failover_timers(self._contract.failover.kind, silence_s)
+        self.timeouts = failover_timeouts(self._contract.failover.kind, silence_s)
 
     @abc.abstractmethod
     async def _make_server(self, machine: Machine, password: str) -> ServerT:

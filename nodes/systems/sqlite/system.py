@@ -134,7 +134,7 @@ class SqliteSystem(System):
     client_class = SqliteClient
     unsafe_settings = ()
     modes = (Mode.ASYNC,)
-    timers = ()
+    timeouts = ()
 
     def __init__(self, config: SystemConfig) -> None:
         super().__init__(config)

@@ -24,7 +24,7 @@ SAME = {"list-0": [1, 2], "set-0": [4, 5], "put-0": 7, "counter-0": 9, "gone": N
 
 def test_nodes_with_equal_contents_agree():
     result = check(with_final_reads(dict.fromkeys(NODES, SAME)))
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.figures == {"keys": 5, "differing": 0}
     assert result.summary == "n1, n2, n3 agree on 5 keys"
 
@@ -34,7 +34,7 @@ def test_a_single_node_is_not_compared():
     script.append(1, at=1)
     script.final("n1", {"list-0": [1]})
     result = check(script)
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.summary == "n1 is the only node with data: nothing to compare"
 
 
@@ -53,12 +53,13 @@ def test_a_single_node_is_not_compared():
 )
 def test_nodes_that_differ_are_a_violation(key, value):
     result = check(with_final_reads({"n1": SAME, "n2": {**SAME, key: value}, "n3": SAME}))
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
 
 
 def test_an_empty_list_equals_an_absent_key():
     assert (
-        check(with_final_reads({"n1": SAME, "n2": {**SAME, "gone": []}, "n3": SAME})).verdict is Verdict.HOLDS
+        check(with_final_reads({"n1": SAME, "n2": {**SAME, "gone": []}, "n3": SAME})).verdict
+        is Verdict.PASSED
     )
 
 
@@ -71,7 +72,7 @@ def test_a_difference_is_reported_by_node():
 def test_the_order_of_sets_does_not_matter():
     assert (
         check(with_final_reads({"n1": SAME, "n2": {**SAME, "set-0": [5, 4]}, "n3": SAME})).verdict
-        is Verdict.HOLDS
+        is Verdict.PASSED
     )
 
 
@@ -89,7 +90,7 @@ def test_a_key_that_was_not_read_is_inconclusive():
 
 
 def test_a_violation_outranks_a_node_that_was_not_read():
-    assert check(with_final_reads({"n1": SAME, "n2": {"list-0": [2, 1]}})).verdict is Verdict.VIOLATED
+    assert check(with_final_reads({"n1": SAME, "n2": {"list-0": [2, 1]}})).verdict is Verdict.FAILED
 
 
 def test_nothing_read_is_inconclusive():
@@ -101,13 +102,13 @@ def test_the_last_final_read_of_a_node_counts():
     stale = {**SAME, "list-0": [1]}
     script.final("n2", stale, at=10_050)
     script.op("peek", tuple(SAME), at=10_300, node="n2", outcome=Outcome.INFO)
-    assert check(script).verdict is Verdict.HOLDS
+    assert check(script).verdict is Verdict.PASSED
 
 
 def test_reads_while_clients_ran_do_not_count():
     script = with_final_reads(dict.fromkeys(NODES, SAME))
     script.op("peek", ("list-0",), at=9_000, node="n2", value=[[1]])
-    assert check(script).verdict is Verdict.HOLDS
+    assert check(script).verdict is Verdict.PASSED
     differing = with_final_reads({"n1": SAME, "n2": {**SAME, "list-0": [1]}, "n3": SAME})
     differing.op("peek", ("list-0",), at=9_000, node="n3", value=[[1, 2, 3, 4]])
     assert "n3: 2 elements" in result_text(check(differing))
@@ -126,7 +127,7 @@ def test_a_write_of_unknown_outcome_excuses_no_other_difference():
     script = mixed_script()
     script.op("append", "list-0", 3, at=5, outcome=Outcome.INFO)
     with_final_reads({"n1": SAME, "n2": {**SAME, "list-0": [1, 3]}, "n3": SAME}, script=script)
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
 
 
 def test_a_counter_may_still_be_growing():
@@ -140,14 +141,14 @@ def test_a_system_that_did_not_recover_need_not_have_converged():
     script = with_final_reads({"n1": SAME, "n2": {**SAME, "list-0": [1]}, "n3": SAME})
     assert check(script, recovered=False).verdict is Verdict.INCONCLUSIVE
     assert check(script, settled=False).verdict is Verdict.INCONCLUSIVE
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
 
 
 def test_nodes_that_are_expected_not_to_recover_are_not_compared():
     script = with_final_reads({"n1": SAME, "n2": {**SAME, "list-0": [1]}, "n3": SAME})
-    assert check(script, recovered=False, recovery_expected=False).verdict is Verdict.HOLDS
+    assert check(script, recovered=False, recovery_expected=False).verdict is Verdict.PASSED
     assert check(script, recovered=None, recovery_expected=False).verdict is Verdict.INCONCLUSIVE
-    assert check(script, recovered=True, recovery_expected=False).verdict is Verdict.VIOLATED
+    assert check(script, recovered=True, recovery_expected=False).verdict is Verdict.FAILED
 
 
 def test_many_differing_keys_are_counted():
@@ -169,9 +170,9 @@ def test_many_differing_keys_are_counted():
         ("set-0", [5], Verdict.INCONCLUSIVE),
         ("put-0", None, Verdict.INCONCLUSIVE),
         ("counter-0", 8, Verdict.INCONCLUSIVE),
-        ("list-0", [2], Verdict.VIOLATED),
-        ("list-0", [1, 2, 3], Verdict.VIOLATED),
-        ("set-0", [6], Verdict.VIOLATED),
+        ("list-0", [2], Verdict.FAILED),
+        ("list-0", [1, 2, 3], Verdict.FAILED),
+        ("set-0", [6], Verdict.FAILED),
     ],
 )
 def test_a_node_that_catches_up_may_show_only_an_earlier_state(key, value, verdict):
@@ -183,4 +184,4 @@ def test_a_node_that_catches_up_may_show_only_an_earlier_state(key, value, verdi
 
 def test_the_lag_of_one_node_excuses_no_other():
     script = with_final_reads({"n1": SAME, "n2": SAME | {"list-0": [1]}, "n3": SAME | {"list-0": []}})
-    assert check(script, settled=None, catching_up={"n3": 1}).verdict is Verdict.VIOLATED
+    assert check(script, settled=None, catching_up={"n3": 1}).verdict is Verdict.FAILED

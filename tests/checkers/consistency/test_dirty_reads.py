@@ -40,7 +40,7 @@ def test_a_value_that_was_read_and_survived_is_no_dirty_read():
     script.op("get", "list-0", at=250, value=[0, 1])
     script.final("n1", {"list-0": [0, 1]})
     result = check(script, "n1")
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.figures["dirty_reads"] == 0
     assert result.summary == "every value that a read showed survived"
 
@@ -52,13 +52,13 @@ def test_a_write_of_unknown_outcome_that_shows_late_is_no_dirty_read():
     script.op("append", "list-0", 1, at=200, outcome=Outcome.INFO)
     script.op("get", "list-0", at=250, value=[0])
     script.final("n1", {"list-0": [0, 1]})
-    assert check(script, "n1").verdict is Verdict.HOLDS
+    assert check(script, "n1").verdict is Verdict.PASSED
 
 
 def test_a_readable_value_may_not_vanish_if_its_loss_is_forbidden():
     for outcome in (Outcome.OK, Outcome.INFO):
         result = check(dirty_read_run(outcome=outcome, on=NODES))
-        assert result.verdict is Verdict.VIOLATED
+        assert result.verdict is Verdict.FAILED
         assert result.summary == "reads showed 1 element that did not last: 1 forbidden"
         assert result.figures["dirty_reads"] == result.figures["forbidden"] == 1
         assert "list-0=1 was read and then lost: forbidden" in result_text(result)
@@ -68,12 +68,12 @@ def test_a_readable_value_may_not_vanish_if_its_loss_is_forbidden():
 def test_a_readable_value_may_vanish_if_its_loss_is_permitted():
     for outcome in (Outcome.OK, Outcome.INFO):
         result = check(dirty_read_run(Mode.ASYNC, outcome=outcome))
-        assert result.verdict is Verdict.HOLDS
+        assert result.verdict is Verdict.PASSED
         assert result.figures["dirty_reads"] == result.figures["permitted"] == 1
 
 
 def test_async_may_not_take_back_what_it_showed_without_a_failover():
-    assert check(dirty_read_run(Mode.ASYNC, cause=None), "n1").verdict is Verdict.VIOLATED
+    assert check(dirty_read_run(Mode.ASYNC, cause=None), "n1").verdict is Verdict.FAILED
 
 
 def test_an_operator_may_promote_a_node_that_lacks_an_unacknowledged_write():
@@ -92,9 +92,9 @@ def test_a_promoted_node_may_show_a_write_that_only_it_holds():
     script.episode("disk-loss", "n1", at=500, until=900)
     script.elected("n2", 3, at=1000, cause=Cause.OPERATOR)
     script.final("n2", {"list-0": []})
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
     script.elected("n1", 2, at=300, cause=Cause.OPERATOR)
-    assert check(script).verdict is Verdict.HOLDS
+    assert check(script).verdict is Verdict.PASSED
 
 
 def after_promotion(mode, *, shown_by, failover=Failover.MANUAL, survivor="n2", promotion="n2"):
@@ -140,12 +140,12 @@ def test_promoting_the_current_primary_excuses_no_later_dirty_read():
 
 def test_dirty_reads_are_counted_but_allowed_if_writes_are_visible_on_apply():
     result = check(dirty_read_run(visibility=Visibility.ON_APPLY))
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.figures["dirty_reads"] == 1
 
 
 def test_a_degraded_write_of_unknown_outcome_may_vanish_with_one_disk():
-    for marked, verdict in ((True, Verdict.INCONCLUSIVE), (False, Verdict.VIOLATED)):
+    for marked, verdict in ((True, Verdict.INCONCLUSIVE), (False, Verdict.FAILED)):
         script = dirty_read_run(degrades=True)
         if marked:
             from harness.api.events import Degraded
@@ -173,7 +173,7 @@ def test_dirty_reads_are_inconclusive_without_a_final_state_unless_none_is_expec
     script = dirty_read_run()
     assert DirtyReads().check(script.run(None)).verdict is Verdict.INCONCLUSIVE
     left_down = script.run(None, recovered=False, recovery_expected=False)
-    assert DirtyReads().check(left_down).verdict is Verdict.HOLDS
+    assert DirtyReads().check(left_down).verdict is Verdict.PASSED
 
 
 def test_many_dirty_reads_are_counted():
@@ -217,16 +217,16 @@ def shown_early(
 
 def test_an_eager_replica_may_show_a_write_that_still_waits():
     result = shown_early("peek")
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.summary.startswith("only replicas showed 1 unacknowledged element that did not last")
-    assert shown_early("peek", eager=False).verdict is Verdict.VIOLATED
+    assert shown_early("peek", eager=False).verdict is Verdict.FAILED
 
 
 def test_a_replaced_primary_may_show_a_waiting_write_only_to_a_read_that_names_it():
     roles, others = [Role.PRIMARY] * 2, [StatusSample(at_ns=ms(150), node="n3", role=Role.PRIMARY, epoch=2)]
-    assert shown_early("peek", roles=roles).verdict is Verdict.VIOLATED
-    assert shown_early("peek", roles=roles, others=others).verdict is Verdict.HOLDS
-    assert shown_early("get", roles=roles, others=others).verdict is Verdict.VIOLATED
+    assert shown_early("peek", roles=roles).verdict is Verdict.FAILED
+    assert shown_early("peek", roles=roles, others=others).verdict is Verdict.PASSED
+    assert shown_early("get", roles=roles, others=others).verdict is Verdict.FAILED
 
 
 def test_the_finding_names_eager_peek_only_where_that_cures_it():
@@ -234,26 +234,26 @@ def test_the_finding_names_eager_peek_only_where_that_cures_it():
         return "`eager_peek`" in shown_early(*reads, eager=False, **more).findings[0].diagnosis.sentence
 
     assert advised("peek")
-    assert shown_early("peek", roles=[Role.PRIMARY] * 2, eager=False, peek=True).verdict is Verdict.HOLDS
+    assert shown_early("peek", roles=[Role.PRIMARY] * 2, eager=False, peek=True).verdict is Verdict.PASSED
     assert not advised("peek", promise=Promise.READS_LAST)
     for other in ("get", "get_within"):
         assert not advised("peek", other)
-        assert shown_early("peek", other, eager=False, peek=True).verdict is Verdict.VIOLATED
+        assert shown_early("peek", other, eager=False, peek=True).verdict is Verdict.FAILED
 
 
 def test_a_primary_may_not_show_a_waiting_write_even_if_a_replica_did_first():
     result = shown_early("peek", "get")
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "0.261 s: read on n2" in result_text(result)
 
 
 @pytest.mark.parametrize(
     ("roles", "verdict"),
     [
-        ((Role.PRIMARY, Role.PRIMARY), Verdict.VIOLATED),
-        ((Role.PRIMARY, Role.REPLICA), Verdict.HOLDS),
-        ((Role.REPLICA, Role.PRIMARY), Verdict.HOLDS),
-        ((Role.PRIMARY,), Verdict.HOLDS),
+        ((Role.PRIMARY, Role.PRIMARY), Verdict.FAILED),
+        ((Role.PRIMARY, Role.REPLICA), Verdict.PASSED),
+        ((Role.REPLICA, Role.PRIMARY), Verdict.PASSED),
+        ((Role.PRIMARY,), Verdict.PASSED),
     ],
 )
 def test_a_named_node_is_the_primary_if_it_says_so_before_and_after_the_read(roles, verdict):
@@ -262,5 +262,5 @@ def test_a_named_node_is_the_primary_if_it_says_so_before_and_after_the_read(rol
 
 @pytest.mark.parametrize("visibility", list(Visibility))
 def test_a_scenario_may_promise_that_reads_last(visibility):
-    assert shown_early("peek", visibility=visibility, promise=Promise.NO_LOSS).verdict is Verdict.HOLDS
-    assert shown_early("peek", visibility=visibility, promise=Promise.READS_LAST).verdict is Verdict.VIOLATED
+    assert shown_early("peek", visibility=visibility, promise=Promise.NO_LOSS).verdict is Verdict.PASSED
+    assert shown_early("peek", visibility=visibility, promise=Promise.READS_LAST).verdict is Verdict.FAILED

@@ -33,12 +33,12 @@ def test_a_history_fails_exactly_if_no_execution_explains_it(level):
     for seed in range(size(500, 10_000)):
         txns = draw_transactions(seed)
         result = RunTransactions().check(run_of(txns, level))
-        if result.verdict is Verdict.VIOLATED:
+        if result.verdict is Verdict.FAILED:
             assert not ORACLES[level](txns), (seed, result)
         elif is_order_known(txns):
             assert ORACLES[level](txns), (seed, result)
         verdicts[result.outcome] += 1
-    assert min(verdicts[Verdict.VIOLATED], verdicts[Verdict.HOLDS]) > 50, verdicts
+    assert min(verdicts[Verdict.FAILED], verdicts[Verdict.PASSED]) > 50, verdicts
 
 
 @pytest.mark.parametrize("seed", range(size(2, 20)))
@@ -48,4 +48,4 @@ def test_a_database_passes_at_its_level_and_fails_at_the_stronger_ones(provided,
     for level in levels:
         stronger = levels.index(level) > levels.index(provided)
         result = RunTransactions().check(run_of(txns, level))
-        assert result.outcome == (Verdict.VIOLATED if stronger else Verdict.HOLDS), result.summary
+        assert result.outcome == (Verdict.FAILED if stronger else Verdict.PASSED), result.summary

@@ -25,7 +25,7 @@ def stale(mode: Mode = Mode.QUORUM) -> Script:
 
 def test_a_stale_read_of_a_list_is_a_violation_that_lists_the_operations():
     result = check_linearizable(stale())
-    assert result.verdict is Verdict.VIOLATED and result.anomalies == ("not-linearizable",)
+    assert result.verdict is Verdict.FAILED and result.anomalies == ("not-linearizable",)
     (finding,) = result.findings
     assert finding.title == "no order of 2 operations on list-0 is possible"
     assert finding.lines == (
@@ -35,7 +35,7 @@ def test_a_stale_read_of_a_list_is_a_violation_that_lists_the_operations():
     )
 
 
-@pytest.mark.parametrize("shown,verdict", [([1], Verdict.VIOLATED), ([1, 2], Verdict.HOLDS)])
+@pytest.mark.parametrize("shown,verdict", [([1], Verdict.FAILED), ([1, 2], Verdict.PASSED)])
 def test_a_key_stays_whole_when_other_keys_fill_batches_between_its_operations(monkeypatch, shown, verdict):
     made = mixed_script(Mode.QUORUM)
     made.op("append", "list-0", 1, at=1)
@@ -57,7 +57,7 @@ def test_reads_during_an_append_may_first_miss_and_then_show_it():
     made.op("get", "list-0", at=2, returned=3, value=None)
     made.op("get", "list-0", at=4, returned=5, value=[1])
     result = check_linearizable(made)
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ def test_reads_during_an_append_may_first_miss_and_then_show_it():
     [("add", ("set-0", 4), [4]), ("put", ("put-0", 4), 4), ("cas", ("cas-0", None, 4), 4)],
 )
 def test_sets_and_registers_are_judged_too(f, args, shown):
-    for answer, verdict in ((shown, Verdict.HOLDS), (None, Verdict.VIOLATED)):
+    for answer, verdict in ((shown, Verdict.PASSED), (None, Verdict.FAILED)):
         made = mixed_script(Mode.QUORUM)
         made.op(f, *args, at=1, value=True if f == "cas" else None)
         made.op("get", args[0], at=3, value=answer)
@@ -75,9 +75,9 @@ def test_sets_and_registers_are_judged_too(f, args, shown):
 def test_a_refused_compare_and_set_needs_another_value_in_the_register():
     made = mixed_script(Mode.QUORUM)
     made.op("cas", "cas-0", None, 4, at=1, value=False)
-    assert check_linearizable(made).verdict is Verdict.VIOLATED
+    assert check_linearizable(made).verdict is Verdict.FAILED
     made.op("put", "cas-0", 3, at=0, returned=2)
-    assert check_linearizable(made).verdict is Verdict.HOLDS
+    assert check_linearizable(made).verdict is Verdict.PASSED
 
 
 def transaction(made: Script, *micro, at: float, answers=None, **fields):
@@ -87,7 +87,7 @@ def transaction(made: Script, *micro, at: float, answers=None, **fields):
 
 
 def test_a_transactions_operations_on_one_key_are_atomic():
-    for shown, verdict in (([1, 2], Verdict.HOLDS), ([1], Verdict.VIOLATED)):
+    for shown, verdict in (([1, 2], Verdict.PASSED), ([1], Verdict.FAILED)):
         made = mixed_script(Mode.QUORUM)
         both = (("append", "list-0", 1), ("append", "list-0", 2), ("get", "list-0", None))
         transaction(made, *both, at=1, answers=[[*both[0]], [*both[1]], ["get", "list-0", [1, 2]]])
@@ -96,13 +96,13 @@ def test_a_transactions_operations_on_one_key_are_atomic():
 
 
 def test_an_unknown_write_may_have_happened_or_not():
-    for shown, verdict in (([1], Verdict.HOLDS), (None, Verdict.HOLDS), ([2], Verdict.VIOLATED)):
+    for shown, verdict in (([1], Verdict.PASSED), (None, Verdict.PASSED), ([2], Verdict.FAILED)):
         made = mixed_script(Mode.QUORUM)
         made.op("append", "list-0", 1, at=1, outcome=Outcome.INFO)
         made.op("get", "list-0", at=9, value=shown)
         assert check_linearizable(made).verdict is verdict
     made.op("get", "list-0", at=20, value=None)
-    assert check_linearizable(made).verdict is Verdict.VIOLATED
+    assert check_linearizable(made).verdict is Verdict.FAILED
 
 
 def test_reads_of_named_nodes_may_be_stale():
@@ -110,7 +110,7 @@ def test_reads_of_named_nodes_may_be_stale():
     made.op("append", "list-0", 1, at=1)
     made.op("peek", ("list-0",), at=3, node="n2", value=[None])
     made.op("get", "list-0", at=5, value=[1])
-    assert check_linearizable(made).verdict is Verdict.HOLDS
+    assert check_linearizable(made).verdict is Verdict.PASSED
 
 
 def test_keys_that_no_model_knows_and_keys_that_nobody_read_are_left_out():
@@ -120,20 +120,20 @@ def test_keys_that_no_model_knows_and_keys_that_nobody_read_are_left_out():
     made.op("get", "x", at=5, value=9)
     made.op("append", "y", 1, at=7)
     result = check_linearizable(made)
-    assert result.verdict is Verdict.HOLDS and "not judged" in result.summary
+    assert result.verdict is Verdict.PASSED and "not judged" in result.summary
 
 
 def test_an_operation_that_no_model_knows_stops_the_judging_unless_it_failed():
-    for outcome, expected in ((Outcome.OK, Verdict.HOLDS), (Outcome.FAIL, Verdict.VIOLATED)):
+    for outcome, expected in ((Outcome.OK, Verdict.PASSED), (Outcome.FAIL, Verdict.FAILED)):
         made = stale()
         made.op("delete", "list-0", at=4, outcome=outcome)
         result = check_linearizable(made)
         assert result.verdict is expected
-        assert ("delete" in result.summary) is (expected is Verdict.HOLDS)
+        assert ("delete" in result.summary) is (expected is Verdict.PASSED)
 
 
 def test_a_stale_read_is_a_violation_only_where_reads_must_be_linearizable():
-    assert check_linearizable(stale()).verdict is Verdict.VIOLATED
+    assert check_linearizable(stale()).verdict is Verdict.FAILED
     assert "not judged" in check_linearizable(stale(), recovered=False, recovery_expected=False).summary
     destroyed, degraded, chosen = stale(), stale(), stale()
     destroyed.episode("disk-loss", "n2", at=2, until=4)
@@ -168,7 +168,7 @@ def test_a_read_that_is_impossible_by_itself_is_the_whole_proof(f, shown, remark
 
 
 @pytest.mark.parametrize("f", ["append", "add"])
-@pytest.mark.parametrize("lost,verdict", [(0, Verdict.HOLDS), (1, Verdict.VIOLATED)])
+@pytest.mark.parametrize("lost,verdict", [(0, Verdict.PASSED), (1, Verdict.FAILED)])
 def test_many_concurrent_and_indeterminate_writes_need_no_backtracking(f, lost, verdict):
     made = mixed_script(Mode.QUORUM)
     for value in range(300):
@@ -186,7 +186,7 @@ def test_indeterminate_writes_to_a_register_that_nobody_saw_are_left_out():
     for value in range(50):
         made.op("put", "k", value, at=1, outcome=Outcome.INFO)
     made.op("get", "k", at=5, value=99)
-    assert check_linearizable(made, limits=Limits(memory_limit_mb=1)).verdict is Verdict.VIOLATED
+    assert check_linearizable(made, limits=Limits(memory_limit_mb=1)).verdict is Verdict.FAILED
 
 
 def test_the_last_finding_stands_for_the_keys_that_get_none():
@@ -196,7 +196,7 @@ def test_the_last_finding_stands_for_the_keys_that_get_none():
         made.op("get", f"put-{number}", at=5, value=None)
     result = check_linearizable(made)
     assert [each.diagnosis.consequence[0] for each in result.findings] == [1] * (MAX_FINDINGS - 1) + [3]
-    assert result.figures["violated"] == MAX_FINDINGS + 2
+    assert result.figures["failed"] == MAX_FINDINGS + 2
 
 
 def add_hard_register(made: Script) -> Script:
@@ -222,9 +222,9 @@ def test_a_key_that_exceeds_a_limit_is_inconclusive_and_hides_no_violation(limit
     for value in range(20):
         made.op("append", "list-0", value, at=300 + 2 * value)
     made.op("get", "list-0", at=400, value=[])
-    violated, undecided = check_linearizable(made, limits=limits).findings
-    assert (violated.verdict, undecided.title) == (Verdict.VIOLATED, reason)
-    assert len(violated.lines) <= MAX_LISTED + 2
+    failed, undecided = check_linearizable(made, limits=limits).findings
+    assert (failed.verdict, undecided.title) == (Verdict.FAILED, reason)
+    assert len(failed.lines) <= MAX_LISTED + 2
 
 
 def test_a_key_that_exhausts_the_memory_hides_no_violation(monkeypatch):
@@ -232,5 +232,5 @@ def test_a_key_that_exhausts_the_memory_hides_no_violation(monkeypatch):
         raise MemoryError
 
     monkeypatch.setattr(RegisterModel, "step", step)
-    violated, undecided = check_linearizable(add_hard_register(stale())).findings
-    assert (violated.verdict, undecided.title) == (Verdict.VIOLATED, "no verdict within the available memory")
+    failed, undecided = check_linearizable(add_hard_register(stale())).findings
+    assert (failed.verdict, undecided.title) == (Verdict.FAILED, "no verdict within the available memory")

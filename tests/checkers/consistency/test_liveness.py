@@ -48,22 +48,22 @@ def after(*episodes, mode=Mode.QUORUM, nodes=("n1", "n2", "n3"), **settings):
     return script
 
 
-def test_a_cluster_that_recovers_holds():
+def test_a_cluster_that_recovers_passes():
     result = judge(after(episode(0, "kill", "n1")), recovered=True, settled=True, survivor="n2")
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize("mode", list(Mode))
 def test_a_cluster_that_stays_down_after_a_kill_is_a_violation(mode):
     result = judge(after(episode(0, "kill", "n1", "n2", "n3"), mode=mode), recovered=False)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert result.summary == "no write was acknowledged within 20 s after the faults were healed"
     assert result.findings[0].lines == ("kill of n1, n2, n3: healed",)
 
 
 def test_nodes_must_agree_in_the_end():
     script = after(episode(0, "partition", "n1"))
-    assert judge(script, recovered=True, survivor="n1").verdict is Verdict.VIOLATED
+    assert judge(script, recovered=True, survivor="n1").verdict is Verdict.FAILED
 
 
 def test_liveness_is_inconclusive_if_the_clients_table_is_gone():
@@ -80,16 +80,16 @@ def test_liveness_is_inconclusive_if_writes_recovered_but_no_survivor_is_known()
 @pytest.mark.parametrize("fault", ["bit-rot", "lying-flush"])
 def test_a_node_may_refuse_a_damaged_disk_and_stay_behind(fault):
     script = after(episode(0, fault, "n2"))
-    assert judge(script, recovered=True, survivor="n1").verdict is Verdict.HOLDS
-    assert judge(script, recovered=False).verdict is Verdict.VIOLATED, "two of three are enough"
+    assert judge(script, recovered=True, survivor="n1").verdict is Verdict.PASSED
+    assert judge(script, recovered=False).verdict is Verdict.FAILED, "two of three are enough"
 
 
 @pytest.mark.parametrize("mode", [Mode.SYNC, Mode.HYBRID])
 def test_without_a_member_of_the_sync_set_nothing_is_acknowledged(mode):
     struck = after(episode(0, "lying-flush", "n1"), mode=mode, nodes=FIVE)
-    assert judge(struck, recovered=False).verdict is Verdict.HOLDS
+    assert judge(struck, recovered=False).verdict is Verdict.PASSED
     struck = after(episode(0, "kill", "n1"), mode=mode, nodes=FIVE)
-    assert judge(struck, recovered=False).verdict is Verdict.VIOLATED
+    assert judge(struck, recovered=False).verdict is Verdict.FAILED
 
 
 def test_a_process_that_somebody_else_may_have_killed_is_inconclusive():
@@ -107,8 +107,8 @@ def test_a_process_that_somebody_else_may_have_killed_is_inconclusive():
 @pytest.mark.parametrize(
     ("status", "faults", "verdict"),
     [
-        (1, (), Verdict.VIOLATED),
-        (1, ("kill",), Verdict.VIOLATED),
+        (1, (), Verdict.FAILED),
+        (1, ("kill",), Verdict.FAILED),
         (-9, (), Verdict.INCONCLUSIVE),
         (74, ("flush-error",), Verdict.INCONCLUSIVE),
         (74, ("disk-full",), Verdict.INCONCLUSIVE),
@@ -126,7 +126,7 @@ def test_in_a_simulation_a_process_that_exits_is_blamed_unless_a_fault_explains_
 def test_a_process_that_exits_is_blamed_even_if_the_cluster_could_not_recover():
     death = Death(node="n2", process="store", at_ns=5, status=1, last_line="AssertionError")
     script = after(episode(0, "kill", "n2"), failover=Failover.MANUAL)
-    assert judge(script, recovered=False, deaths=(death,), strangers=False).verdict is Verdict.VIOLATED
+    assert judge(script, recovered=False, deaths=(death,), strangers=False).verdict is Verdict.FAILED
     excused = judge(script, recovered=False, deaths=(death,))
     assert excused.summary == "not expected to recover: only an operator makes a primary"
 
@@ -149,38 +149,38 @@ def test_liveness_is_inconclusive_if_recovery_was_not_tried():
 def test_a_cluster_that_may_stay_down_is_excused(script):
     script.events.append(WAITS)
     result = judge(script, recovered=False)
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.summary.startswith("not expected to recover: ")
 
 
 def test_a_cluster_may_stay_down_if_the_scenario_expects_no_recovery():
-    assert judge(after(episode(0, "kill", "n1")), recovered=False, expected=False).verdict is Verdict.HOLDS
+    assert judge(after(episode(0, "kill", "n1")), recovered=False, expected=False).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.QUORUM])
 def test_any_two_of_five_disks_may_be_lost_and_no_third(mode):
     for lost in combinations(FIVE, 2):
         script = after(episode(0, "disk-loss", *lost), mode=mode, nodes=FIVE)
-        assert judge(script, recovered=False).verdict is Verdict.VIOLATED
+        assert judge(script, recovered=False).verdict is Verdict.FAILED
     for lost in combinations(FIVE, 3):
         script = after(episode(0, "disk-loss", *lost), mode=mode, nodes=FIVE)
         script.events.append(WAITS)
-        assert judge(script, recovered=False).verdict is Verdict.HOLDS
+        assert judge(script, recovered=False).verdict is Verdict.PASSED
 
 
 def test_semi_sync_may_lose_as_many_disks_as_replicas_confirm():
     script = after(episode(0, "disk-loss", "n1", "n2"), mode=Mode.SEMI_SYNC, nodes=FIVE, k=2)
-    assert judge(script, recovered=False).verdict is Verdict.VIOLATED
+    assert judge(script, recovered=False).verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize(
     ("wiped", "powerless", "verdict"),
     [
-        ((), ("n1", "n2", "n3"), Verdict.VIOLATED),
-        (("n3",), ("n1", "n2"), Verdict.VIOLATED),
-        (("n1",), (), Verdict.VIOLATED),
-        (("n1",), ("n2",), Verdict.HOLDS),
-        (("n1",), ("n1",), Verdict.VIOLATED),
+        ((), ("n1", "n2", "n3"), Verdict.FAILED),
+        (("n3",), ("n1", "n2"), Verdict.FAILED),
+        (("n1",), (), Verdict.FAILED),
+        (("n1",), ("n2",), Verdict.PASSED),
+        (("n1",), ("n1",), Verdict.FAILED),
     ],
 )
 def test_after_power_cuts_a_cluster_may_wait_for_a_last_primary_whose_disk_is_lost(wiped, powerless, verdict):
@@ -200,10 +200,10 @@ def test_after_power_cuts_a_cluster_may_wait_for_a_last_primary_whose_disk_is_lo
 def test_a_cluster_must_end_its_degrading():
     script = after(episode(0, "kill", "n2"), mode=Mode.SYNC, degrades=True)
     came_back = {"recovered": True, "settled": True, "survivor": "n1"}
-    assert judge(script, **came_back, protected=True).verdict is Verdict.HOLDS
-    assert judge(script, **came_back, protected=None).verdict is Verdict.HOLDS
+    assert judge(script, **came_back, protected=True).verdict is Verdict.PASSED
+    assert judge(script, **came_back, protected=None).verdict is Verdict.PASSED
     result = judge(script, **came_back, protected=False, recovery_s=7)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert (
         result.summary
         == "the primary did not return to full protection within 7 s after the faults were healed"
@@ -214,7 +214,7 @@ def test_a_cluster_must_end_its_degrading():
 def test_a_cluster_with_a_lost_or_faulty_disk_may_stay_degraded(fault):
     script = after(episode(0, fault, "n2"), mode=Mode.SYNC, degrades=True)
     result = judge(script, recovered=True, settled=True, survivor="n1", protected=False)
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
 
 
 def with_rescue(*episodes, compared=("n1", "n2", "n3"), **settings):
@@ -232,7 +232,7 @@ TWO_DISKS = (episode(0, "disk-loss", "n1"), episode(1, "disk-loss", "n2"))
 @pytest.mark.parametrize("mode", list(Mode))
 def test_an_operator_may_recover_a_cluster_that_cannot_elect_a_primary(mode):
     result = judge(with_rescue(*TWO_DISKS, mode=mode), recovered=True, settled=True, survivor="n3")
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.summary == (
         "too few members are sure to have kept their disks: faults struck those of n1, n2; "
         "so an operator promoted n3, and all nodes agreed again"
@@ -242,19 +242,21 @@ def test_an_operator_may_recover_a_cluster_that_cannot_elect_a_primary(mode):
 def test_under_manual_failover_an_operator_may_always_help():
     script = with_rescue(episode(0, "kill", "n1"), failover=Failover.MANUAL)
     result = judge(script, recovered=True, settled=True, survivor="n3")
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.summary.startswith("only an operator makes a primary; so an operator promoted n3")
 
 
-@pytest.mark.parametrize(("fault", "verdict"), [("kill", Verdict.INCONCLUSIVE), ("disk-loss", Verdict.HOLDS)])
-def test_no_run_holds_whose_operator_passed_over_a_silent_node_with_a_sound_disk(fault, verdict):
+@pytest.mark.parametrize(
+    ("fault", "verdict"), [("kill", Verdict.INCONCLUSIVE), ("disk-loss", Verdict.PASSED)]
+)
+def test_no_run_passes_whose_operator_passed_over_a_silent_node_with_a_sound_disk(fault, verdict):
     script = with_rescue(episode(0, fault, "n1"), compared=("n2", "n3"), failover=Failover.MANUAL)
     assert judge(script, recovered=True, settled=True, survivor="n3").verdict is verdict
 
 
 def test_an_operator_does_not_hide_that_nobody_was_elected():
     result = judge(with_rescue(episode(0, "kill", "n1")), recovered=True, settled=True, survivor="n3")
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "no write was acknowledged within 20 s" in result.summary
 
 
@@ -262,7 +264,7 @@ def test_an_operator_does_not_hide_that_no_node_reported_waiting():
     script = with_rescue(*TWO_DISKS)
     script.events.remove(WAITS)
     result = judge(script, recovered=True, settled=True, survivor="n3")
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert result.summary.startswith("no node says that it waits")
 
 
@@ -274,9 +276,9 @@ def test_a_cluster_that_an_operator_fails_to_recover_is_inconclusive():
 def test_a_node_with_a_new_disk_counts_again_once_it_reports_catching_up():
     script = after(*TWO_DISKS)
     script.events.append(WAITS)
-    assert judge(script, recovered=False, counted=("n3",)).verdict is Verdict.HOLDS
+    assert judge(script, recovered=False, counted=("n3",)).verdict is Verdict.PASSED
     result = judge(script, recovered=False, counted=("n1", "n3"))
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "no write was acknowledged" in result.summary
 
 
@@ -288,27 +290,27 @@ def too_few_disks(*events):
 
 def test_a_cluster_that_cannot_have_a_primary_must_say_so():
     result = judge(too_few_disks(), recovered=False)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert result.summary == (
         "no node says that it waits, though too few members are sure to have kept their disks: "
         "faults struck those of n1, n2"
     )
     early = replace(WAITS, at_ns=8)
-    assert judge(too_few_disks(early), recovered=False).verdict is Verdict.VIOLATED, "before the last heal"
+    assert judge(too_few_disks(early), recovered=False).verdict is Verdict.FAILED, "before the last heal"
 
 
 @pytest.mark.parametrize("event", [WAITS, DAMAGED])
 def test_a_cluster_that_reports_waiting_for_a_primary_is_not_blamed(event):
-    assert judge(too_few_disks(event), recovered=False).verdict is Verdict.HOLDS
+    assert judge(too_few_disks(event), recovered=False).verdict is Verdict.PASSED
 
 
 def test_a_missing_waiting_report_is_blamed_only_if_a_node_could_have_made_it():
-    assert judge(too_few_disks(), recovered=True).verdict is Verdict.HOLDS
-    assert judge(too_few_disks(), recovered=None).verdict is Verdict.HOLDS
-    assert judge(too_few_disks(), recovered=False, recovery_s=2).verdict is Verdict.HOLDS
-    assert judge(too_few_disks(), recovered=False, reports=False).verdict is Verdict.HOLDS
+    assert judge(too_few_disks(), recovered=True).verdict is Verdict.PASSED
+    assert judge(too_few_disks(), recovered=None).verdict is Verdict.PASSED
+    assert judge(too_few_disks(), recovered=False, recovery_s=2).verdict is Verdict.PASSED
+    assert judge(too_few_disks(), recovered=False, reports=False).verdict is Verdict.PASSED
     nobody = after(episode(0, "disk-loss", "n1", "n2", "n3"))
-    assert judge(nobody, recovered=False).verdict is Verdict.HOLDS
+    assert judge(nobody, recovered=False).verdict is Verdict.PASSED
 
 
 def test_a_cluster_with_a_primary_need_not_say_that_it_waits_for_one():
@@ -317,13 +319,13 @@ def test_a_cluster_with_a_primary_need_not_say_that_it_waits_for_one():
     )
     gone = SteppedDown(node="n3", at_ns=9, epoch=3, reason="a majority is out of reach")
     anew = Started(node="n3", at_ns=9, identity="n3", log_epoch=1, log_offset=1, applied=0)
-    assert judge(too_few_disks(elected), recovered=False).verdict is Verdict.HOLDS
-    assert judge(too_few_disks(elected, gone), recovered=False).verdict is Verdict.VIOLATED
-    assert judge(too_few_disks(elected, anew), recovered=False).verdict is Verdict.VIOLATED
+    assert judge(too_few_disks(elected), recovered=False).verdict is Verdict.PASSED
+    assert judge(too_few_disks(elected, gone), recovered=False).verdict is Verdict.FAILED
+    assert judge(too_few_disks(elected, anew), recovered=False).verdict is Verdict.FAILED
 
 
-def script_with_timers(failover, *, reconnect_s=5.0, cut_ms=(0, 1), fault="partition"):
-    """A run whose servers have timers, with one fault."""
+def script_with_timeouts(failover, *, reconnect_s=5.0, cut_ms=(0, 1), fault="partition"):
+    """A run whose servers have timeouts, with one fault."""
     script = after(mode=Mode.SEMI_SYNC, failover=failover)
     script.contract = script.contract.with_failover(reconnect_s=reconnect_s)
     script.episode(fault, "n1", at=cut_ms[0], until=cut_ms[1])
@@ -335,37 +337,39 @@ STANDSTILLS = ({"recovered": False, "stalled_primary": "n1"}, {"recovered": True
 
 @pytest.mark.parametrize("standstill", STANDSTILLS)
 @pytest.mark.parametrize("failover", [Failover.MANUAL, Failover.AUTOMATIC])
-def test_a_standstill_under_a_living_primary_is_a_violation_once_the_timers_have_passed(failover, standstill):
-    assert judge(script_with_timers(failover), **standstill).verdict is Verdict.VIOLATED
-    waiting = judge(script_with_timers(failover, reconnect_s=60), **standstill, stopped_ns=0)
+def test_a_standstill_under_a_living_primary_is_a_violation_once_the_timeouts_have_passed(
+    failover, standstill
+):
+    assert judge(script_with_timeouts(failover), **standstill).verdict is Verdict.FAILED
+    waiting = judge(script_with_timeouts(failover, reconnect_s=60), **standstill, stopped_ns=0)
     assert waiting.verdict is Verdict.INCONCLUSIVE
     assert waiting.summary.startswith("the servers may need 63 s to reconnect")
-    long_ago = judge(script_with_timers(failover, reconnect_s=60), **standstill, stopped_ns=50 * 10**9)
-    assert long_ago.verdict is Verdict.VIOLATED
+    long_ago = judge(script_with_timeouts(failover, reconnect_s=60), **standstill, stopped_ns=50 * 10**9)
+    assert long_ago.verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize(
-    ("fault", "verdict"), [("partition", Verdict.INCONCLUSIVE), ("kill", Verdict.VIOLATED)]
+    ("fault", "verdict"), [("partition", Verdict.INCONCLUSIVE), ("kill", Verdict.FAILED)]
 )
 def test_tcp_may_pause_for_as_long_as_a_partition_lasted(fault, verdict):
-    script = script_with_timers(Failover.MANUAL, cut_ms=(0, 30_000), fault=fault)
+    script = script_with_timeouts(Failover.MANUAL, cut_ms=(0, 30_000), fault=fault)
     assert judge(script, **STANDSTILLS[0], stopped_ns=0).verdict is verdict
 
 
-def test_a_primary_whose_timers_are_unknown_is_not_accused():
+def test_a_primary_whose_timeouts_are_unknown_is_not_accused():
     assert (
-        judge(script_with_timers(Failover.MANUAL, reconnect_s=None), **STANDSTILLS[0]).verdict
-        is Verdict.HOLDS
+        judge(script_with_timeouts(Failover.MANUAL, reconnect_s=None), **STANDSTILLS[0]).verdict
+        is Verdict.PASSED
     )
 
 
 @pytest.mark.parametrize("standstill", STANDSTILLS)
 @pytest.mark.parametrize("failover", [Failover.MANUAL, Failover.AUTOMATIC])
 def test_replicas_that_still_catch_up_are_inconclusive(failover, standstill):
-    result = judge(script_with_timers(failover), **standstill, settled=None, catching_up={"n2": 5})
+    result = judge(script_with_timeouts(failover), **standstill, settled=None, catching_up={"n2": 5})
     assert result.verdict is Verdict.INCONCLUSIVE
     assert result.summary.startswith("n2 had not yet caught up")
 
 
 def test_a_system_without_offsets_is_not_accused_of_lag():
-    assert judge(after(), recovered=True, survivor="n1", settled=None).verdict is Verdict.HOLDS
+    assert judge(after(), recovered=True, survivor="n1", settled=None).verdict is Verdict.PASSED

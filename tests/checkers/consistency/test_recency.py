@@ -29,31 +29,31 @@ def story(*shown, at, mode=Mode.QUORUM, final=(1, 2), **settings):
 @pytest.mark.parametrize("mode", list(Mode))
 def test_a_read_that_misses_an_earlier_acknowledged_write_is_stale(mode):
     result = judge(story(1, at=13, mode=mode))
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert result.findings[0].title == "a read of list-0 missed list-0=2"
     assert "n2 answered as the primary, without list-0=2" in result.findings[0].lines[2]
 
 
 def test_a_read_that_shows_all_acknowledged_writes_is_not_stale():
-    assert judge(story(1, 2, at=13)).verdict is Verdict.HOLDS
+    assert judge(story(1, 2, at=13)).verdict is Verdict.PASSED
 
 
 def test_a_read_may_miss_a_write_acknowledged_while_it_ran():
-    assert judge(story(1, at=11.5)).verdict is Verdict.HOLDS
-    assert judge(story(at=1.5)).verdict is Verdict.HOLDS
+    assert judge(story(1, at=11.5)).verdict is Verdict.PASSED
+    assert judge(story(at=1.5)).verdict is Verdict.PASSED
 
 
 def test_a_lost_write_does_not_make_a_read_stale():
-    assert judge(story(1, at=13, final=(1,))).verdict is Verdict.HOLDS
+    assert judge(story(1, at=13, final=(1,))).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize(
     ("mode", "epoch", "verdict"),
     [
-        (Mode.ASYNC, 2, Verdict.HOLDS),
-        (Mode.ASYNC, 1, Verdict.VIOLATED),
-        (Mode.ASYNC, 3, Verdict.VIOLATED),
-        (Mode.QUORUM, 2, Verdict.VIOLATED),
+        (Mode.ASYNC, 2, Verdict.PASSED),
+        (Mode.ASYNC, 1, Verdict.FAILED),
+        (Mode.ASYNC, 3, Verdict.FAILED),
+        (Mode.QUORUM, 2, Verdict.FAILED),
     ],
 )
 def test_a_write_that_a_failover_may_lose_is_not_required_until_it_is_back(mode, epoch, verdict):
@@ -69,14 +69,14 @@ def test_a_write_that_a_failover_may_lose_is_not_required_until_it_is_back(mode,
 
 def test_without_leases_nothing_is_promised():
     result = judge(story(1, at=13, failover=Failover.MANUAL))
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert "not judged" in result.summary
 
 
 def test_reads_of_a_named_node_may_be_stale():
     script = story(1, 2, at=13)
     script.op("peek", ["list-0"], at=14, value=[[1]], node="n3")
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
 
 
 def test_unanswered_writes_and_reads_promise_nothing():
@@ -84,7 +84,7 @@ def test_unanswered_writes_and_reads_promise_nothing():
     script.append(3, at=14, outcome=Outcome.INFO)
     script.op("get", "list-0", at=20, value=[1, 2], node="n1")
     script.op("get", "list-0", at=30, outcome=Outcome.INFO)
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
 
 
 def test_recency_is_inconclusive_without_a_survivor():
@@ -110,10 +110,10 @@ def test_stale_reads_match_their_definition(writes, reads, lost):
         script.op("get", "list-0", at=at, value=sorted(shown & set(acknowledged)), node="n1")
     script.final("n1", {"list-0": sorted(survived)})
     stale = any(acknowledged[value] < at and value not in shown for at, shown in reads for value in survived)
-    assert judge(script).verdict is (Verdict.VIOLATED if stale else Verdict.HOLDS)
+    assert judge(script).verdict is (Verdict.FAILED if stale else Verdict.PASSED)
 
 
-@pytest.mark.parametrize(("force", "verdict"), [(False, Verdict.VIOLATED), (True, Verdict.HOLDS)])
+@pytest.mark.parametrize(("force", "verdict"), [(False, Verdict.FAILED), (True, Verdict.PASSED)])
 def test_a_forced_promotion_overrides_the_lease(force, verdict):
     script = Script(Mode.ASYNC, reports=False)
     promotion = script.episode("promote", "n2", at=100)

@@ -50,7 +50,7 @@ def test_a_client_finds_its_own_write_on_the_primary():
     script.got(1, 1, at=3)
     script.got(2, at=1.5)
     script.final("n1", {"list-0": [1]})
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
 
 
 def test_a_client_that_misses_its_own_write_on_the_primary_is_a_violation():
@@ -59,7 +59,7 @@ def test_a_client_that_misses_its_own_write_on_the_primary_is_a_violation():
     script.got(1, at=3)
     script.final("n1", {"list-0": [1]})
     result = judge(script)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert result.figures["primary_read_your_writes"] == 1
     assert "a read of the primary missed its client's own write: list-0=1" in result_text(result)
 
@@ -96,11 +96,11 @@ def test_missing_an_own_write_on_a_replica_is_counted_but_no_violation():
     script.peeked(1, "n2", {"list-0": []}, at=3)
     script.final("n1", {"list-0": [1]})
     result = judge(script)
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.figures["replica_read_your_writes"] == 1
 
 
-@pytest.mark.parametrize("again,verdict", [((1,), Verdict.HOLDS), ((), Verdict.VIOLATED)])
+@pytest.mark.parametrize("again,verdict", [((1,), Verdict.PASSED), ((), Verdict.FAILED)])
 def test_a_client_may_not_lose_sight_of_a_value_that_it_read_on_the_primary(again, verdict):
     script = clients()
     script.wrote(1, 1, at=1, outcome=Outcome.INFO)
@@ -108,7 +108,7 @@ def test_a_client_may_not_lose_sight_of_a_value_that_it_read_on_the_primary(agai
     script.got(2, *again, at=5)
     script.final("n1", {"list-0": [1]})
     assert judge(script).verdict is verdict
-    assert figure(script, "primary_monotonic_reads") == (verdict is Verdict.VIOLATED)
+    assert figure(script, "primary_monotonic_reads") == (verdict is Verdict.FAILED)
 
 
 def test_reads_that_overlap_have_no_order():
@@ -117,7 +117,7 @@ def test_reads_that_overlap_have_no_order():
     script.got(2, 1, at=3)
     script.got(2, at=3.5)
     script.final("n1", {"list-0": [1]})
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
 
 
 def test_monotonic_reads_on_replicas_are_counted():
@@ -140,9 +140,9 @@ def prefix(shown, second="list-1", by=2):
 
 
 def test_no_node_shows_a_write_without_those_before_it():
-    assert judge(prefix([1])).verdict is Verdict.HOLDS
+    assert judge(prefix([1])).verdict is Verdict.PASSED
     result = judge(prefix([]))
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert result.figures["replica_prefix"] == 1
     assert "replica_monotonic_writes" not in result.figures
     assert "process 2 wrote list-1=2" in result_text(result)
@@ -158,7 +158,7 @@ def test_writes_that_overlap_have_no_order():
     script.wrote(2, 2, at=3, key="list-1")
     script.peeked(3, "n2", {"list-0": [], "list-1": [2]}, at=5)
     script.final("n1", {"list-0": [1], "list-1": [2]})
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
 
 
 def test_a_write_is_ordered_after_the_values_that_its_client_had_read():
@@ -169,7 +169,7 @@ def test_a_write_is_ordered_after_the_values_that_its_client_had_read():
     script.peeked(3, "n2", {"list-0": [], "list-1": [2]}, at=7)
     script.final("n1", {"list-0": [1], "list-1": [2]})
     assert figure(script, "replica_writes_follow_reads") == 1
-    assert judge(script).verdict is Verdict.VIOLATED
+    assert judge(script).verdict is Verdict.FAILED
 
 
 def test_a_lost_write_does_not_count_as_missed_by_reads():
@@ -177,7 +177,7 @@ def test_a_lost_write_does_not_count_as_missed_by_reads():
     script.wrote(1, 1, at=1)
     script.got(1, at=3)
     script.final("n1", {"list-0": []})
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
 
 
 def missed_own_write(mode=Mode.QUORUM, **settings):
@@ -190,7 +190,7 @@ def missed_own_write(mode=Mode.QUORUM, **settings):
 
 @pytest.mark.parametrize("mode", [mode for mode in Mode if mode is not Mode.ASYNC])
 def test_session_guarantees_are_enforced_in_all_modes_but_async(mode):
-    assert judge(missed_own_write(mode)).verdict is Verdict.VIOLATED
+    assert judge(missed_own_write(mode)).verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize(
@@ -198,7 +198,7 @@ def test_session_guarantees_are_enforced_in_all_modes_but_async(mode):
 )
 def test_session_guarantees_that_are_not_promised_are_measured_but_not_judged(settings):
     result = judge(missed_own_write(**settings))
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert "not judged" in result.summary
     assert result.figures["primary_read_your_writes"] == 1
 
@@ -207,12 +207,12 @@ def test_session_guarantees_that_are_not_promised_are_measured_but_not_judged(se
 def test_faults_that_excuse_losses_excuse_session_violations(fault):
     script = missed_own_write()
     script.episode(fault, "n2", at=0.5, until=2)
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize("mode", [Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY])
 def test_a_power_cut_excuses_nothing_as_long_as_no_election_gives_up_on_a_primary(mode):
-    for gave_up_on, verdict in ((None, Verdict.VIOLATED), ("n1", Verdict.HOLDS)):
+    for gave_up_on, verdict in ((None, Verdict.FAILED), ("n1", Verdict.PASSED)):
         script = missed_own_write(mode)
         script.episode("power-cut", "n2", at=0.5, until=2)
         script.elected("n2", 9, at=3, gave_up_on=gave_up_on)
@@ -222,13 +222,13 @@ def test_a_power_cut_excuses_nothing_as_long_as_no_election_gives_up_on_a_primar
 def test_degraded_acknowledgements_excuse_session_violations():
     script = missed_own_write(degrades=True)
     script.wrote(1, 2, at=5, key="list-1", degraded=True)
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
 
 
 def test_a_promotion_by_an_operator_excuses_session_violations():
     script = missed_own_write()
     script.elected("n2", 2, at=2, cause=Cause.OPERATOR)
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
 
 
 def test_the_lag_of_each_replica_is_measured():
@@ -258,23 +258,23 @@ def epochs(*, called, answered=None, final=(2,), **fields):
 
 def test_an_acknowledgement_by_an_old_epoch_after_a_newer_one_is_a_violation():
     result = epochs(called=12)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert result.figures["late_acknowledgements"] == 1
     assert "epoch 1 acknowledged list-0=1 after epoch 2 had taken over" in result_text(result)
 
 
-def test_an_old_epoch_may_acknowledge_a_write_that_the_newer_one_holds():
-    assert epochs(called=12, final=(1, 2)).verdict is Verdict.HOLDS
+def test_an_old_epoch_may_acknowledge_a_write_that_the_newer_one_passes():
+    assert epochs(called=12, final=(1, 2)).verdict is Verdict.PASSED
 
 
 def test_an_old_epoch_may_answer_late_a_write_that_was_called_in_time():
     result = epochs(called=10.5, answered=30)
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.figures["epoch_window_s"] == pytest.approx(0.019)
 
 
 def test_a_late_degraded_acknowledgement_is_no_violation():
-    assert epochs(called=12, degraded=True).verdict is Verdict.HOLDS
+    assert epochs(called=12, degraded=True).verdict is Verdict.PASSED
 
 
 def test_sessions_are_inconclusive_without_a_survivor():
@@ -283,7 +283,7 @@ def test_sessions_are_inconclusive_without_a_survivor():
 
 def test_a_system_that_is_not_to_recover_is_not_judged():
     result = judge(missed_own_write(), recovered=False, recovery_expected=False)
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
 
 
 @given(st.data())
@@ -311,12 +311,12 @@ def test_clients_of_one_log_that_all_nodes_apply_in_order_are_satisfied(data):
                 script.peeked(process, node, state, at=at)
     script.final("n1", {key: lists.get(key, []) for key in ("list-0", "list-1")})
     result = judge(script)
-    assert result.verdict is Verdict.HOLDS, result_text(result)
+    assert result.verdict is Verdict.PASSED, result_text(result)
     assert not {name for name in result.figures if name.startswith("primary_") and name != "primary_reads"}
     assert not result.figures.get("replica_prefix")
 
 
-@pytest.mark.parametrize(("eager", "verdict"), [(True, Verdict.HOLDS), (False, Verdict.VIOLATED)])
+@pytest.mark.parametrize(("eager", "verdict"), [(True, Verdict.PASSED), (False, Verdict.FAILED)])
 @pytest.mark.parametrize("field", ["replicas_show_pending_writes", "peek_shows_pending_writes"])
 def test_an_eager_replica_may_show_a_write_before_the_primary_does(field, eager, verdict):
     script = clients()

@@ -30,19 +30,19 @@ def story(*shown, at, bound=100, mode=Mode.QUORUM, final=(1, 2), **settings):
 @pytest.mark.parametrize("visibility", list(Visibility))
 def test_a_read_that_misses_a_write_older_than_its_bound_is_too_stale(mode, visibility):
     result = judge(story(1, at=123, mode=mode, visibility=visibility))
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert result.findings[0].title == "a read of list-0 with a bound of 0.100 s missed list-0=2"
     assert "n3 answered as if at most 0.100 s behind, without list-0=2" in result.findings[0].lines[2]
 
 
 def test_a_write_younger_than_the_bound_may_be_missing():
-    assert judge(story(1, at=111)).verdict is Verdict.HOLDS
-    assert judge(story(1, 2, at=500)).verdict is Verdict.HOLDS
+    assert judge(story(1, at=111)).verdict is Verdict.PASSED
+    assert judge(story(1, 2, at=500)).verdict is Verdict.PASSED
 
 
 def test_the_clock_of_the_replica_may_be_off_by_a_tenth():
-    assert judge(story(1, at=121)).verdict is Verdict.HOLDS
-    assert judge(story(1, at=122.5)).verdict is Verdict.VIOLATED
+    assert judge(story(1, at=121)).verdict is Verdict.PASSED
+    assert judge(story(1, at=122.5)).verdict is Verdict.FAILED
 
 
 def test_a_read_that_was_refused_or_not_answered_shows_nothing():
@@ -50,14 +50,14 @@ def test_a_read_that_was_refused_or_not_answered_shows_nothing():
         script = story(1, 2, at=13)
         script.op("get_within", "list-0", 100, at=500, outcome=outcome, node="n3")
         result = judge(script)
-        assert (result.verdict, result.summary) == (Verdict.HOLDS, "no staler than allowed: 1 bounded read")
+        assert (result.verdict, result.summary) == (Verdict.PASSED, "no staler than allowed: 1 bounded read")
 
 
 def test_lost_writes_and_unknown_outcomes_do_not_make_a_read_too_stale():
-    assert judge(story(1, at=500, final=(1,))).verdict is Verdict.HOLDS
+    assert judge(story(1, at=500, final=(1,))).verdict is Verdict.PASSED
     script = story(1, 2, at=500, final=(1, 2, 3))
     script.append(3, at=20, outcome=Outcome.INFO)
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
 
 
 def test_reads_without_a_bound_are_not_judged():
@@ -66,7 +66,7 @@ def test_reads_without_a_bound_are_not_judged():
     script.op("peek", ["list-0"], at=500, value=[[]], node="n3")
     script.final("n1", {"list-0": [1]})
     result = judge(script)
-    assert (result.verdict, result.summary) == (Verdict.HOLDS, "not judged: no bounded read was answered")
+    assert (result.verdict, result.summary) == (Verdict.PASSED, "not judged: no bounded read was answered")
 
 
 def test_a_primary_promoted_by_an_operator_has_no_lease():
@@ -78,7 +78,7 @@ def test_a_primary_promoted_by_an_operator_has_no_lease():
 
 @pytest.mark.parametrize(
     "entry,verdict",
-    [((1, 2), Verdict.HOLDS), ((1, None), Verdict.VIOLATED), ((None, 2), Verdict.VIOLATED)],
+    [((1, 2), Verdict.PASSED), ((1, None), Verdict.FAILED), ((None, 2), Verdict.FAILED)],
 )
 def test_only_writes_that_an_election_surely_dropped_may_be_missing(entry, verdict):
     script = Script(Mode.ASYNC)
@@ -94,7 +94,7 @@ def test_only_writes_that_an_election_surely_dropped_may_be_missing(entry, verdi
 def test_staleness_is_inconclusive_without_a_survivor():
     assert judge(story(1, at=500), survivor=None).verdict is Verdict.INCONCLUSIVE
     left_down = judge(story(1, at=500), survivor=None, recovered=False, recovery_expected=False)
-    assert left_down.verdict is Verdict.HOLDS
+    assert left_down.verdict is Verdict.PASSED
 
 
 @given(
@@ -119,4 +119,4 @@ def test_bounded_staleness_matches_its_definition(writes, reads, lost, bound):
         for at, shown in reads
         for value in survived
     )
-    assert judge(script).verdict is (Verdict.VIOLATED if stale else Verdict.HOLDS)
+    assert judge(script).verdict is (Verdict.FAILED if stale else Verdict.PASSED)

@@ -115,14 +115,14 @@ def check(*txns, level="strict-serializable", **fields):
 def test_an_anomaly_is_a_violation_exactly_at_the_levels_that_forbid_it(anomaly, level):
     result = check(*HISTORIES[anomaly][0], level=level)
     forbidden = LEVELS.index(level) >= LEVELS.index(WEAKEST.get(anomaly, "read-committed"))
-    assert result.verdict is (Verdict.VIOLATED if forbidden else Verdict.HOLDS)
+    assert result.verdict is (Verdict.FAILED if forbidden else Verdict.PASSED)
     assert (anomaly in result.anomalies) == (forbidden or not anomaly.endswith("-realtime"))
 
 
 @pytest.mark.parametrize("anomaly", HISTORIES)
 def test_a_similar_history_without_the_anomaly_passes(anomaly):
     result = check(*HISTORIES[anomaly][1])
-    assert (result.outcome, result.anomalies) == (Verdict.HOLDS, ())
+    assert (result.outcome, result.anomalies) == (Verdict.PASSED, ())
 
 
 @pytest.mark.parametrize(
@@ -154,7 +154,7 @@ def test_special_histories_have_exactly_these_anomalies(txns, anomalies):
 def test_snapshot_isolation_forbids_concurrent_appends_to_a_list_that_nobody_reads():
     skew = t(1, r("x", []), a("y", 1), a("z", 1)), t(2, r("y", []), a("x", 1), a("z", 2))
     result = check(*skew, level="snapshot-isolation")
-    assert (result.verdict, result.anomalies) == (Verdict.VIOLATED, ("G-single",))
+    assert (result.verdict, result.anomalies) == (Verdict.FAILED, ("G-single",))
     assert "T1 and T2 both appended to z, and either order creates a cycle" in result_text(result)
 
 
@@ -182,7 +182,7 @@ def test_the_time_limit_is_inconclusive_unless_a_violation_was_found_before():
     expired = Limits(time_limit_s=-1)
     result = check(*HISTORIES["G0"][0], limits=expired)
     assert result.verdict is Verdict.INCONCLUSIVE and "did not finish within" in result.summary
-    assert check(*HISTORIES["G1b"][0], limits=expired).verdict is Verdict.VIOLATED
+    assert check(*HISTORIES["G1b"][0], limits=expired).verdict is Verdict.FAILED
 
 
 def test_an_unknown_level_of_the_system_is_an_error():

@@ -47,14 +47,14 @@ def test_reads_of_a_lost_branch_are_no_anomaly():
     made = branched()
     made.final("n1", {"x": [1, 3], "y": []})
     result = RunTransactions().check(made.run())
-    assert (result.outcome, result.anomalies, result.figures["left_out"]) == (Verdict.HOLDS, (), 2)
+    assert (result.outcome, result.anomalies, result.figures["left_out"]) == (Verdict.PASSED, (), 2)
 
 
 def test_an_anomaly_on_the_keys_of_a_loss_is_found():
     made = branched()
     write_skew(made, [1, 3])
     result = RunTransactions().check(made.run())
-    assert (result.verdict, result.anomalies) == (Verdict.VIOLATED, ("G2-item",))
+    assert (result.verdict, result.anomalies) == (Verdict.FAILED, ("G2-item",))
     assert {1, 2}.isdisjoint(result.findings[0].diagnosis.operations), "the lost branch proves nothing"
 
 
@@ -78,10 +78,10 @@ def test_a_transaction_must_not_outlive_a_write_that_it_read():
     txn(made, ("get", "y", [2]), ("append", "z", 4), at=6)
     made.final("n1", {"x": [1, 3], "y": [], "z": [4]})
     result = RunTransactions().check(made.run())
-    assert result.verdict is Verdict.VIOLATED and "had read y=2, which was lost" in result_text(result)
+    assert result.verdict is Verdict.FAILED and "had read y=2, which was lost" in result_text(result)
 
 
-@pytest.mark.parametrize(("shared", "verdict"), [(0, Verdict.HOLDS), (2, Verdict.VIOLATED)])
+@pytest.mark.parametrize(("shared", "verdict"), [(0, Verdict.PASSED), (2, Verdict.FAILED)])
 def test_a_write_that_both_branches_executed_counts_only_in_the_surviving_one(shared, verdict):
     made = script(reports=True)
     made.bootstrap()
@@ -113,9 +113,9 @@ def test_the_systems_model_judges_unless_the_scenario_names_another():
     made = script(mode=Mode.QUORUM, isolation="snapshot-isolation")
     write_skew(made, [])
     allowed = RunTransactions().check(made.run())
-    assert (allowed.verdict, allowed.anomalies) == (Verdict.HOLDS, ("G2-item",))
+    assert (allowed.verdict, allowed.anomalies) == (Verdict.PASSED, ("G2-item",))
     assert not Linearizable().check(made.run()).applies
-    assert RunTransactions({"consistency": "serializable"}).check(made.run()).verdict is Verdict.VIOLATED
+    assert RunTransactions({"consistency": "serializable"}).check(made.run()).verdict is Verdict.FAILED
     with pytest.raises(SettingError, match="no isolation level"):
         RunTransactions({"consistency": "perfect"})
 
@@ -126,8 +126,8 @@ def test_an_anomaly_that_the_model_allows_is_no_violation_beside_one_that_it_for
     txn(made, ("append", "z", 6), at=20, outcome=Outcome.FAIL)
     txn(made, ("get", "z", [6]), at=22)
     assert [(each.verdict, each.title) for each in RunTransactions().check(made.run()).findings] == [
-        (Verdict.VIOLATED, "G1a: 1 case"),
-        (Verdict.HOLDS, "G2-item: 1 case, which snapshot-isolation allows"),
+        (Verdict.FAILED, "G1a: 1 case"),
+        (Verdict.PASSED, "G2-item: 1 case, which snapshot-isolation allows"),
     ]
 
 
@@ -135,7 +135,7 @@ def test_a_list_that_one_transaction_reads_twice_has_no_duplicates():
     made = script()
     txn(made, ("append", "x", 1), ("get", "x", [1]), ("get", "x", [1]), at=1)
     made.final("n1", {"x": [1]})
-    assert Durability().check(made.run()).verdict is Verdict.HOLDS
+    assert Durability().check(made.run()).verdict is Verdict.PASSED
 
 
 def stale_read(mode=Mode.QUORUM) -> Script:
@@ -152,7 +152,7 @@ def test_real_time_counts_only_if_the_run_must_be_linearizable():
     promoted.episode("promote", "n2", at=2, until=4)
     for made in (stale_read(Mode.ASYNC), promoted):
         result = RunTransactions().check(made.run())
-        assert (result.outcome, result.figures["consistency"]) == (Verdict.HOLDS, "serializable")
+        assert (result.outcome, result.figures["consistency"]) == (Verdict.PASSED, "serializable")
 
 
 def test_a_system_that_is_left_down_or_has_unknown_operations_is_not_checked():
@@ -196,13 +196,13 @@ def banked(
 @pytest.mark.parametrize(
     ("final", "verdict"),
     [
-        ((-7, 7, [1, 2]), Verdict.HOLDS),
-        ((-5, 5, [1]), Verdict.HOLDS),
-        ((None, None, None), Verdict.HOLDS),
-        ((-7, 5, [1]), Verdict.VIOLATED),
-        ((-7, 7, [1]), Verdict.VIOLATED),
-        ((-5, 5, [1, 2]), Verdict.VIOLATED),
-        ((-9, 9, [1, 2]), Verdict.VIOLATED),
+        ((-7, 7, [1, 2]), Verdict.PASSED),
+        ((-5, 5, [1]), Verdict.PASSED),
+        ((None, None, None), Verdict.PASSED),
+        ((-7, 5, [1]), Verdict.FAILED),
+        ((-7, 7, [1]), Verdict.FAILED),
+        ((-5, 5, [1, 2]), Verdict.FAILED),
+        ((-9, 9, [1, 2]), Verdict.FAILED),
     ],
 )
 def test_a_transfer_survives_whole_or_is_lost_whole_at_every_level(final, verdict, second):
@@ -211,7 +211,7 @@ def test_a_transfer_survives_whole_or_is_lost_whole_at_every_level(final, verdic
 
 
 @pytest.mark.parametrize(
-    ("isolation", "verdict"), [("snapshot-isolation", Verdict.VIOLATED), ("read-committed", Verdict.HOLDS)]
+    ("isolation", "verdict"), [("snapshot-isolation", Verdict.FAILED), ("read-committed", Verdict.PASSED)]
 )
 def test_an_audit_with_a_wrong_total_is_a_violation_if_the_model_forbids_read_skew(isolation, verdict):
     result = Transfers().check(banked(audit=(None, 5), isolation=isolation).run())
@@ -221,21 +221,19 @@ def test_an_audit_with_a_wrong_total_is_a_violation_if_the_model_forbids_read_sk
 @pytest.mark.parametrize("audit", [(-5, 4), (-5, 5.0), (-5, "5")])
 def test_a_wrong_audit_is_reported_with_its_balances(audit):
     (finding,) = Transfers().check(banked(audit=audit).run()).findings
-    assert (finding.verdict, finding.diagnosis.operations) == (Verdict.VIOLATED, [1])
+    assert (finding.verdict, finding.diagnosis.operations) == (Verdict.FAILED, [1])
     assert f"operation 1 read the balances {list(audit)}" in finding.lines[0]
 
 
 def test_an_audit_with_a_wrong_total_is_a_violation_if_reads_see_one_snapshot():
     run = banked(audit=(None, 5), isolation="read-committed").run()
     run = replace(run, contract=run.contract.with_reads(snapshot_reads=True))
-    assert Transfers().check(run).verdict is Verdict.VIOLATED
+    assert Transfers().check(run).verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize("audit", [(-5, "5"), ([], 5)])
 def test_no_level_allows_a_balance_that_is_not_an_integer(audit):
-    assert (
-        Transfers().check(banked(audit=audit, isolation="read-committed").run()).verdict is Verdict.VIOLATED
-    )
+    assert Transfers().check(banked(audit=audit, isolation="read-committed").run()).verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize("checker", [Linearizable, RunTransactions, Transfers])
@@ -252,7 +250,7 @@ def test_the_writes_of_a_transaction_without_answers_must_be_visible(checker):
     made.op("txn", (("append", "x", 1), ("get", "x", None)), at=1, value=None)
     made.op("get", "x", at=5, value=None)
     made.final("n1", {"x": [1]})
-    assert checker().check(made.run()).verdict is Verdict.VIOLATED
+    assert checker().check(made.run()).verdict is Verdict.FAILED
 
 
 def test_a_bank_without_an_audit_or_without_a_final_state_proves_nothing():
@@ -261,7 +259,7 @@ def test_a_bank_without_an_audit_or_without_a_final_state_proves_nothing():
 
 
 @pytest.mark.parametrize(
-    ("second", "verdict"), [(Outcome.INFO, Verdict.INCONCLUSIVE), (Outcome.OK, Verdict.VIOLATED)]
+    ("second", "verdict"), [(Outcome.INFO, Verdict.INCONCLUSIVE), (Outcome.OK, Verdict.FAILED)]
 )
 def test_only_a_transfer_of_unknown_outcome_may_still_be_on_its_way_to_a_replica(second, verdict):
     made = banked(final=(-7, 7, [1, 2]), second=second)

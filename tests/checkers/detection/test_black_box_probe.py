@@ -53,7 +53,7 @@ def test_the_correct_store_measures_as_its_contract_says(mode, nodes, settings, 
         assert all(
             each.behaviour == f"waits for {each.promise}" for each in found.copies[1:] if each.promised
         )
-        assert CopiesAtAck().check(run).verdict is Verdict.HOLDS
+        assert CopiesAtAck().check(run).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize("name", sample(FOUND + OTHERS, ("ack-before-replica-flush", "count-the-async-site")))
@@ -61,7 +61,7 @@ def test_the_probe_alone_finds_the_planted_bugs_that_the_docs_list(name):
     where = BUGS[name].where
     scenario = probe((*where.modes, "async")[0], where.nodes or 3, bug=name, **where.settings)
     run = blinded(simulate(scenario), named=True)
-    assert (CopiesAtAck().check(run).verdict is Verdict.VIOLATED) is (name in FOUND)
+    assert (CopiesAtAck().check(run).verdict is Verdict.FAILED) is (name in FOUND)
     assert bool(measure(run).broken) is (name in FOUND)
 
 
@@ -76,7 +76,7 @@ def test_slow_writes_and_slow_commands_are_not_taken_for_waiting(monkeypatch):
         monkeypatch.setattr(owner, name, delayed)
 
     delay(Session, "call", 0.5)
-    delay(SimulatedMachine, "hold_flushes", 2)
+    delay(SimulatedMachine, "stall_flushes", 2)
     delay(SimulatedCluster, "cut", 2)
     scenario = probe("semi_sync_memory", 2, heartbeat_ms=1_000, lease_ms=9_000, election_ms=12_000)
     run = blinded(simulate(scenario), named=True)
@@ -86,16 +86,16 @@ def test_slow_writes_and_slow_commands_are_not_taken_for_waiting(monkeypatch):
 @pytest.mark.parametrize(
     ("lacking", "states"),
     [
-        (["HoldsFlushes"], ["impossible", "kept", "impossible"]),
+        (["StallsFlushes"], ["impossible", "kept", "impossible"]),
         (["Switch"], ["kept", "impossible", "kept"]),
-        (["HoldsFlushes", "Switch"], ["impossible"] * 3),
+        (["StallsFlushes", "Switch"], ["impossible"] * 3),
     ],
 )
 def test_what_the_machines_cannot_measure_does_not_change_the_verdict(tmp_path, monkeypatch, lacking, states):
     monkeypatch.setattr(SimulatedCluster, "missing", dict.fromkeys(lacking, "it takes root"))
     result = lifecycle.perform(Recording(tmp_path, probe("sync", 2)))
     found = result.measurement
-    assert (result.verdict, found.behaves_as) == (Verdict.HOLDS, None)
+    assert (result.verdict, found.behaves_as) == (Verdict.PASSED, None)
     assert [each.state for each in found.copies] == states
     assert all("it takes root" in each.evidence for each in found.copies if each.measured is None)
 

@@ -57,7 +57,7 @@ def late_failover(folder: Path, mode: str, settings: str = "{}") -> RunResult:
 
 def test_a_forbidden_loss_after_the_limit_is_found(tmp_path: Path) -> None:
     result = late_failover(tmp_path, "sync", "{bug: absent-member-not-awaited}")
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert result.forbidden == result.lost != 0
     assert run_analysis.analyse(Recording(tmp_path)).forbidden == result.forbidden
     assert (
@@ -68,12 +68,12 @@ def test_a_forbidden_loss_after_the_limit_is_found(tmp_path: Path) -> None:
 def test_a_violation_that_the_reports_proved_before_the_limit_still_counts(tmp_path: Path) -> None:
     result = late_failover(tmp_path, "quorum", "{bug: ack-before-local-flush}")
     (copies,) = (check for check in result.checks if check.checker == "copies")
-    assert copies.verdict is Verdict.VIOLATED and copies.summary.startswith("the evidence reached its limit")
+    assert copies.verdict is Verdict.FAILED and copies.summary.startswith("the evidence reached its limit")
 
 
-def test_a_permitted_loss_after_the_limit_is_counted_and_holds(tmp_path: Path) -> None:
+def test_a_permitted_loss_after_the_limit_is_counted_and_passes(tmp_path: Path) -> None:
     result = late_failover(tmp_path, "async")
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.permitted == result.lost != 0
     assert (result.looked_for, result.failovers) == (result.acknowledged, 1)
 
@@ -83,13 +83,13 @@ def test_the_correct_store_is_not_accused_without_evidence(tmp_path: Path, seed:
     recording = Recording(tmp_path, replace(black_box.scenario(seed), log_limit_mb=0))
     result = perform(recording)
     assert not recording.reports.complete
-    assert result.verdict in (Verdict.HOLDS, Verdict.INCONCLUSIVE), result.headline
+    assert result.verdict in (Verdict.PASSED, Verdict.INCONCLUSIVE), result.headline
 
 
 @pytest.mark.parametrize("seed", range(0, size(10, 60), 2))
 def test_the_correct_store_is_not_accused_if_its_evidence_ends_halfway(tmp_path: Path, seed: int) -> None:
     result = perform(Recording(tmp_path, replace(black_box.scenario(seed), log_limit_mb=1 + seed % 9)))
-    assert result.verdict in (Verdict.HOLDS, Verdict.INCONCLUSIVE), result.headline
+    assert result.verdict in (Verdict.PASSED, Verdict.INCONCLUSIVE), result.headline
 
 
 def test_a_simulation_keeps_all_evidence_because_it_has_no_samples_of_roles(
@@ -98,5 +98,5 @@ def test_a_simulation_keeps_all_evidence_because_it_has_no_samples_of_roles(
     """Without both, the judge misses a failover of this seed, and forbids its losses."""
     monkeypatch.undo()
     recording = Recording(tmp_path, replace(black_box.scenario(160), log_limit_mb=0))
-    assert perform(recording).verdict is Verdict.HOLDS
+    assert perform(recording).verdict is Verdict.PASSED
     assert recording.reports.complete

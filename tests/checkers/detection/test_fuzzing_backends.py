@@ -2,17 +2,17 @@
 
 from msgspec.structs import replace
 
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import Scenario
 from nodes.backends.local.backend import ELSEWHERE
 from nodes.reference.bugs import BUGS
 from tests.support.campaigns.planted_bugs import missing_fault, new_search
 
-LOCAL = Aim(machines="local", lacking=tuple(ELSEWHERE))
+LOCAL = FuzzTarget(machines="local", lacking=tuple(ELSEWHERE))
 
 
-def draw_scenarios(aim: Aim, seeds: int) -> list[Scenario]:
-    return [planned.scenario for planned in iter(new_search(aim, first=1, limit=seeds).next, None)]
+def draw_scenarios(fuzz_target: FuzzTarget, seeds: int) -> list[Scenario]:
+    return [planned.scenario for planned in iter(new_search(fuzz_target, first=1, limit=seeds).next, None)]
 
 
 def test_a_search_on_real_machines_draws_only_the_faults_that_they_support() -> None:
@@ -31,7 +31,7 @@ def test_a_search_on_real_machines_draws_only_the_faults_that_they_support() -> 
         "slow-disk",
         "flush-error",
         "disk-full",
-        "flush-hold",
+        "flush-stall",
         "stop",
         "switchover",
     }
@@ -40,22 +40,22 @@ def test_a_search_on_real_machines_draws_only_the_faults_that_they_support() -> 
 
 
 def test_a_bug_is_skipped_only_on_machines_that_lack_its_fault() -> None:
-    virtual = Aim(machines="vagrant", lacking=("CrashPoints", "TrafficShaper"))
+    virtual = FuzzTarget(machines="vagrant", lacking=("CrashPoints", "TrafficShaper"))
     without_fuse = replace(LOCAL, lacking=(*LOCAL.lacking, "FaultyDisk"))
     waiting = {bug.name for bug in BUGS.values() if missing_fault(bug, without_fuse)}
     assert "fsync-error-swallowed" in waiting and "ack-before-local-flush" not in waiting
     assert {name for name in waiting if missing_fault(BUGS[name], virtual)} == {
         "segment-without-directory-fsync"
     }
-    aim = replace(virtual, faults=("flush-error", "clock-jump", "flaky"))
-    assert {step.fault for each in draw_scenarios(aim, 40) for step in each.faults} == {
+    fuzz_target = replace(virtual, faults=("flush-error", "clock-jump", "flaky"))
+    assert {step.fault for each in draw_scenarios(fuzz_target, 40) for step in each.faults} == {
         "flush-error",
         "clock-jump",
     }
 
 
 def test_machines_without_crash_points_get_crashes_without_them() -> None:
-    virtual = Aim(machines="vagrant", lacking=("CrashPoints",), faults=("kill",))
+    virtual = FuzzTarget(machines="vagrant", lacking=("CrashPoints",), faults=("kill",))
     steps = [step for each in draw_scenarios(virtual, 20) for step in each.faults]
     assert steps and not any(step.options for step in steps)
 

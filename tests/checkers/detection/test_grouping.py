@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.campaigns.grouping import GOAL, largest_group, violated_runs
+from tests.support.campaigns.grouping import GOAL, failed_runs, largest_group
 from tests.support.effort import sample
 
 pytestmark = pytest.mark.slow
@@ -21,13 +21,13 @@ GROUPS = {
     "snapshot-not-flushed": (2, "retention/readable-disk"),
     "never-leave-degraded": (1, "liveness/protection-returns"),
 }
-"""For each bug, the number of violated runs and their key. Users keep these keys in their files."""
+"""For each bug, the number of failed runs and their key. Users keep these keys in their files."""
 
 
 @pytest.mark.parametrize("bug", sample(GROUPS, ["half-is-a-quorum", "promote-the-shortest-log"]))
 def test_the_findings_of_a_bug_fall_into_its_own_group(bug, tmp_path):
     count, expected = GROUPS[bug]
-    runs = violated_runs(bug, tmp_path, count)
+    runs = failed_runs(bug, tmp_path, count)
     key, share = largest_group(runs)
     assert (len(runs), key) == (count, expected)
     assert share >= GOAL

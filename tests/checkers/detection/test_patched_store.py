@@ -81,18 +81,18 @@ PATCHES = {
 
 
 @pytest.mark.parametrize("name", sample(PATCHES, ["the replica acknowledges before its flush"]))
-def test_a_store_patched_to_acknowledge_early_is_reported_as_violated(name: str, tmp_path: Path) -> None:
+def test_a_store_patched_to_acknowledge_early_is_reported_as_failed(name: str, tmp_path: Path) -> None:
     mode, *patch = PATCHES[name]
     status, result = run(tmp_path, mode, patch_store(tmp_path / "code", *patch))
     assert status == 1
-    assert result["verdict"] == "violated"
-    assert verdicts(result)["copies"] == "violated"
+    assert result["verdict"] == "failed"
+    assert verdicts(result)["copies"] == "failed"
 
 
 @pytest.mark.parametrize("mode", sample(["async", "semi_sync", "sync"], ["semi_sync"]))
-def test_the_unpatched_store_holds(mode: str, tmp_path: Path) -> None:
+def test_the_unpatched_store_passes(mode: str, tmp_path: Path) -> None:
     unchanged = "peer: feed.written if memory else feed.flushed"
     code = patch_store(tmp_path / "code", "protection.py", unchanged, unchanged)
     status, result = run(tmp_path, mode, code)
-    assert result["verdict"] == "holds", result
+    assert result["verdict"] == "passed", result
     assert status == 0

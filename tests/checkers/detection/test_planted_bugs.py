@@ -48,14 +48,14 @@ def test_planted_bugs_are_found_and_shrunk_and_the_correct_store_is_not_accused(
     assert all(None not in each for each in sizes)
     assert median(faults for faults, _ in sizes) <= 3, sizes
     assert median(operations for _, operations in sizes) <= 10, sizes
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
 
 
 def test_the_selftest_fails_when_the_checkers_of_a_bug_are_disabled(tmp_path: Path) -> None:
     options = ("--bug=half-is-a-quorum", "--bug-seeds=4", "--seeds=1", "--no-shrink", "--blind=durability")
     assert selftest(tmp_path, *options, canary=1).found == 1
     result = selftest(tmp_path, *options, "--blind=copies", canary=1)
-    assert (result.verdict, result.found) == (Verdict.VIOLATED, 0)
+    assert (result.verdict, result.found) == (Verdict.FAILED, 0)
 
 
 @pytest.mark.needs("power cuts")

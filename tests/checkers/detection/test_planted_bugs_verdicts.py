@@ -1,4 +1,4 @@
-"""The self-test passes only if it finds each planted bug and the correct store holds."""
+"""The self-test passes only if it finds each planted bug and the correct store passes."""
 
 import math
 from collections import Counter
@@ -14,7 +14,7 @@ from harness.batch import conclusion
 from harness.batch.suite import PlannedRun
 from harness.history.record.batch_result import CellState
 from harness.scenario.generated import scenarios, target
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.verdict import Verdict
 from nodes.backends.local.backend import ELSEWHERE
 from nodes.reference.bugs import BUGS
@@ -26,15 +26,15 @@ from tests.support.campaigns.planted_bugs import (
     SelfTesting,
     SelfTestPlan,
 )
-from tests.support.fakes.fuzz_runs import FAILED, LOST, UNDECIDED, RuledRuns, run_suite
+from tests.support.fakes.fuzz_runs import ERRORED, LOST, UNDECIDED, RuledRuns, run_suite
 from tests.support.pages import planted_bugs
 from tests.support.pages.marked_parts import replace_part
 
 pytestmark = pytest.mark.slow
 
 ONE, TWO, WAITING = "ack-before-local-flush", "half-is-a-quorum", "wall-clock-lease"
-PLAN = SelfTestPlan(aim=Aim(), bugs=(ONE, TWO), time_s=600, bug_seeds=10, canary=6, silence=5)
-LOCAL = Aim(machines="local", lacking=tuple(ELSEWHERE))
+PLAN = SelfTestPlan(fuzz_target=FuzzTarget(), bugs=(ONE, TWO), time_s=600, bug_seeds=10, canary=6, silence=5)
+LOCAL = FuzzTarget(machines="local", lacking=tuple(ELSEWHERE))
 
 ByBug = Callable[[str | None, int], dict[str, Any]]
 
@@ -60,11 +60,11 @@ def one_bug_shows(bug: str | None, seed: int) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("jobs", [1, 4])
-def test_the_selftest_passes_if_all_bugs_are_found_and_the_correct_store_holds(
+def test_the_selftest_passes_if_all_bugs_are_found_and_the_correct_store_passes(
     tmp_path: Path, jobs: int
 ) -> None:
     result = selftest(tmp_path, stores(both_bugs_show), jobs=jobs, shrink=math.inf)
-    assert (result.verdict, result.found, result.accused, result.findings) == (Verdict.HOLDS, 2, 0, ())
+    assert (result.verdict, result.found, result.accused, result.findings) == (Verdict.PASSED, 2, 0, ())
     assert [(each.name, each.seeds, each.checker, each.faults) for each in result.bugs] == [
         (ONE, 3, "durability", 0),
         (TWO, 3, "durability", 0),
@@ -88,22 +88,22 @@ def test_the_selftest_is_inconclusive_if_the_correct_store_ran_too_few_seeds(tmp
         )
     )
     result = selftest(tmp_path, cut, silence=9)
-    assert (result.verdict, result.cells[-1].state) == (Verdict.INCONCLUSIVE, CellState.NOT_REACHED)
+    assert (result.verdict, result.cells[-1].state) == (Verdict.INCONCLUSIVE, CellState.NOT_RUN)
 
 
 @pytest.mark.parametrize(
     "rule,found,verdict",
     [
-        pytest.param(one_bug_shows, 1, Verdict.VIOLATED, id="a bug is not found"),
-        pytest.param(lambda bug, seed: LOST, 2, Verdict.VIOLATED, id="all is found, the canary too"),
+        pytest.param(one_bug_shows, 1, Verdict.FAILED, id="a bug is not found"),
+        pytest.param(lambda bug, seed: LOST, 2, Verdict.FAILED, id="all is found, the canary too"),
         pytest.param(
             lambda bug, seed: both_bugs_show(bug, seed) if bug or seed != 4 else LOST,
             2,
-            Verdict.VIOLATED,
+            Verdict.FAILED,
             id="an accusation",
         ),
         pytest.param(
-            lambda bug, seed: both_bugs_show(bug, seed) if bug or seed != 4 else FAILED,
+            lambda bug, seed: both_bugs_show(bug, seed) if bug or seed != 4 else ERRORED,
             2,
             Verdict.ERROR,
             id="an error with the correct store",
@@ -115,7 +115,7 @@ def test_the_selftest_is_inconclusive_if_the_correct_store_ran_too_few_seeds(tmp
             id="nothing is shown of the correct store",
         ),
         pytest.param(
-            lambda bug, seed: FAILED if bug == TWO else both_bugs_show(bug, seed),
+            lambda bug, seed: ERRORED if bug == TWO else both_bugs_show(bug, seed),
             1,
             Verdict.ERROR,
             id="an error is no find",
@@ -130,7 +130,7 @@ def test_the_selftest_fails_on_a_missed_bug_or_a_false_accusation(
 
 
 def test_a_bug_search_is_abandoned_if_all_its_runs_are_errors(tmp_path: Path) -> None:
-    result = selftest(tmp_path, stores(lambda bug, seed: FAILED if bug else {}), bug_seeds=None)
+    result = selftest(tmp_path, stores(lambda bug, seed: ERRORED if bug else {}), bug_seeds=None)
     hunt = result.bugs[0]
     assert (hunt.checker, hunt.seeds, hunt.errors, hunt.headline) == (None, HOPELESS, HOPELESS, "odd")
     assert result.verdict is Verdict.ERROR
@@ -138,14 +138,14 @@ def test_a_bug_search_is_abandoned_if_all_its_runs_are_errors(tmp_path: Path) ->
 
 def test_the_selftest_fails_with_a_checker_disabled(tmp_path: Path) -> None:
     result = selftest(tmp_path, stores(both_bugs_show), blind=("durability",))
-    assert (result.verdict, result.found) == (Verdict.VIOLATED, 0)
+    assert (result.verdict, result.found) == (Verdict.FAILED, 0)
 
 
 @pytest.mark.parametrize(
     "stop_after,states,verdict",
     [
-        (5, [CellState.INCONCLUSIVE, CellState.NOT_REACHED], Verdict.INCONCLUSIVE),
-        (15, [CellState.FAILING, CellState.INCONCLUSIVE], Verdict.VIOLATED),
+        (5, [CellState.INCONCLUSIVE, CellState.NOT_RUN], Verdict.INCONCLUSIVE),
+        (15, [CellState.FAILING, CellState.INCONCLUSIVE], Verdict.FAILED),
     ],
 )
 def test_an_interrupted_bug_search_is_inconclusive(
@@ -163,7 +163,7 @@ def test_a_bug_found_before_an_interrupt_is_not_searched_again_on_resume(tmp_pat
     part = selftest(tmp_path, stores(both_bugs_show, 4))
     assert (part.found, part.verdict) == (1, Verdict.INCONCLUSIVE)
     rest = selftest(tmp_path, maker := stores(both_bugs_show))
-    assert (rest.found, rest.verdict) == (2, Verdict.HOLDS)
+    assert (rest.found, rest.verdict) == (2, Verdict.PASSED)
     assert Counter(each.cell for each in maker.made) == {TWO: 2, CANARY: 6, CORRECT: 5}
 
 
@@ -180,7 +180,7 @@ def test_a_bug_search_uses_the_hints_of_its_bug(tmp_path: Path) -> None:
     assert tried == [scenarios.scenario(seed, target.planted(BUGS[TWO])) for seed in range(1, 11)]
 
 
-@pytest.mark.parametrize("rule,verdict", [(both_bugs_show, Verdict.HOLDS), (one_bug_shows, Verdict.VIOLATED)])
+@pytest.mark.parametrize("rule,verdict", [(both_bugs_show, Verdict.PASSED), (one_bug_shows, Verdict.FAILED)])
 def test_bugs_only_leaves_out_the_correct_store(tmp_path: Path, rule: ByBug, verdict: Verdict) -> None:
     result = selftest(tmp_path, maker := stores(rule), bugs_only=True)
     assert (result.verdict, {each.cell for each in maker.made}) == (verdict, {ONE, TWO})
@@ -188,16 +188,18 @@ def test_bugs_only_leaves_out_the_correct_store(tmp_path: Path, rule: ByBug, ver
 
 def test_a_bug_that_needs_an_unavailable_fault_is_skipped_on_real_processes(tmp_path: Path) -> None:
     maker = stores(lambda bug, seed: LOST if bug else {})
-    result = selftest(tmp_path / "some", maker, aim=LOCAL, bugs=(ONE, WAITING))
-    assert (result.verdict, result.needed, result.found) == (Verdict.HOLDS, 1, 1)
+    result = selftest(tmp_path / "some", maker, fuzz_target=LOCAL, bugs=(ONE, WAITING))
+    assert (result.verdict, result.needed, result.found) == (Verdict.PASSED, 1, 1)
     assert [hunt.needs for hunt in result.bugs] == [None, "clock-jump"]
     assert {(each.cell, each.scenario.machines) for each in maker.made} == {
         (cell, "local") for cell in (ONE, CANARY, CORRECT)
     }
-    assert selftest(tmp_path / "none", maker, aim=LOCAL, bugs=(WAITING,)).verdict is Verdict.INCONCLUSIVE
+    assert (
+        selftest(tmp_path / "none", maker, fuzz_target=LOCAL, bugs=(WAITING,)).verdict is Verdict.INCONCLUSIVE
+    )
 
 
-@pytest.mark.parametrize("share,verdict", [(0.5, Verdict.HOLDS), (0.51, Verdict.VIOLATED)])
+@pytest.mark.parametrize("share,verdict", [(0.5, Verdict.PASSED), (0.51, Verdict.FAILED)])
 def test_the_selftest_needs_the_requested_share_of_bugs(
     tmp_path: Path, share: float, verdict: Verdict
 ) -> None:
@@ -223,8 +225,8 @@ def test_the_selftest_table_lists_found_missed_and_skipped_bugs(tmp_path: Path) 
     ]
     assert lines[6:] == [
         "1 of 2 bugs found; 1 wait for a fault.",
-        "The canary, which has no bug: holds in 6 of 6 runs, of 6 s together.",
-        "The correct store: holds in 5 of 5 runs, of 5 s together.",
+        "The canary, which has no bug: passed in 6 of 6 runs, of 6 s together.",
+        "The correct store: passed in 5 of 5 runs, of 5 s together.",
     ]
 
 

@@ -26,15 +26,15 @@ def scenario_of(file: Path, seed: int) -> Scenario:
 def test_each_scenario_finds_its_planted_bug(tmp_path: Path, file: Path, seed: int) -> None:
     scenario = scenario_of(file, seed)
     assert scenario.settings["bug"] == scenario.name == file.stem
-    assert perform(Recording(tmp_path, scenario)).verdict is Verdict.VIOLATED
+    assert perform(Recording(tmp_path, scenario)).verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
-def test_each_scenario_holds_without_its_planted_bug(tmp_path: Path, file: Path) -> None:
+def test_each_scenario_passes_without_its_planted_bug(tmp_path: Path, file: Path) -> None:
     scenario = scenario_of(file, 1)
     settings = {name: value for name, value in scenario.settings.items() if name != "bug"}
     result = perform(Recording(tmp_path, replace(scenario, settings=settings)))
-    assert result.verdict is Verdict.HOLDS, [check for check in result.checks if check.findings]
+    assert result.verdict is Verdict.PASSED, [check for check in result.checks if check.findings]
 
 
 def test_there_is_a_scenario_for_each_acknowledgement_bug() -> None:

@@ -5,7 +5,7 @@ from collections import Counter
 from msgspec.structs import replace
 
 from harness.batch.suite import PlannedRun, Purpose
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from tests.support.campaigns import rehearsal
 from tests.support.campaigns.rehearsal import (
     AHEAD,
@@ -18,7 +18,7 @@ from tests.support.campaigns.rehearsal import (
 )
 from tests.support.fakes.fuzz_runs import LOST, outcome
 
-AIM = Aim(machines="local", rate=5 * RATE, settings={"bug": "half-is-a-quorum"})
+FUZZ_TARGET = FuzzTarget(machines="local", rate=5 * RATE, settings={"bug": "half-is-a-quorum"})
 
 
 def origin(planned: PlannedRun) -> int:
@@ -27,7 +27,7 @@ def origin(planned: PlannedRun) -> int:
 
 
 def run_search(search: Rehearsal, tries: int, lost: dict[int, int]) -> list[PlannedRun]:
-    """Make runs one after the other. `lost` says for a seed how often it is violated in simulation."""
+    """Make runs one after the other. `lost` says for a seed how often it is failed in simulation."""
     made, left = [], dict(lost)
     for _ in range(tries):
         planned = search.next()
@@ -35,10 +35,10 @@ def run_search(search: Rehearsal, tries: int, lost: dict[int, int]) -> list[Plan
             break
         made.append(planned)
         simulated = planned.scenario.machines == "sim"
-        violated = simulated and left.get(origin(planned), 0) > 0
-        if violated:
+        failed = simulated and left.get(origin(planned), 0) > 0
+        if failed:
             left[origin(planned)] -= 1
-        search.take(planned, outcome(planned, **(LOST if violated else {})))
+        search.take(planned, outcome(planned, **(LOST if failed else {})))
         assert planned.purpose is (Purpose.AUXILIARY if simulated else Purpose.FUZZING)
     assert len({each.name for each in made}) == len(made)
     return made
@@ -49,7 +49,7 @@ def real_runs(tries: list[PlannedRun]) -> list[PlannedRun]:
 
 
 def test_a_simulated_violation_is_rehearsed_with_other_seeds_and_then_run_for_real() -> None:
-    tries = run_search(Rehearsal(AIM, first=1), 40, {3: 9, 9: 9})
+    tries = run_search(Rehearsal(FUZZ_TARGET, first=1), 40, {3: 9, 9: 9})
     assert [origin(each) for each in tries[2 : 3 + REPEATS + REAL_RUNS]] == [3] * (1 + REPEATS + REAL_RUNS)
     first, *others = (each.scenario for each in tries[2 : 3 + REPEATS])
     assert len({first.seed, *(other.seed for other in others)}) == 1 + REPEATS
@@ -62,15 +62,15 @@ def test_a_simulated_violation_is_rehearsed_with_other_seeds_and_then_run_for_re
 
 
 def test_a_violation_seen_once_in_simulation_gets_one_real_run() -> None:
-    tries = run_search(Rehearsal(AIM, first=1), 40, {3: 1, 5: 2})
+    tries = run_search(Rehearsal(FUZZ_TARGET, first=1), 40, {3: 1, 5: 2})
     assert Counter(origin(each) for each in real_runs(tries)) == {3: 1, 5: 2}
 
 
 def test_the_most_reproducible_violations_get_their_real_runs_first() -> None:
-    search = Rehearsal(AIM, first=1)
+    search = Rehearsal(FUZZ_TARGET, first=1)
     seeds = range(1, AHEAD + 3)
-    drawn = [planned for _ in seeds if (planned := search.next()) is not None]
-    for planned in drawn:
+    generated = [planned for _ in seeds if (planned := search.next()) is not None]
+    for planned in generated:
         search.take(planned, outcome(planned, **LOST))
     again = [planned for _ in range(len(seeds) * REPEATS) if (planned := search.next()) is not None]
     assert Counter(origin(each) for each in again) == dict.fromkeys(seeds, REPEATS)
@@ -85,7 +85,7 @@ def test_the_most_reproducible_violations_get_their_real_runs_first() -> None:
 
 def test_findings_seen_only_in_simulation_get_fewer_and_fewer_real_runs() -> None:
     """Two checkers object to every second seed each, and real tries show nothing."""
-    search = Rehearsal(AIM, first=1)
+    search = Rehearsal(FUZZ_TARGET, first=1)
     shares = []
     for _ in range(4):
         tried = 0
@@ -101,18 +101,18 @@ def test_findings_seen_only_in_simulation_get_fewer_and_fewer_real_runs() -> Non
 
 
 def test_some_scenarios_run_for_real_without_a_simulated_violation() -> None:
-    tries = run_search(Rehearsal(AIM, first=1), 2 * UNREHEARSED + 2, {})
+    tries = run_search(Rehearsal(FUZZ_TARGET, first=1), 2 * UNREHEARSED + 2, {})
     assert [origin(each) for each in real_runs(tries)] == [UNREHEARSED, 2 * UNREHEARSED]
 
 
 def test_the_number_of_real_runs_is_limited() -> None:
-    search = Rehearsal(AIM, first=1, limit=2)
+    search = Rehearsal(FUZZ_TARGET, first=1, limit=2)
     assert len(real_runs(run_search(search, 50, {2: 9}))) == 2
     assert search.next() is None
 
 
 def test_the_queue_of_real_runs_is_bounded() -> None:
-    search = Rehearsal(AIM, first=1)
+    search = Rehearsal(FUZZ_TARGET, first=1)
     for _ in range(20 * (1 + REPEATS)):
         planned = search.next()
         assert planned is not None

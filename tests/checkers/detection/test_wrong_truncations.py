@@ -1,4 +1,4 @@
-"""A log that is truncated too far is found in ordinary seeds, and a correct truncation holds."""
+"""A log that is truncated too far is found in ordinary seeds, and a correct truncation passes."""
 
 from collections.abc import Iterator
 from itertools import islice
@@ -12,7 +12,7 @@ from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario.generated import scenarios
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.generated.target import planted
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.verdict import Verdict
@@ -29,11 +29,11 @@ def check(result: RunResult, checker: str) -> CheckResult:
     return found
 
 
-def truncation_checks(folder: Path, aim: Aim, seeds: range = SEEDS) -> Iterator[CheckResult]:
+def truncation_checks(folder: Path, fuzz_target: FuzzTarget, seeds: range = SEEDS) -> Iterator[CheckResult]:
     """Yield what is said of the cuts in each seed that has any."""
     for seed in seeds:
         (folder / str(seed)).mkdir()
-        result = lifecycle.perform(Recording(folder / str(seed), scenarios.scenario(seed, aim)))
+        result = lifecycle.perform(Recording(folder / str(seed), scenarios.scenario(seed, fuzz_target)))
         if (found := check(result, "truncation")).applies:
             yield found
 
@@ -41,23 +41,26 @@ def truncation_checks(folder: Path, aim: Aim, seeds: range = SEEDS) -> Iterator[
 @pytest.mark.parametrize("bug", ["log-taken-anew-from-the-snapshot", "truncate-one-entry-too-many"])
 def test_a_log_that_is_truncated_too_far_is_found_in_a_few_seeds(bug: str, tmp_path: Path) -> None:
     assert any(
-        each.verdict is Verdict.VIOLATED for each in truncation_checks(tmp_path, Aim(settings={"bug": bug}))
+        each.verdict is Verdict.FAILED
+        for each in truncation_checks(tmp_path, FuzzTarget(settings={"bug": bug}))
     )
 
 
 def test_a_snapshot_that_drops_entries_of_the_primary_is_a_wrong_truncation(tmp_path: Path) -> None:
-    aim = planted(BUGS["snapshot-replaces-a-longer-log"])
+    fuzz_target = planted(BUGS["snapshot-replaces-a-longer-log"])
     found = next(
-        each for each in truncation_checks(tmp_path, aim, range(4, 20)) if each.verdict is Verdict.VIOLATED
+        each
+        for each in truncation_checks(tmp_path, fuzz_target, range(4, 20))
+        if each.verdict is Verdict.FAILED
     )
     assert "installed a snapshot that lacked offsets" in found.findings[0].lines[-1]
 
 
-def test_a_correct_truncation_holds(tmp_path: Path) -> None:
-    aim = Aim(modes=(Mode.ASYNC,), faults=("kill", "partition"))
-    assert {each.verdict for each in islice(truncation_checks(tmp_path, aim), size(2, len(SEEDS)))} == {
-        Verdict.HOLDS
-    }
+def test_a_correct_truncation_passes(tmp_path: Path) -> None:
+    fuzz_target = FuzzTarget(modes=(Mode.ASYNC,), faults=("kill", "partition"))
+    assert {
+        each.verdict for each in islice(truncation_checks(tmp_path, fuzz_target), size(2, len(SEEDS)))
+    } == {Verdict.PASSED}
 
 
 def test_correctly_truncated_entries_may_come_back_in_a_second_failover(tmp_path: Path) -> None:
@@ -80,5 +83,5 @@ def test_correctly_truncated_entries_may_come_back_in_a_second_failover(tmp_path
         ),
     )
     result = lifecycle.perform(Recording(tmp_path, scenario))
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert check(result, "truncation").figures == {"cuts": 3, "wrong": 0, "unproved": 0}

@@ -30,8 +30,8 @@ def status(run):
     assert (
         result.verdict
         is {
-            "permitted": Verdict.HOLDS,
-            "forbidden": Verdict.VIOLATED,
+            "permitted": Verdict.PASSED,
+            "forbidden": Verdict.FAILED,
             "unproved": Verdict.INCONCLUSIVE,
         }[found]
     )

@@ -44,9 +44,9 @@ def ruling(script, survivor, **fields):
 class TestTooFewCopies:
     def short(self, script, **fields):
         script.append(1, **{"at": 1_000, **fields})
-        return CopiesAtAck().check(script.run()).verdict is Verdict.VIOLATED
+        return CopiesAtAck().check(script.run()).verdict is Verdict.FAILED
 
-    def test_a_primary_that_acknowledges_while_cut_off_is_violated_without_any_loss(self):
+    def test_a_primary_that_acknowledges_while_cut_off_fails_without_any_loss(self):
         script = Script(Mode.SEMI_SYNC, reports=False)
         cut(script, apart("n1", ("n2", "n3")))
         script.append(1, at=1_000)
@@ -307,10 +307,10 @@ class TestAsynchronousFailover:
 
 
 @pytest.mark.parametrize(
-    ("later", "violated"),
+    ("later", "failed"),
     [({}, True), ({"degraded": True}, False), ({"role": None}, False)],
 )
-def test_a_primary_may_show_an_unanswered_write_alone_only_if_it_may_have_degraded(later, violated):
+def test_a_primary_may_show_an_unanswered_write_alone_only_if_it_may_have_degraded(later, failed):
     script = Script(Mode.SEMI_SYNC, reports=False, degrades=True)
     cut(script, apart("n1", ("n2", "n3")))
     script.op("append", "list-0", 1, at=200, outcome=Outcome.INFO)
@@ -322,4 +322,4 @@ def test_a_primary_may_show_an_unanswered_write_alone_only_if_it_may_have_degrad
         for each in samples((0, "n1", 1), (2_500, "n2", 2))
     ]
     result = DirtyReads().check(script.run("n2", statuses=statuses))
-    assert (result.verdict is Verdict.VIOLATED) is violated
+    assert (result.verdict is Verdict.FAILED) is failed

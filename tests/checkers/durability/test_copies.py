@@ -26,7 +26,7 @@ def test_an_async_acknowledgement_needs_a_copy_on_the_primarys_disk():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(1, at=100, entry=(1, 1), on=("n1",))
-    assert check(script).verdict is Verdict.HOLDS
+    assert check(script).verdict is Verdict.PASSED
 
 
 def test_an_acknowledgement_before_the_primarys_flush_is_a_violation():
@@ -35,7 +35,7 @@ def test_an_acknowledgement_before_the_primarys_flush_is_a_violation():
     script.write(1, at=100, entry=(1, 1), on=(), memory=("n1",))
     script.stored("n1", (1, 1), at=105)
     result = check(script)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert result.figures == {"judged": 1, "short": 1, "unproved": 0}
     assert "n1 stored the write (disk), 4.000 ms after the answer" in result_text(result)
 
@@ -45,7 +45,7 @@ def test_the_copy_of_another_node_does_not_replace_the_primarys():
     script.bootstrap()
     script.write(1, at=100, entry=(1, 1), on=("n2",))
     later_reports(script)
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_the_copy_of_another_node_does_not_replace_the_primarys():
     ],
 )
 def test_each_mode_asks_for_its_own_copies(mode, enough, too_few):
-    for nodes, verdict in ((enough, Verdict.HOLDS), (too_few, Verdict.VIOLATED)):
+    for nodes, verdict in ((enough, Verdict.PASSED), (too_few, Verdict.FAILED)):
         script = Script(mode)
         script.bootstrap()
         script.write(1, at=100, entry=(1, 1), on=nodes)
@@ -67,7 +67,7 @@ def test_each_mode_asks_for_its_own_copies(mode, enough, too_few):
 
 
 def test_memory_counts_only_where_the_contract_says_so():
-    for mode, verdict in ((Mode.SEMI_SYNC_MEMORY, Verdict.HOLDS), (Mode.SEMI_SYNC, Verdict.VIOLATED)):
+    for mode, verdict in ((Mode.SEMI_SYNC_MEMORY, Verdict.PASSED), (Mode.SEMI_SYNC, Verdict.FAILED)):
         script = Script(mode)
         script.bootstrap()
         script.write(1, at=100, entry=(1, 1), on=("n1",), memory=("n2",))
@@ -80,11 +80,11 @@ def test_the_primarys_memory_is_never_enough():
     script.bootstrap()
     script.write(1, at=100, entry=(1, 1), on=("n2",), memory=("n1",))
     later_reports(script)
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
 
 
 def test_the_contract_may_require_two_replicas():
-    for nodes, verdict in ((("n1", "n2", "n3"), Verdict.HOLDS), (("n1", "n2"), Verdict.VIOLATED)):
+    for nodes, verdict in ((("n1", "n2", "n3"), Verdict.PASSED), (("n1", "n2"), Verdict.FAILED)):
         script = Script(Mode.SEMI_SYNC, k=2)
         script.bootstrap()
         script.write(1, at=100, entry=(1, 1), on=nodes)
@@ -96,7 +96,7 @@ def test_the_contract_may_require_two_replicas():
     "mode,medium", [(Mode.SEMI_SYNC, Medium.DISK), (Mode.SEMI_SYNC_MEMORY, Medium.MEMORY)]
 )
 def test_a_report_at_the_instant_of_the_reply_is_in_time(mode, medium):
-    for at, verdict in ((101, Verdict.HOLDS), (101.001, Verdict.VIOLATED)):
+    for at, verdict in ((101, Verdict.PASSED), (101.001, Verdict.FAILED)):
         script = Script(mode)
         script.bootstrap()
         script.write(1, at=100, entry=(1, 1), on=("n1",))
@@ -111,13 +111,14 @@ def test_clocks_may_differ_by_the_tolerance():
     script.write(1, at=100, entry=(1, 1), on=("n1",))
     script.stored("n2", (1, 1), at=104)
     later_reports(script)
-    assert CopiesAtAck().check(script.run()).verdict is Verdict.VIOLATED
+    assert CopiesAtAck().check(script.run()).verdict is Verdict.FAILED
     assert (
         CopiesAtAck().check(replace(script.run(), clock_error_ns=round(0.002 * 1e9))).verdict
-        is Verdict.VIOLATED
+        is Verdict.FAILED
     )
     assert (
-        CopiesAtAck().check(replace(script.run(), clock_error_ns=round(0.003 * 1e9))).verdict is Verdict.HOLDS
+        CopiesAtAck().check(replace(script.run(), clock_error_ns=round(0.003 * 1e9))).verdict
+        is Verdict.PASSED
     )
 
 
@@ -141,7 +142,7 @@ def test_a_copy_of_the_same_offset_in_another_epoch_does_not_count():
     script.write(1, at=100, entry=(1, 1), on=("n1",))
     script.stored("n2", (2, 1), at=100)
     later_reports(script)
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
 
 
 def test_a_copy_counts_though_a_fault_destroyed_it_before_the_reply():
@@ -151,7 +152,7 @@ def test_a_copy_counts_though_a_fault_destroyed_it_before_the_reply():
     script.stored("n2", (1, 1), at=100)
     script.episode("disk-loss", "n2", at=110, until=400)
     script.append(1, at=99, returned=200, entry=(1, 1))
-    assert check(script).verdict is Verdict.HOLDS
+    assert check(script).verdict is Verdict.PASSED
 
 
 # Undecidable cases
@@ -173,7 +174,7 @@ def test_a_later_report_proves_that_the_node_lacked_the_copy():
     script.bootstrap()
     script.write(1, at=100, entry=(1, 1), on=("n1",))
     later_reports(script, "n1", "n2", "n3")
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
 
 
 def test_a_restart_breaks_the_chain_of_reports():
@@ -189,7 +190,7 @@ def test_a_restart_breaks_the_chain_of_reports():
 
 @pytest.mark.parametrize("fault", ["kill", "pause", "power-cut", "disk-loss"])
 def test_a_node_that_was_down_all_the_while_made_no_copy(fault):
-    for at, verdict in ((50, Verdict.VIOLATED), (100.5, Verdict.INCONCLUSIVE)):
+    for at, verdict in ((50, Verdict.FAILED), (100.5, Verdict.INCONCLUSIVE)):
         script = Script(Mode.SEMI_SYNC)
         script.bootstrap()
         script.episode(fault, "n3", at=at, until=500)
@@ -201,11 +202,11 @@ def test_a_node_that_was_down_all_the_while_made_no_copy(fault):
         assert check(script).verdict is verdict, at
 
 
-def test_enough_known_copies_hold_despite_silent_nodes():
+def test_enough_known_copies_pass_despite_silent_nodes():
     script = Script(Mode.SEMI_SYNC)
     script.bootstrap()
     script.write(1, at=100, entry=(1, 1), on=("n1", "n2"))
-    assert check(script).verdict is Verdict.HOLDS
+    assert check(script).verdict is Verdict.PASSED
 
 
 def test_one_unknown_node_does_not_excuse_two_missing_ones():
@@ -213,7 +214,7 @@ def test_one_unknown_node_does_not_excuse_two_missing_ones():
     script.bootstrap()
     script.write(1, at=100, entry=(1, 1), on=("n1",))
     later_reports(script, "n1", "n2")
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
 
 
 def test_an_acknowledgement_that_names_no_entry_proves_nothing():
@@ -235,12 +236,12 @@ def test_systems_without_reports_are_not_judged():
     script = Script(Mode.QUORUM, reports=False)
     script.append(1, at=100)
     result = check(script)
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert "not judged" in result.summary
 
 
 def test_the_primary_is_the_answering_node_or_else_the_leader_of_the_epoch():
-    for by, verdict in (("n2", Verdict.HOLDS), ("n1", Verdict.VIOLATED), (None, Verdict.VIOLATED)):
+    for by, verdict in (("n2", Verdict.PASSED), ("n1", Verdict.FAILED), (None, Verdict.FAILED)):
         script = Script(Mode.ASYNC)
         script.bootstrap("n1")
         script.write(1, at=100, entry=(1, 1), on=("n2",), by=by)
@@ -256,7 +257,7 @@ def report_degraded(script, node, in_sync, *, at, epoch=1):
 
 
 def test_a_degraded_acknowledgement_promises_the_primarys_disk():
-    for on, verdict in ((("n1",), Verdict.HOLDS), (("n2",), Verdict.VIOLATED)):
+    for on, verdict in ((("n1",), Verdict.PASSED), (("n2",), Verdict.FAILED)):
         script = Script(Mode.SEMI_SYNC, degrades=True)
         script.bootstrap()
         report_degraded(script, "n1", ("n1",), at=50)
@@ -266,7 +267,7 @@ def test_a_degraded_acknowledgement_promises_the_primarys_disk():
 
 
 def test_a_degraded_acknowledgement_needs_copies_on_the_nodes_still_in_sync():
-    for on, verdict in ((("n1", "n2"), Verdict.HOLDS), (("n1", "n3"), Verdict.VIOLATED)):
+    for on, verdict in ((("n1", "n2"), Verdict.PASSED), (("n1", "n3"), Verdict.FAILED)):
         script = Script(Mode.SYNC, degrades=True)
         script.bootstrap()
         report_degraded(script, "n1", ("n1", "n2"), at=50)
@@ -283,7 +284,7 @@ def test_if_the_in_sync_set_changes_during_a_write_either_set_suffices():
         report_degraded(script, "n1", ("n1", "n3"), at=100.7)
         script.write(1, at=100, entry=(1, 1), on=on, degraded=True)
         later_reports(script)
-        assert check(script).verdict is Verdict.HOLDS
+        assert check(script).verdict is Verdict.PASSED
 
 
 def test_the_in_sync_set_of_an_older_epoch_does_not_count():
@@ -294,7 +295,7 @@ def test_the_in_sync_set_of_an_older_epoch_does_not_count():
     report_degraded(script, "n1", ("n1",), at=70, epoch=2)
     script.write(1, at=100, entry=(2, 1), on=("n1",), degraded=True)
     later_reports(script)
-    assert check(script).verdict is Verdict.HOLDS
+    assert check(script).verdict is Verdict.PASSED
 
 
 def test_silent_degrading_is_a_violation():
@@ -303,7 +304,7 @@ def test_silent_degrading_is_a_violation():
     report_degraded(script, "n1", ("n1",), at=50)
     script.write(1, at=100, entry=(1, 1), on=("n1",), degraded=False)
     later_reports(script)
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
 
 
 def test_a_mark_excuses_nothing_where_degrading_is_not_allowed():
@@ -311,11 +312,11 @@ def test_a_mark_excuses_nothing_where_degrading_is_not_allowed():
     script.bootstrap()
     script.write(1, at=100, entry=(1, 1), on=("n1",), degraded=True)
     later_reports(script)
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
 
 
 def test_memory_counts_for_nodes_in_sync_where_it_counts_at_all():
-    for mode, verdict in ((Mode.SEMI_SYNC_MEMORY, Verdict.HOLDS), (Mode.SEMI_SYNC, Verdict.VIOLATED)):
+    for mode, verdict in ((Mode.SEMI_SYNC_MEMORY, Verdict.PASSED), (Mode.SEMI_SYNC, Verdict.FAILED)):
         script = Script(mode, degrades=True, k=2)
         script.bootstrap()
         report_degraded(script, "n1", ("n1", "n2"), at=50)

@@ -27,32 +27,32 @@ def check_counter(final, *, log=None, survivor="n1", reports=True, faults=()):
 
 @pytest.mark.parametrize("final", [5, 10])
 def test_the_sum_lies_between_acknowledged_and_possible_increments(final):
-    assert check_counter(final).verdict is Verdict.HOLDS
+    assert check_counter(final).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize("final", [None, 0, 4])
 def test_acknowledged_increments_must_be_in_the_sum(final):
     result = check_counter(final)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "it lacks acknowledged increments" in result_text(result)
 
 
 @pytest.mark.parametrize("final", [11, 110])
 def test_no_increment_counts_twice(final):
     result = check_counter(final)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "has increments that nobody made" in result_text(result)
 
 
 def test_increments_dropped_by_a_failover_need_not_be_in_the_sum():
-    assert check_counter(2, log=(1, 2), survivor="n2").verdict is Verdict.HOLDS
-    assert check_counter(1, log=(1, 2), survivor="n2").verdict is Verdict.VIOLATED
+    assert check_counter(2, log=(1, 2), survivor="n2").verdict is Verdict.PASSED
+    assert check_counter(1, log=(1, 2), survivor="n2").verdict is Verdict.FAILED
 
 
 def test_without_reports_any_fault_may_have_led_to_a_failover():
-    assert check_counter(0, reports=False).verdict is Verdict.VIOLATED
-    assert check_counter(0, reports=False, faults=["kill"]).verdict is Verdict.HOLDS
-    assert check_counter(11, reports=False, faults=["kill"]).verdict is Verdict.VIOLATED
+    assert check_counter(0, reports=False).verdict is Verdict.FAILED
+    assert check_counter(0, reports=False, faults=["kill"]).verdict is Verdict.PASSED
+    assert check_counter(11, reports=False, faults=["kill"]).verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize(("epoch", "offset", "at"), [(1, 2, 150), (1001, 3, 250)])

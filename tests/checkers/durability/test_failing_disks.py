@@ -161,15 +161,15 @@ def test_a_flush_error_that_is_swallowed_excuses_nothing():
     found, _ = status(script)
     assert found == "forbidden"
     copies = CopiesAtAck().check(script.run("n3"))
-    assert copies.verdict is Verdict.VIOLATED
+    assert copies.verdict is Verdict.FAILED
     assert copies.figures["short"] == 1
 
 
 def test_a_lying_disk_counts_as_a_copy_while_it_lies():
     for target, at, expected in (
-        ("n1", 150, Verdict.HOLDS),
-        ("n2", 150, Verdict.VIOLATED),
-        ("n1", 205, Verdict.VIOLATED),
+        ("n1", 150, Verdict.PASSED),
+        ("n2", 150, Verdict.FAILED),
+        ("n1", 205, Verdict.FAILED),
     ):
         script = Script(Mode.SEMI_SYNC)
         script.bootstrap()
@@ -186,7 +186,7 @@ def test_after_a_lie_copies_count_again():
     script.write(1, at=400, entry=(1, 1), on=())
     script.episode(LIE, "n1", at=150, until=350)
     script.stored("n1", (1, 50), at=900)
-    assert CopiesAtAck().check(script.run()).verdict is Verdict.VIOLATED
+    assert CopiesAtAck().check(script.run()).verdict is Verdict.FAILED
 
 
 def test_bit_rot_is_no_excuse_for_an_acknowledgement_without_copies():
@@ -195,11 +195,11 @@ def test_bit_rot_is_no_excuse_for_an_acknowledgement_without_copies():
     script.write(1, at=200, entry=(1, 1), on=())
     script.episode("bit-rot", "n1", at=150, until=350)
     script.stored("n1", (1, 50), at=900)
-    assert CopiesAtAck().check(script.run()).verdict is Verdict.VIOLATED
+    assert CopiesAtAck().check(script.run()).verdict is Verdict.FAILED
 
 
 def test_two_primaries_of_an_epoch_may_come_from_a_vote_that_a_disk_has_lost():
-    for lied, expected in ((True, Verdict.INCONCLUSIVE), (False, Verdict.VIOLATED)):
+    for lied, expected in ((True, Verdict.INCONCLUSIVE), (False, Verdict.FAILED)):
         script = Script(Mode.QUORUM)
         script.bootstrap()
         script.write(1, at=100, entry=(1, 1), on=NODES)

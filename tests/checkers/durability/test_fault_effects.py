@@ -72,7 +72,7 @@ def test_an_idle_fault_excuses_nothing_whatever_it_could_have_done(declared):
         for each in script.episodes
     ]
     result = checker.apply_undeclared_faults(Durability().check, script.run())
-    assert (result.verdict, result.figures["forbidden"]) == (Verdict.VIOLATED, 1)
+    assert (result.verdict, result.figures["forbidden"]) == (Verdict.FAILED, 1)
 
 
 def test_a_subclass_of_a_fault_has_its_effects():
@@ -114,7 +114,7 @@ class TestAFaultWithoutEffects:
         script.episode("kill", "n1", at=400, until=500)
         script.final("n1", {"list-0": [0, 2]})
         result = Durability().check(rename_faults(script, "mishap", None).run())
-        assert result.verdict is Verdict.VIOLATED
+        assert result.verdict is Verdict.FAILED
         assert "a hole in the log" in result_text(result)
 
     def test_a_permitted_loss_stays_permitted(self):
@@ -122,11 +122,11 @@ class TestAFaultWithoutEffects:
         script.append(3, at=950, by="n2")
         script.final("n2", {"list-0": [0, 3]})
         result = Durability().check(rename_faults(script, "mishap", None).run("n2"))
-        assert (result.verdict, result.figures["permitted"]) == (Verdict.HOLDS, 2)
+        assert (result.verdict, result.figures["permitted"]) == (Verdict.PASSED, 2)
 
-    def test_a_run_without_losses_still_holds(self):
+    def test_a_run_without_losses_still_passes(self):
         script = lossy(Mode.SYNC, *NODES, final=(0, 1, 2))
-        assert Durability().check(rename_faults(script, "mishap", None).run()).verdict is Verdict.HOLDS
+        assert Durability().check(rename_faults(script, "mishap", None).run()).verdict is Verdict.PASSED
 
     def test_a_value_that_was_read_and_then_lost_is_inconclusive(self):
         script = lossy(Mode.SEMI_SYNC, *NODES)
@@ -137,7 +137,7 @@ class TestAFaultWithoutEffects:
     def test_a_failure_to_recover_is_inconclusive(self):
         script = rename_faults(lossy(Mode.QUORUM, *NODES, fault="kill"), "mishap", None)
         run = script.run(None, recovered=False, settled=False)
-        assert Liveness().check(run).verdict is Verdict.VIOLATED
+        assert Liveness().check(run).verdict is Verdict.FAILED
         result = checker.apply_undeclared_faults(Liveness().check, run)
         assert result.verdict is Verdict.INCONCLUSIVE
         assert "mishap" in result.summary
@@ -147,5 +147,5 @@ class TestAFaultWithoutEffects:
         result = checker.apply_undeclared_faults(
             Durability().check, rename_faults(script, "mishap", None).run()
         )
-        assert result.verdict is Verdict.VIOLATED
+        assert result.verdict is Verdict.FAILED
         assert "list-0=77 is in the final state, but nobody wrote it" in result_text(result)

@@ -97,7 +97,7 @@ BEGAN_TWICE = "n2 began epoch 1102 twice"
 def test_a_node_may_forget_an_epoch_only_after_a_disk_loss_and_if_it_heard_nobody(fault, heard, why, again):
     result = forgetful_run(entry=(1102, 2), on=("n2",), again=again, fault=fault, heard=heard)
     began = f"n2 began epoch {again} {'twice' if again == 1102 else 'after epoch 1102'}"
-    assert result.verdict is (Verdict.INCONCLUSIVE if why is None else Verdict.VIOLATED)
+    assert result.verdict is (Verdict.INCONCLUSIVE if why is None else Verdict.FAILED)
     assert (began in result_text(result)) is (why is not None)
     assert why is None or why in result_text(result)
 
@@ -147,9 +147,9 @@ def restarts(*faults, heard=("n2",), lies=(), tolerance_s=0.0):
 
 def test_each_repetition_of_an_epoch_needs_its_own_disk_loss():
     assert BEGAN_TWICE not in restarts("disk-loss", "disk-loss")
-    assert restarts("disk-loss", "kill").count(f"violated: {BEGAN_TWICE}") == 1
-    assert restarts("kill", "disk-loss").count(f"violated: {BEGAN_TWICE}") == 1
-    assert restarts("kill", "kill").count(f"violated: {BEGAN_TWICE}") == 2
+    assert restarts("disk-loss", "kill").count(f"failed: {BEGAN_TWICE}") == 1
+    assert restarts("kill", "disk-loss").count(f"failed: {BEGAN_TWICE}") == 1
+    assert restarts("kill", "kill").count(f"failed: {BEGAN_TWICE}") == 2
 
 
 def test_a_disk_that_lied_excuses_a_node_only_if_the_power_was_cut_since():

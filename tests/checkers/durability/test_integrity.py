@@ -28,7 +28,7 @@ def test_a_refused_write_must_not_be_there_in_the_end():
     script.op("append", "list-0", 1, at=200, outcome=Outcome.FAIL)
     script.final("n1", {"list-0": [0, 1]})
     result = check(script)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "list-0=1 was refused, but is in the final state" in result_text(result)
 
 
@@ -38,7 +38,7 @@ def test_a_refused_write_must_not_be_read():
     script.op("get", "list-0", at=300, value=[0, 1], node="n2")
     script.final("n1", {"list-0": [0]})
     result = check(script)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "list-0=1 was refused, but a read returned it" in result_text(result)
     assert "0.301 s: read on n2 by process 0 (operation 2)" in result_text(result)
 
@@ -48,30 +48,30 @@ def test_only_an_eager_peek_may_show_a_write_that_is_then_refused():
     script.op("append", "list-0", 1, at=200, outcome=Outcome.FAIL)
     script.op("peek", ("list-0",), at=200, value=[[0, 1]], node="n1")
     script.final("n1", {"list-0": [0]})
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
     script.contract = script.contract.with_reads(peek_shows_pending_writes=True)
-    assert check(script).verdict is Verdict.HOLDS
+    assert check(script).verdict is Verdict.PASSED
     script.op("get", "list-0", at=300, value=[0, 1])
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
 
 
-def test_a_refused_write_that_never_appears_holds():
+def test_a_refused_write_that_never_appears_passes():
     script = quiet()
     script.op("append", "list-0", 1, at=200, outcome=Outcome.FAIL)
     script.op("get", "list-0", at=300, value=[0])
     script.final("n1", {"list-0": [0]})
-    assert check(script).verdict is Verdict.HOLDS
+    assert check(script).verdict is Verdict.PASSED
 
 
 def test_reads_count_even_if_the_final_state_is_not_known():
     script = quiet()
     script.op("append", "list-0", 1, at=200, outcome=Outcome.FAIL)
     script.op("get", "list-0", at=300, value=[0, 1])
-    assert check(script, None).verdict is Verdict.VIOLATED
+    assert check(script, None).verdict is Verdict.FAILED
 
 
 def test_a_cas_that_did_not_apply_writes_nothing():
-    for value, verdict in ((False, Verdict.VIOLATED), (True, Verdict.HOLDS)):
+    for value, verdict in ((False, Verdict.FAILED), (True, Verdict.PASSED)):
         script = mixed_script(Mode.ASYNC)
         script.bootstrap()
         script.write(0, at=100, entry=(1, 1))
@@ -87,7 +87,7 @@ def test_a_value_that_nobody_wrote_must_not_be_in_the_final_state():
     script = quiet()
     script.final("n1", {"list-0": [0, 77]})
     result = check(script)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "list-0=77 is in the final state, but nobody wrote it" in result_text(result)
 
 
@@ -96,7 +96,7 @@ def test_a_value_that_nobody_wrote_must_not_be_read():
     script.op("get", "list-0", at=300, value=[0, 77])
     script.final("n1", {"list-0": [0]})
     result = check(script)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "list-0=77 was read, but nobody wrote it" in result_text(result)
 
 
@@ -108,7 +108,7 @@ def test_an_element_must_not_be_in_a_list_twice():
     script.write(1, at=110, entry=(1, 2), on=NODES)
     script.final("n1", {"list-0": [0, 1, 0]})
     result = check(script)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     (finding,) = result.findings
     assert finding.title == "list-0=0 was written once, and is in its list more than once"
 
@@ -117,7 +117,7 @@ def test_a_read_must_not_show_an_element_twice():
     script = quiet()
     script.op("get", "list-0", at=300, value=[0, 0])
     script.final("n1", {"list-0": [0]})
-    assert check(script).verdict is Verdict.VIOLATED
+    assert check(script).verdict is Verdict.FAILED
 
 
 # Half a transaction
@@ -135,13 +135,13 @@ def torn_run(outcome, shown, at=200):
 def test_a_transaction_is_there_as_a_whole_or_not_at_all():
     for outcome in (Outcome.OK, Outcome.INFO):
         for at in (50, 200):
-            assert torn_run(outcome, {"a": [1], "b": None}, at).verdict is Verdict.VIOLATED
+            assert torn_run(outcome, {"a": [1], "b": None}, at).verdict is Verdict.FAILED
             assert "only a part survived" in result_text(torn_run(outcome, {"a": [1], "b": None}, at))
         result = torn_run(outcome, {"a": [1], "b": None})
         assert "only a part survived" in result_text(result)
         assert "missing: b=2" in result_text(result)
-    assert torn_run(Outcome.INFO, {"a": [1], "b": 2}).verdict is Verdict.HOLDS
-    assert torn_run(Outcome.INFO, {"a": [], "b": None}).verdict is Verdict.HOLDS
+    assert torn_run(Outcome.INFO, {"a": [1], "b": 2}).verdict is Verdict.PASSED
+    assert torn_run(Outcome.INFO, {"a": [], "b": None}).verdict is Verdict.PASSED
 
 
 def in_two_reads(outcome, first, second):
@@ -194,27 +194,27 @@ def ordered_run(read, *, final=(1, 2, 3), at=400, mode=Mode.QUORUM, elected=None
 
 def test_a_read_shows_a_prefix_of_the_final_list():
     for read in ([], [1], [1, 2], [1, 2, 3]):
-        assert ordered_run(read).verdict is Verdict.HOLDS
+        assert ordered_run(read).verdict is Verdict.PASSED
 
 
 def test_a_read_must_not_skip_an_element_of_the_list():
     result = ordered_run([1, 3])
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "a read of list-0 showed 3 without 2" in result_text(result)
 
 
 def test_a_read_must_not_reorder_elements_of_the_list():
     result = ordered_run([1, 3, 2])
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "a read of list-0 showed 3 before 2" in result_text(result)
 
 
 def test_a_read_may_skip_an_element_that_was_not_yet_acknowledged():
-    assert ordered_run([1, 3], at=150.5).verdict is Verdict.HOLDS
+    assert ordered_run([1, 3], at=150.5).verdict is Verdict.PASSED
 
 
 def test_a_new_primary_leaves_the_order_open_where_one_copy_is_enough():
-    assert ordered_run([1, 3], elected=Cause.ELECTION).verdict is Verdict.VIOLATED
+    assert ordered_run([1, 3], elected=Cause.ELECTION).verdict is Verdict.FAILED
     open_order = ordered_run([1, 3], mode=Mode.ASYNC, elected=Cause.ELECTION)
     assert "showed" not in result_text(open_order)
     open_order = ordered_run([1, 3], elected=Cause.ELECTION, visibility=Visibility.ON_APPLY)
@@ -232,7 +232,7 @@ def test_the_order_of_set_elements_is_not_judged():
         script.op("add", "set-0", offset, at=100 * offset, epoch=1, offset=offset, node="n1")
     script.op("get", "set-0", at=400, value=[3, 1])
     script.final("n1", {"set-0": [2, 3, 1]})
-    assert check(script).verdict is Verdict.HOLDS
+    assert check(script).verdict is Verdict.PASSED
 
 
 def test_many_anomalies_of_one_kind_are_counted():

@@ -12,9 +12,9 @@ SOUND, DAMAGED = Inspection(by="fsck"), Inspection(by="fsck", damage=("page 7 is
 @pytest.mark.parametrize(
     "second,fault,verdict",
     [
-        (SOUND, "bit-rot", Verdict.HOLDS),
-        (DAMAGED, "power-cut", Verdict.VIOLATED),
-        (DAMAGED, "flush-error", Verdict.VIOLATED),
+        (SOUND, "bit-rot", Verdict.PASSED),
+        (DAMAGED, "power-cut", Verdict.FAILED),
+        (DAMAGED, "flush-error", Verdict.FAILED),
         (DAMAGED, "bit-rot", Verdict.INCONCLUSIVE),
         (DAMAGED, "lying-flush", Verdict.INCONCLUSIVE),
     ],

@@ -37,7 +37,7 @@ def test_a_write_in_the_final_state_is_not_lost(mode):
     script.write(1, at=100, entry=(1, 1), on=NODES)
     script.final("n1", {"list-0": [1]})
     result = check(script)
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.summary == "1 write acknowledged, 0 lost"
     assert result.figures["rpo_seconds"] == 0
 
@@ -50,7 +50,7 @@ def test_writes_of_unknown_outcome_are_not_lost():
     script.op("append", "list-0", 3, at=110, outcome=Outcome.INFO, returned=120)
     script.op("append", "list-0", 4, at=110, outcome=Outcome.FAIL)
     script.final("n1", {"list-0": [1]})
-    assert check(script).verdict is Verdict.HOLDS
+    assert check(script).verdict is Verdict.PASSED
 
 
 def test_a_write_of_unknown_outcome_may_be_there():
@@ -59,7 +59,7 @@ def test_a_write_of_unknown_outcome_may_be_there():
     script.write(1, at=100, entry=(1, 1))
     script.op("append", "list-0", 2, at=110, outcome=Outcome.INFO)
     script.final("n1", {"list-0": [1, 2]})
-    assert check(script).verdict is Verdict.HOLDS
+    assert check(script).verdict is Verdict.PASSED
 
 
 # A run that proves nothing
@@ -89,7 +89,7 @@ def test_no_survivor_is_no_gap_when_no_recovery_is_expected():
     script.bootstrap()
     script.write(1, at=100, entry=(1, 1))
     result = check(script, None, recovered=False, recovery_expected=False)
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert "no recovery is expected" in result.summary
     promise = Promise("no acknowledged write is lost")
     promised = check(script, None, recovered=False, recovery_expected=False, promise=promise)
@@ -111,7 +111,7 @@ def test_keys_that_were_not_read_are_inconclusive_and_hide_no_loss():
     lossy.write(1, at=100, entry=(1, 1), key="list-0")
     lossy.write(2, at=110, entry=(1, 2), key="list-1")
     lossy.final("n1", {"list-0": []})
-    assert check(lossy).verdict is Verdict.VIOLATED
+    assert check(lossy).verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize("unread,more", [(1, ""), (10, ""), (11, " and 1 more"), (13, " and 3 more")])
@@ -144,7 +144,7 @@ def test_a_failed_final_read_is_inconclusive():
 def test_async_may_lose_a_suffix_in_a_failover():
     status, text, result = judge(failover(Mode.ASYNC))
     assert status == "permitted"
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert "clause failover_suffix" in text
     assert "episode 1: kill of n1" in text
 
@@ -152,7 +152,7 @@ def test_async_may_lose_a_suffix_in_a_failover():
 def test_async_may_not_lose_a_write_held_by_a_node_that_the_election_heard():
     status, text, result = judge(failover(Mode.ASYNC, on=("n1", "n3")))
     assert status == "forbidden"
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "heard n3, which had the write" in text
 
 
@@ -684,7 +684,7 @@ def test_two_primaries_of_one_epoch_are_a_violation():
     script.elected("n3", 2, at=210, log=(1, 1), heard=("n1", "n3"))
     script.final("n2", {"list-0": [0]})
     result = check(script, "n2")
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert "epoch 2 had two primaries, n2 and n3" in result_text(result)
 
 
@@ -692,10 +692,10 @@ def test_two_primaries_of_one_epoch_are_a_violation():
     "lie_at,cut_at,tolerance_s,verdict",
     [
         (100, 205, 0.0, Verdict.INCONCLUSIVE),  # between the two votes
-        (100, 211, 0.0, Verdict.VIOLATED),  # after both
+        (100, 211, 0.0, Verdict.FAILED),  # after both
         (100, 211, 0.002, Verdict.INCONCLUSIVE),  # or perhaps not, by another clock
         (0, 0, 0.0, Verdict.INCONCLUSIVE),  # before the first write
-        (None, 205, 0.0, Verdict.VIOLATED),
+        (None, 205, 0.0, Verdict.FAILED),
     ],
 )
 def test_two_primaries_are_inconclusive_if_a_lying_disk_may_have_lost_a_vote(
@@ -800,8 +800,8 @@ def test_the_gravest_stories_come_first_and_the_rest_is_counted():
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2", "n3"))
     script.final("n2", {"list-0": [0]})
     result = check(script, "n2")
-    assert result.verdict is Verdict.VIOLATED
-    assert result.findings[0].verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
+    assert result.findings[0].verdict is Verdict.FAILED
     assert "list-0=5" in result.findings[0].title
     assert len(result.findings) == STORIES + 1
     assert result.findings[-1].title == "18 more: acknowledged and lost, permitted"
@@ -880,6 +880,6 @@ def test_the_survivors_error_about_a_missing_key_is_reported_with_the_loss():
     assert "no such key" not in result_text(check(script)), "nothing was lost with it"
     script.op("peek", ("list-0",), at=STOPPED + 300, node="n1", value=[[]], error="no such table")
     result = check(script)
-    assert (result.verdict, result.figures["lost"]) == (Verdict.VIOLATED, 1)
+    assert (result.verdict, result.figures["lost"]) == (Verdict.FAILED, 1)
     assert result.summary.endswith("; in the end n1 says: no such table")
     assert "in the end n1 says that list-0 does not exist: no such table" in result_text(result)

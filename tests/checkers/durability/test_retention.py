@@ -34,7 +34,7 @@ def story(last, *, epoch=1, identity="disk a"):
 @pytest.mark.parametrize("last", [0, 5, 8])
 def test_a_restarted_node_that_lacks_a_durable_entry_is_blamed(last):
     result = judge(story(last))
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     (finding,) = result.findings
     assert finding.title == "n2 started without entry 9 of epoch 1, which had been on its disk"
     assert finding.lines[0] == "0.003 s: n2 reported the entry on disk"
@@ -42,10 +42,10 @@ def test_a_restarted_node_that_lacks_a_durable_entry_is_blamed(last):
 
 
 @pytest.mark.parametrize("last", [9, 10, 12])
-def test_a_restarted_node_with_all_its_durable_entries_holds(last):
+def test_a_restarted_node_with_all_its_durable_entries_passes(last):
     result = judge(story(last))
     assert (result.verdict, result.summary) == (
-        Verdict.HOLDS,
+        Verdict.PASSED,
         "all durable entries survived 1 restart",
     )
 
@@ -56,21 +56,21 @@ def test_entries_reported_again_at_the_restart_do_not_hide_missing_ones():
     script.stored("n2", (1, 1), last=9, at=2)
     script.stored("n2", (1, 1), last=5, at=500)
     report_start(script, 5, at=500)
-    assert judge(script).verdict is Verdict.VIOLATED
+    assert judge(script).verdict is Verdict.FAILED
 
 
 def test_an_entry_of_another_epoch_does_not_replace_a_durable_one():
-    assert judge(story(9, epoch=3)).verdict is Verdict.VIOLATED
+    assert judge(story(9, epoch=3)).verdict is Verdict.FAILED
 
 
 def test_a_node_with_a_new_disk_need_not_retain_entries():
-    assert judge(story(0, identity="disk b")).verdict is Verdict.HOLDS
+    assert judge(story(0, identity="disk b")).verdict is Verdict.PASSED
 
 
 def test_truncated_entries_need_not_be_retained():
     script = story(6)
     script.truncated("n2", 1, 7, 9, at=100)
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
     script.stored("n2", (3, 7), at=101)
     result = judge(script)
     assert result.findings[0].title == "n2 started without entry 7 of epoch 3, which had been on its disk"
@@ -92,21 +92,21 @@ def test_retention_is_not_judged_without_reports():
 def test_a_faulty_disk_excuses_missing_entries():
     script = story(0)
     script.episode("lying-flush", "n2", at=50, until=60)
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize("fault", ["lying-flush", "kill", "power-cut", "flush-error", "bit-rot"])
 def test_other_faults_and_faults_of_other_nodes_excuse_no_missing_entry(fault):
     script = story(0)
     script.episode(fault, "n1" if fault == "lying-flush" else "n2", at=50, until=60)
-    assert judge(script).verdict is Verdict.VIOLATED
+    assert judge(script).verdict is Verdict.FAILED
 
 
 def test_rot_may_only_be_taken_for_a_torn_tail_when_the_power_was_cut():
     script = story(8)
     script.episode("bit-rot", "n2", at=50, until=60)
     script.episode("power-cut", "n2", at=70, until=80)
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
 
 
 def refusing(*faults, strangers=False, **fields):
@@ -119,26 +119,26 @@ def refusing(*faults, strangers=False, **fields):
 
 def test_refusing_a_real_disk_is_inconclusive_since_others_may_have_damaged_it():
     assert refusing(strangers=True).verdict is Verdict.INCONCLUSIVE
-    assert judge(story(0), strangers=True).verdict is Verdict.VIOLATED
+    assert judge(story(0), strangers=True).verdict is Verdict.FAILED
 
 
 def test_refusing_a_sealed_disk_is_a_violation_unless_a_fault_damaged_it():
-    assert refusing(strangers=True, sealed=True).verdict is Verdict.VIOLATED
-    assert refusing(("bit-rot", "n2"), strangers=True, sealed=True).verdict is Verdict.HOLDS
+    assert refusing(strangers=True, sealed=True).verdict is Verdict.FAILED
+    assert refusing(("bit-rot", "n2"), strangers=True, sealed=True).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize(
     ("node", "at_ms", "verdict"),
     [
         ("n2", 700, Verdict.INCONCLUSIVE),
-        ("n2", 901, Verdict.VIOLATED),
-        ("n1", 700, Verdict.VIOLATED),
+        ("n2", 901, Verdict.FAILED),
+        ("n1", 700, Verdict.FAILED),
     ],
 )
 def test_an_earlier_death_of_the_node_makes_refusing_its_disk_inconclusive(node, at_ms, verdict):
     death = Death(node=node, process="store", at_ns=ms(at_ms), status=74, last_line="", log="")
     assert refusing(strangers=True, sealed=True, deaths=(death,)).verdict is verdict
-    assert refusing(deaths=(death,)).verdict is Verdict.VIOLATED, "there are no strangers in a simulation"
+    assert refusing(deaths=(death,)).verdict is Verdict.FAILED, "there are no strangers in a simulation"
 
 
 def test_a_node_that_refuses_a_sound_disk_is_blamed():
@@ -150,12 +150,12 @@ def test_a_node_that_refuses_a_sound_disk_is_blamed():
 
 @pytest.mark.parametrize("fault", ["bit-rot", "lying-flush"])
 def test_a_node_may_refuse_a_damaged_disk(fault):
-    assert refusing((fault, "n2")).verdict is Verdict.HOLDS
+    assert refusing((fault, "n2")).verdict is Verdict.PASSED
 
 
 def test_a_fault_within_the_clock_error_excuses_the_node():
     script = story(9)
     script.events.append(Damaged(node="n2", at_ns=ms(900), reason="entry 4 is missing"))
     script.episode("bit-rot", "n2", at=905, until=950)
-    assert judge(script).verdict is Verdict.VIOLATED
-    assert judge(script, clock_error_ns=ms(6)).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.FAILED
+    assert judge(script, clock_error_ns=ms(6)).verdict is Verdict.PASSED

@@ -31,7 +31,7 @@ def test_entries_that_the_primary_holds_must_not_be_truncated():
     script = failover(has=3)
     script.truncated("n1", 1, 2, 4, at=200, follows=2)
     result = judge(script)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     (finding,) = result.findings
     assert finding.title == "n1 cut off 2 acknowledged writes that its primary n2 held"
     assert finding.lines == (
@@ -56,7 +56,7 @@ def test_entries_that_the_primary_lacks_may_be_truncated():
     script = failover()
     script.truncated("n1", 1, 3, 4, at=200, follows=2)
     result = judge(script)
-    assert (result.verdict, result.applies) == (Verdict.HOLDS, True)
+    assert (result.verdict, result.applies) == (Verdict.PASSED, True)
     assert result.summary == "of 1 truncation, none removed what the current primary held"
 
 
@@ -66,7 +66,7 @@ def test_a_truncation_is_judged_against_the_primary_that_the_node_then_followed(
     script.truncated("n1", 1, 3, 4, at=200, follows=2)
     script.elected("n3", 3, at=300, log=(1, 4), cause=Cause.OPERATOR)
     script.final("n3", {"list-0": [1, 2, 3, 4]})
-    assert judge(script, survivor="n3").verdict is Verdict.HOLDS
+    assert judge(script, survivor="n3").verdict is Verdict.PASSED
     script.truncated("n1", 1, 3, 4, at=400, follows=3)
     assert judge(script, survivor="n3").figures == {"cuts": 2, "wrong": 1, "unproved": 0}
 
@@ -75,7 +75,7 @@ def test_entries_not_yet_acknowledged_may_be_truncated():
     script = failover(has=5)
     script.append(5, at=50, returned=201, entry=(1, 5))
     script.truncated("n1", 1, 5, 6, at=200, follows=2)
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
     assert judge(script, clock_error_ns=ms(2)).verdict is Verdict.INCONCLUSIVE
 
 
@@ -109,7 +109,7 @@ def test_writes_that_do_not_name_their_entry_may_have_been_cut_off():
     script = failover()
     script.append(9, at=60)
     script.truncated("n1", 1, 3, 4, at=200, follows=2)
-    assert judge(script).verdict is Verdict.HOLDS
+    assert judge(script).verdict is Verdict.PASSED
     script.truncated("n3", 2, 3, 3, at=210, follows=2)
     result = judge(script)
     assert result.verdict is Verdict.INCONCLUSIVE
@@ -137,7 +137,7 @@ def test_violations_are_reported_before_unproved_truncations():
     script.truncated("n1", 1, 1, 4, at=300, follows=2)
     result = judge(script)
     assert len(result.findings) == 10
-    assert result.findings[0].verdict is result.verdict is Verdict.VIOLATED
+    assert result.findings[0].verdict is result.verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize("mode", Mode)

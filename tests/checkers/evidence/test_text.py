@@ -21,8 +21,8 @@ def test_consecutive_entries_are_formatted_as_ranges(entries, expected):
 
 
 def test_the_summary_of_writes_without_entries_lists_no_offsets():
-    assert rest(Verdict.HOLDS, "lost", [(None, None)]).lines == ()
-    assert rest(Verdict.HOLDS, "lost", [(None, None)]).title == "1 more: lost"
+    assert rest(Verdict.PASSED, "lost", [(None, None)]).lines == ()
+    assert rest(Verdict.PASSED, "lost", [(None, None)]).title == "1 more: lost"
 
 
 def test_times_and_node_lists_are_formatted_for_reports():

@@ -14,7 +14,7 @@ from harness.scenario import assembly
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, Script, result_text
 
-HOLDS, VIOLATED, INCONCLUSIVE = Verdict.HOLDS, Verdict.VIOLATED, Verdict.INCONCLUSIVE
+PASSED, FAILED, INCONCLUSIVE = Verdict.PASSED, Verdict.FAILED, Verdict.INCONCLUSIVE
 
 
 def check(script, expect, survivor="n1", **fields):
@@ -97,13 +97,13 @@ def test_valid_expectations_are_accepted():
 
 def test_each_expectation_has_a_finding_and_the_worst_verdict_wins():
     result = check(lossy(), {"loss": "none", "suffix": "shown", "truncated": "shown"}, "n2")
-    assert [finding.verdict for finding in result.findings] == [VIOLATED, HOLDS, INCONCLUSIVE]
-    assert result.verdict is VIOLATED
+    assert [finding.verdict for finding in result.findings] == [FAILED, PASSED, INCONCLUSIVE]
+    assert result.verdict is FAILED
     assert result.summary == "1 of 3 expectations met"
 
 
-def test_a_run_without_expectations_holds():
-    assert check(quiet(), {}).verdict is HOLDS
+def test_a_run_without_expectations_passes():
+    assert check(quiet(), {}).verdict is PASSED
 
 
 # Losses
@@ -111,7 +111,7 @@ def test_a_run_without_expectations_holds():
 
 @pytest.mark.parametrize(
     ("word", "with_loss", "without"),
-    [("shown", HOLDS, INCONCLUSIVE), ("none", VIOLATED, HOLDS), ("any", HOLDS, HOLDS)],
+    [("shown", PASSED, INCONCLUSIVE), ("none", FAILED, PASSED), ("any", PASSED, PASSED)],
 )
 def test_the_loss_expectation_is_compared_with_the_losses_of_the_run(word, with_loss, without):
     assert check(lossy(), {"loss": word}, "n2").verdict is with_loss
@@ -138,8 +138,8 @@ def test_without_the_durability_checker_nothing_is_known_of_losses():
 @pytest.mark.parametrize(
     ("lost", "kept", "verdict"),
     [
-        ((3, 4), (1, 2), HOLDS),
-        ((2,), (1, 3), VIOLATED),
+        ((3, 4), (1, 2), PASSED),
+        ((2,), (1, 3), FAILED),
         ((1, 2), (), INCONCLUSIVE),
         ((), (1, 2), INCONCLUSIVE),
     ],
@@ -149,7 +149,7 @@ def test_the_suffix_expectation_needs_a_lost_suffix_of_the_log(lost, kept, verdi
 
 
 def test_the_degraded_expectation_follows_the_marks_on_acknowledgements():
-    for mark, shown, none in ((True, HOLDS, VIOLATED), (False, INCONCLUSIVE, HOLDS)):
+    for mark, shown, none in ((True, PASSED, FAILED), (False, INCONCLUSIVE, PASSED)):
         script = quiet(degrades=True)
         script.write(1, at=110, entry=(1, 2), degraded=mark)
         assert check(script, {"degraded": "shown"}).verdict is shown
@@ -157,7 +157,7 @@ def test_the_degraded_expectation_follows_the_marks_on_acknowledgements():
 
 
 def test_the_dirty_reads_expectation_follows_reads_of_writes_that_vanished():
-    for read, shown, none in (([0, 1], HOLDS, VIOLATED), ([0], INCONCLUSIVE, HOLDS)):
+    for read, shown, none in (([0, 1], PASSED, FAILED), ([0], INCONCLUSIVE, PASSED)):
         script = quiet()
         script.op("append", "list-0", 1, at=110, outcome=Outcome.INFO)
         script.op("get", "list-0", at=120, value=read)
@@ -184,13 +184,13 @@ def partition_script(calls, **episode):
 @pytest.mark.parametrize(
     ("calls", "blocked", "flowing"),
     [
-        ([(500, 600), (2000, 2100)], VIOLATED, HOLDS),
-        ([(500, 600), (2000, None)], HOLDS, VIOLATED),
+        ([(500, 600), (2000, 2100)], FAILED, PASSED),
+        ([(500, 600), (2000, None)], PASSED, FAILED),
         ([(500, 600)], INCONCLUSIVE, INCONCLUSIVE),
-        ([(900, 1100), (2000, None)], HOLDS, VIOLATED),
-        ([(1100, 1200), (2000, None)], HOLDS, VIOLATED),
-        ([(2900, 3100), (2000, None)], HOLDS, VIOLATED),
-        ([(3100, 3200), (2000, None)], HOLDS, VIOLATED),
+        ([(900, 1100), (2000, None)], PASSED, FAILED),
+        ([(1100, 1200), (2000, None)], PASSED, FAILED),
+        ([(2900, 3100), (2000, None)], PASSED, FAILED),
+        ([(3100, 3200), (2000, None)], PASSED, FAILED),
     ],
 )
 def test_blocked_and_flowing_follow_the_writes_acknowledged_during_the_fault(calls, blocked, flowing):
@@ -200,10 +200,12 @@ def test_blocked_and_flowing_follow_the_writes_acknowledged_during_the_fault(cal
 
 def test_after_s_delays_the_window_of_blocked_and_flowing():
     calls = [(1500, 1600), (2500, None)]
-    assert check(partition_script(calls), {"blocked": "partition"}).verdict is VIOLATED
-    assert check(partition_script(calls), {"blocked": {"during": "partition", "after_s": 1}}).verdict is HOLDS
+    assert check(partition_script(calls), {"blocked": "partition"}).verdict is FAILED
     assert (
-        check(partition_script(calls), {"flowing": {"during": "partition", "after_s": 1}}).verdict is VIOLATED
+        check(partition_script(calls), {"blocked": {"during": "partition", "after_s": 1}}).verdict is PASSED
+    )
+    assert (
+        check(partition_script(calls), {"flowing": {"during": "partition", "after_s": 1}}).verdict is FAILED
     )
     assert (
         check(partition_script(calls), {"flowing": {"during": "partition", "after_s": 9}}).verdict
@@ -217,19 +219,19 @@ def test_an_episode_is_found_by_its_name_or_its_fault():
     script.episodes = [
         type(named)(**{**{f: getattr(named, f) for f in named.__struct_fields__}, "name": "cut"})
     ]
-    for name, verdict in (("cut", HOLDS), ("partition", HOLDS), ("kill", INCONCLUSIVE)):
+    for name, verdict in (("cut", PASSED), ("partition", PASSED), ("kill", INCONCLUSIVE)):
         assert check(script, {"flowing": name}).verdict is verdict
 
 
 def test_a_fault_that_lasts_to_the_end_acts_until_the_clients_stop():
     script = partition_script([(9000, 9100), (9900, 10_100)], until=None)
-    assert check(script, {"flowing": "partition"}).verdict is HOLDS
+    assert check(script, {"flowing": "partition"}).verdict is PASSED
 
 
 def test_an_answered_read_does_not_break_the_blocked_expectation():
     script = partition_script([(2000, None)])
     script.op("get", "list-0", at=2000, value=[])
-    assert check(script, {"blocked": "partition"}).verdict is HOLDS
+    assert check(script, {"blocked": "partition"}).verdict is PASSED
 
 
 def latency_script(before_ms, during_ms, count=10):
@@ -242,10 +244,10 @@ def latency_script(before_ms, during_ms, count=10):
 def test_the_latency_expectation_bounds_the_ratio_during_and_before_a_fault():
     slow = latency_script(2, 8)
     for bound, verdict in (
-        ({"ratio_at_least": 3}, HOLDS),
+        ({"ratio_at_least": 3}, PASSED),
         ({"ratio_at_least": 5}, INCONCLUSIVE),
-        ({"ratio_at_most": 5}, HOLDS),
-        ({"ratio_at_most": 3}, VIOLATED),
+        ({"ratio_at_most": 5}, PASSED),
+        ({"ratio_at_most": 3}, FAILED),
     ):
         result = check(slow, {"latency": {"during": "partition", **bound}})
         assert result.verdict is verdict, bound
@@ -266,22 +268,22 @@ def test_the_latency_expectation_bounds_the_ratio_during_and_before_a_fault():
 
 
 def test_the_refused_expectation_needs_a_waiting_report_during_the_fault():
-    for at, verdict in ((450, HOLDS), (950, INCONCLUSIVE)):
+    for at, verdict in ((450, PASSED), (950, INCONCLUSIVE)):
         script = quiet()
         script.episode("kill", "n1", at=400, until=900)
         script.events.append(Waiting(node="n2", at_ns=at * 1_000_000, epoch=2, reason="needs a majority"))
         result = check(script, {"refused": "shown"})
         assert result.verdict is verdict
-        assert (verdict is HOLDS) == ("n2 did not become primary: needs a majority" in result_text(result))
+        assert (verdict is PASSED) == ("n2 did not become primary: needs a majority" in result_text(result))
 
 
 def test_the_failover_expectation_needs_another_node_to_become_primary():
     same = quiet()
     same.elected("n1", 2, at=500, log=(1, 1), heard=NODES)
     for script, shown, none in (
-        (lossy(), HOLDS, VIOLATED),
-        (same, INCONCLUSIVE, HOLDS),
-        (quiet(), INCONCLUSIVE, HOLDS),
+        (lossy(), PASSED, FAILED),
+        (same, INCONCLUSIVE, PASSED),
+        (quiet(), INCONCLUSIVE, PASSED),
     ):
         survivor = "n2" if script.episodes else "n1"
         assert check(script, {"failover": "shown"}, survivor).verdict is shown
@@ -289,7 +291,7 @@ def test_the_failover_expectation_needs_another_node_to_become_primary():
 
 
 def test_an_acknowledgement_by_another_node_violates_failover_none():
-    for by, verdict in (("n2", VIOLATED), ("n1", HOLDS)):
+    for by, verdict in (("n2", FAILED), ("n1", PASSED)):
         script = Script(Mode.ASYNC, reports=False)
         script.append(0, at=100, by="n1")
         script.op("get", "list-0", at=150, value=[0], node="n3")
@@ -315,7 +317,7 @@ def test_the_truncated_expectation_needs_a_reported_truncation():
     script = lossy()
     assert check(script, {"truncated": "shown"}, "n2").verdict is INCONCLUSIVE
     script.truncated("n1", 1, 2, 2, at=950)
-    assert check(script, {"truncated": "shown"}, "n2").verdict is HOLDS
+    assert check(script, {"truncated": "shown"}, "n2").verdict is PASSED
 
 
 def report_applied(script, node, offset, *, at):
@@ -323,7 +325,7 @@ def report_applied(script, node, offset, *, at):
 
 
 def test_the_unapplied_expectation_needs_a_killed_replica_with_unapplied_entries():
-    for offset, verdict in ((1, HOLDS), (2, INCONCLUSIVE)):
+    for offset, verdict in ((1, PASSED), (2, INCONCLUSIVE)):
         script = quiet()
         script.stored("n3", (1, 2), at=110)
         report_applied(script, "n3", offset, at=120)
@@ -353,7 +355,7 @@ def test_a_restart_resets_the_offsets_that_unapplied_compares():
 
 
 def test_truncated_entries_do_not_count_as_unapplied():
-    for last, verdict in ((2, INCONCLUSIVE), (3, HOLDS)):
+    for last, verdict in ((2, INCONCLUSIVE), (3, PASSED)):
         script = quiet()
         script.stored("n3", (1, 9), at=110)
         script.truncated("n3", 1, last + 1, 9, at=120)
@@ -364,7 +366,7 @@ def test_truncated_entries_do_not_count_as_unapplied():
 
 def test_the_unflushed_expectation_needs_a_power_cut_before_the_flush():
     for fault, flushed, verdict in (
-        ("power-cut", False, HOLDS),
+        ("power-cut", False, PASSED),
         ("power-cut", True, INCONCLUSIVE),
         ("kill", False, INCONCLUSIVE),
     ):
@@ -377,7 +379,7 @@ def test_the_unflushed_expectation_needs_a_power_cut_before_the_flush():
 
 
 def test_truncated_entries_do_not_count_as_unflushed():
-    for last, verdict in ((1, INCONCLUSIVE), (2, HOLDS)):
+    for last, verdict in ((1, INCONCLUSIVE), (2, PASSED)):
         script = quiet()
         script.stored("n2", (1, 5), at=110)
         script.truncated("n2", 1, 2, 5, at=120)
@@ -390,12 +392,12 @@ def test_a_cluster_that_needed_an_operator_does_not_count_as_recovered():
     script = quiet()
     script.rescue("n2", ("n1", "n2"))
     result = check(script, {"recovered": "yes"}, recovered=True)
-    assert result.verdict is VIOLATED
+    assert result.verdict is FAILED
     assert "not before an operator had helped" in result_text(result)
 
 
 def test_the_recovered_expectation_is_compared_with_the_recovery_of_the_run():
-    for recovered, yes, no in ((True, HOLDS, VIOLATED), (False, VIOLATED, HOLDS)):
+    for recovered, yes, no in ((True, PASSED, FAILED), (False, FAILED, PASSED)):
         assert check(quiet(), {"recovered": "yes"}, recovered=recovered).verdict is yes
         assert check(quiet(), {"recovered": True}, recovered=recovered).verdict is yes
         assert check(quiet(), {"recovered": "no"}, recovered=recovered).verdict is no
@@ -438,27 +440,27 @@ def paused_primary(mode=Mode.SYNC, *, called=450, present=True, until=900, fault
 @pytest.mark.parametrize("mode", [Mode.SYNC, Mode.ASYNC])
 def test_a_former_primary_may_acknowledge_what_its_successor_has(mode):
     result = check(paused_primary(mode), {"fenced": "shown"}, "n2")
-    assert result.verdict is HOLDS
+    assert result.verdict is PASSED
     assert "n1 came back and acknowledged nothing that the surviving history lacks" in result_text(result)
 
 
 def test_a_former_primary_that_acknowledges_a_lost_write_violates_fenced():
     result = check(paused_primary(present=False), {"fenced": "shown"}, "n2")
-    assert result.verdict is VIOLATED
+    assert result.verdict is FAILED
     assert result.figures["residual_s"] == pytest.approx(0.41)
 
 
 def test_with_a_lease_fenced_allows_writes_called_before_the_election():
-    for called, verdict in ((450, HOLDS), (501, VIOLATED)):
+    for called, verdict in ((450, PASSED), (501, FAILED)):
         result = check(paused_primary(Mode.ASYNC, called=called, present=False), {"fenced": "shown"}, "n2")
         assert result.verdict is verdict
         assert result.figures["residual_s"] == pytest.approx(0.41)
 
 
-def test_fenced_is_not_violated_within_the_clock_error():
+def test_fenced_does_not_fail_within_the_clock_error():
     """It was acknowledged 410 ms after the election, called 1 ms after it; by a clock that may be so wrong."""
     stale, expected = paused_primary(Mode.ASYNC, called=501, present=False), {"fenced": "shown"}
-    assert check(stale, expected, "n2", clock_error_ns=2_000_000).verdict is HOLDS
+    assert check(stale, expected, "n2", clock_error_ns=2_000_000).verdict is PASSED
     assert (
         check(paused_primary(present=False), expected, "n2", clock_error_ns=450_000_000).verdict
         is INCONCLUSIVE

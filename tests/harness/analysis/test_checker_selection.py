@@ -35,7 +35,7 @@ class FewWrites(Checker):
 
     def check(self, run):
         writes = sum(bool(run.workload.writes(operation)) for operation in run.history)
-        verdict = Verdict.HOLDS if writes <= self._most else Verdict.VIOLATED
+        verdict = Verdict.PASSED if writes <= self._most else Verdict.FAILED
         return CheckResult(checker=self.name, verdict=verdict, summary=f"{writes > 0}")
 
 
@@ -61,7 +61,7 @@ class Called(Checker):
         return self._f in run.history.names
 
     def check(self, run):
-        return CheckResult(checker=self.name, verdict=Verdict.VIOLATED, summary=self._f)
+        return CheckResult(checker=self.name, verdict=Verdict.FAILED, summary=self._f)
 """
 
 
@@ -158,7 +158,7 @@ def judge_with(*checkers):
 
 def test_a_run_that_no_checker_applies_to_is_inconclusive(folder):
     assert judge_with("mine.py:Plain") == [
-        ("plain", "holds", "not judged: it is Sunday"),
+        ("plain", "passed", "not judged: it is Sunday"),
         ("choice", "inconclusive", "no checker applies to this run"),
     ]
 
@@ -182,7 +182,7 @@ def test_an_installed_third_party_checker_judges_every_run_that_it_applies_to(fo
     assert "called" not in before
     assert checks(acked("check", "before", cwd=folder, packages=packages)) == before
     found = checks(acked("run", "s.yaml", "--folder", "run", cwd=folder, packages=packages))
-    assert (found["few-writes"], found["plain"], found["called"]) == ("violated", None, "violated")
+    assert (found["few-writes"], found["plain"], found["called"]) == ("failed", None, "failed")
     assert checks(acked("check", "run", cwd=folder, packages=packages)) == found
     without = dict.fromkeys(("few-writes", "plain", "called"), "error")
     assert checks(acked("check", "run", cwd=folder)) == {**found, **without}

@@ -10,7 +10,7 @@ from tests.support.checkers.recorded_runs import Script
 
 
 class Fake(Checker):
-    def __init__(self, name, verdict=Verdict.HOLDS, *, fits=True, raises=None):
+    def __init__(self, name, verdict=Verdict.PASSED, *, fits=True, raises=None):
         self.name, self._verdict, self._fits, self._raises = name, verdict, fits, raises
 
     def fits(self, run):
@@ -41,22 +41,22 @@ def check_with(monkeypatch):
 
 
 def test_a_checker_that_raises_hides_no_violation(check_with):
-    broken, found = check_with(Fake("b", raises=ZeroDivisionError("oh")), Fake("v", Verdict.VIOLATED))
-    assert (broken.verdict, found.verdict) == (Verdict.ERROR, Verdict.VIOLATED)
+    broken, found = check_with(Fake("b", raises=ZeroDivisionError("oh")), Fake("v", Verdict.FAILED))
+    assert (broken.verdict, found.verdict) == (Verdict.ERROR, Verdict.FAILED)
     assert broken.findings[0].lines[-1] == "ZeroDivisionError: oh"
 
 
 def test_a_checker_that_runs_out_of_memory_is_inconclusive_and_hides_no_violation(check_with):
-    hungry, found = check_with(Fake("b", raises=MemoryError("so much")), Fake("v", Verdict.VIOLATED))
+    hungry, found = check_with(Fake("b", raises=MemoryError("so much")), Fake("v", Verdict.FAILED))
     assert (hungry.verdict, hungry.summary) == (Verdict.INCONCLUSIVE, "not enough memory: so much")
-    assert found.verdict is Verdict.VIOLATED
+    assert found.verdict is Verdict.FAILED
 
 
 def test_a_checker_that_cannot_decide_whether_it_fits_is_run(check_with):
-    assert check_with(Fake("a", Verdict.VIOLATED, fits=None))[0].verdict is Verdict.VIOLATED
+    assert check_with(Fake("a", Verdict.FAILED, fits=None))[0].verdict is Verdict.FAILED
 
 
 def test_a_checker_that_does_not_fit_runs_only_if_the_scenario_names_it(check_with):
-    unfit = Fake("a", Verdict.VIOLATED, fits=False)
+    unfit = Fake("a", Verdict.FAILED, fits=False)
     assert check_with(unfit)[0].summary == "not judged: it is not for these operations: append"
-    assert check_with(unfit, asked=[Asked(name="a")])[0].verdict is Verdict.VIOLATED
+    assert check_with(unfit, asked=[Asked(name="a")])[0].verdict is Verdict.FAILED

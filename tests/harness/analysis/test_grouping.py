@@ -143,11 +143,11 @@ def test_no_fault_is_said_to_have_destroyed_a_copy_that_a_node_deleted():
     assert "last copy" not in causes_of(script)[0].sentence
 
 
-def test_a_permitted_loss_holds_and_shares_its_story_with_an_unmet_expectation():
+def test_a_permitted_loss_passes_and_shares_its_story_with_an_unmet_expectation():
     expected, permitted = causes_of(failover(Mode.ASYNC, holders=("n1",)), loss="none")
-    assert (permitted.verdict, permitted.key) == (Verdict.HOLDS, "durability/permitted-loss/failover-suffix")
+    assert (permitted.verdict, permitted.key) == (Verdict.PASSED, "durability/permitted-loss/failover-suffix")
     assert expected.title == "2 of 4 acknowledged writes were lost, and the scenario expects no loss"
-    assert (expected.verdict, expected.steps) == (Verdict.VIOLATED, permitted.steps)
+    assert (expected.verdict, expected.steps) == (Verdict.FAILED, permitted.steps)
     assert len(causes_of(failover(), loss="none")) == 1
 
 
@@ -176,7 +176,7 @@ def test_causes_fall_back_to_title_or_summary_and_never_mix_verdicts():
             undecided("a", "no final state"),
             undecided("b", "no final state"),
             result_of("mine", "", [doubt("unsure"), violation("one", "a line"), violation("two")]),
-            CheckResult(checker="terse", verdict=Verdict.VIOLATED, summary="wrong"),
+            CheckResult(checker="terse", verdict=Verdict.FAILED, summary="wrong"),
         ]
     )
     summaries = [(cause.key, cause.title, len(cause.findings)) for cause in causes]
@@ -196,17 +196,17 @@ LOST = "3 of 1,200 acknowledged writes were lost, and "
 @pytest.mark.parametrize(
     ("verdict", "fields", "headline"),
     [
-        ("holds", {"lost": 0}, "0 of 1,200 acknowledged writes were lost"),
-        ("holds", {"lost": 3}, LOST + "async permits it"),
-        ("holds", {}, "no check found a violation, but lost writes were not looked for"),
+        ("passed", {"lost": 0}, "0 of 1,200 acknowledged writes were lost"),
+        ("passed", {"lost": 3}, LOST + "async permits it"),
+        ("passed", {}, "no check found a violation, but lost writes were not looked for"),
         (
-            "violated",
+            "failed",
             {"lost": 3, "forbidden": 3, "error": "x", "interrupted": True},
             LOST + "async forbids it",
         ),
-        ("violated", {"lost": 3, "forbidden": 1}, LOST + "async forbids 1 of these losses"),
+        ("failed", {"lost": 3, "forbidden": 1}, LOST + "async forbids 1 of these losses"),
         (
-            "violated",
+            "failed",
             {"lost": 3, "forbidden": 3, "promise": Promise.NO_LOSS},
             LOST + "the scenario forbids it",
         ),
@@ -249,12 +249,12 @@ def test_a_malformed_diagnosis_of_a_plug_in_costs_no_other_verdict(fields, monke
     mine, run = {"sound": Mine("sound"), "odd": Mine("odd", **fields)}, failover().run("n3")
     monkeypatch.setattr(assembly, "checker", lambda asked: mine[asked.name])
     monkeypatch.setattr(run.workload, "checkers", tuple(mine))
-    assert [check.verdict for check in checking.judge_run(run, (), ())] == [Verdict.VIOLATED, Verdict.ERROR]
+    assert [check.verdict for check in checking.judge_run(run, (), ())] == [Verdict.FAILED, Verdict.ERROR]
 
 
 @pytest.mark.parametrize("fields", [{"lost": "9" * 5000}, {"steps": [{"at_ns": 10**400, "text": ""}]}])
 def test_a_saved_cause_with_an_impossible_number_is_damaged(fields):
-    cause = {"verdict": "violated", "checker": "c", "key": "c", "title": "t"}
+    cause = {"verdict": "failed", "checker": "c", "key": "c", "title": "t"}
     msgspec.convert(cause, RootCause)
     with pytest.raises(msgspec.ValidationError):
         msgspec.convert(cause | fields, RootCause)

@@ -12,7 +12,7 @@ def test_a_log_line_that_matches_a_pattern_is_a_violation(tmp_path):
     (tmp_path / "n1" / "node.log").write_bytes(b"started\npanic: \xff oh\nchecksum 1\npanic: again\n")
     (tmp_path / "n2.log").write_text("checksum 2\n")
     result = search(logs_in(tmp_path), compiled(["^panic", "checksum [23]", "assert"]), Mask())
-    assert (result.verdict, result.summary) == (Verdict.VIOLATED, "5 lines of 2 logs: 3 found")
+    assert (result.verdict, result.summary) == (Verdict.FAILED, "5 lines of 2 logs: 3 found")
     assert [(each.title, each.lines) for each in result.findings] == [
         ("2 lines of logs with ^panic", ("n1/node.log:2: panic: \\xff oh", "n1/node.log:4: panic: again")),
         ("1 line of logs with checksum [23]", ("n2.log:1: checksum 2",)),
@@ -27,7 +27,7 @@ def test_a_truncated_log_is_inconclusive_unless_a_pattern_matches():
         Verdict.INCONCLUSIVE,
         (f"n1:2: {LOG_CUT}: its limit is reached",),
     )
-    assert search(cut | {"n2": ["panic\n"]}, compiled(["panic"]), Mask()).verdict is Verdict.VIOLATED
+    assert search(cut | {"n2": ["panic\n"]}, compiled(["panic"]), Mask()).verdict is Verdict.FAILED
 
 
 def test_node_reports_are_searched_as_well_as_logs(tmp_path):
@@ -38,15 +38,15 @@ def test_node_reports_are_searched_as_well_as_logs(tmp_path):
     (tmp_path / "evidence/n1.clock.jsonl").write_text('{"at_ns":1,"ahead_ns":0,"error_ns":0}\n')
     found = search(logs_of_run(tmp_path), compiled(["panic"]), Mask())
     assert (found.verdict, found.findings[0].lines) == (
-        Verdict.VIOLATED,
+        Verdict.FAILED,
         ("evidence/n1.jsonl:1: panic: \x07",),
     )
     (tmp_path / "evidence/n1.jsonl").write_text('{"recv":1,"line":"","cut":true}\n')
     assert search(logs_of_run(tmp_path), compiled(["panic"]), Mask()).verdict is Verdict.INCONCLUSIVE
 
 
-def test_logs_without_a_match_hold():
-    assert search({"n1": ["all is well"]}, compiled(["panic"]), Mask()).verdict is Verdict.HOLDS
+def test_logs_without_a_match_pass():
+    assert search({"n1": ["all is well"]}, compiled(["panic"]), Mask()).verdict is Verdict.PASSED
 
 
 def test_a_search_without_logs_is_inconclusive(tmp_path):

@@ -27,7 +27,7 @@ def problems(
     acknowledged: int = 5,
     planned: int | None = None,
     optional: tuple[int, ...] = (),
-    drawn: bool = False,
+    generated: bool = False,
     recovery_expected: bool = True,
 ) -> list[str]:
     result = judge(
@@ -36,10 +36,10 @@ def problems(
         acknowledged=acknowledged,
         planned=len(episodes) if planned is None else planned,
         optional=optional,
-        drawn=drawn,
+        generated=generated,
         recovery_expected=recovery_expected,
     )
-    assert result.verdict is (Verdict.INCONCLUSIVE if result.findings else Verdict.HOLDS)
+    assert result.verdict is (Verdict.INCONCLUSIVE if result.findings else Verdict.PASSED)
     return [" | ".join((finding.title, *finding.lines)) for finding in result.findings]
 
 
@@ -99,11 +99,11 @@ IDLE = replace(EPISODE, targets=(), spared=("n1", "n2"), injected=(idle("nothing
 NEVER = replace(IDLE, spared=(), injected_ns=None, healed=(), error="no target")
 
 
-def test_an_idle_drawn_fault_is_sound_if_another_fault_had_an_effect() -> None:
-    assert problems(FINISHED, EPISODE, IDLE, NEVER, drawn=True) == []
-    result = judge(FINISHED, [EPISODE, IDLE, NEVER], acknowledged=7, planned=3, drawn=True)
+def test_an_idle_generated_fault_is_sound_if_another_fault_had_an_effect() -> None:
+    assert problems(FINISHED, EPISODE, IDLE, NEVER, generated=True) == []
+    result = judge(FINISHED, [EPISODE, IDLE, NEVER], acknowledged=7, planned=3, generated=True)
     assert result.summary == "7 writes of clients, 1 fault with evidence, 2 idle"
-    assert problems(FINISHED, IDLE, NEVER, drawn=True) == [
+    assert problems(FINISHED, IDLE, NEVER, generated=True) == [
         "no fault had any effect while the clients ran | nothing ran there | nothing ran there"
     ]
 
@@ -129,13 +129,13 @@ def test_an_idle_fault_does_not_count_as_effective() -> None:
     )
 
 
-def test_a_late_drawn_fault_is_sound_if_another_struck_in_time() -> None:
+def test_a_late_generated_fault_is_sound_if_another_struck_in_time() -> None:
     late = replace(EPISODE, injected_ns=9)
-    assert problems(FINISHED, EPISODE, late, drawn=True) == []
-    assert problems(FINISHED, IDLE, late, drawn=True) == [
+    assert problems(FINISHED, EPISODE, late, generated=True) == []
+    assert problems(FINISHED, IDLE, late, generated=True) == [
         "no fault had any effect while the clients ran | nothing ran there"
     ]
-    assert problems(FINISHED, EPISODE, replace(late, injected=(UNSEEN,)), drawn=True) == [
+    assert problems(FINISHED, EPISODE, replace(late, injected=(UNSEEN,)), generated=True) == [
         "nothing shows that kill on n1, n2 acted | 412 packets"
     ]
 
@@ -148,15 +148,15 @@ def test_a_requested_fault_must_have_an_effect_on_all_its_targets() -> None:
     assert problems(FINISHED, EPISODE, half) == ["nothing shows that kill on n1, n2 acted | not on n2"]
     assert problems(FINISHED, EPISODE, NEVER) == ["kill was never injected: no target"]
     assert tally([FaultStep(fault="kill", at_s=1)], [NEVER]) == FaultTally(skipped=("kill",))
-    assert problems(FINISHED, half, drawn=True) == []
+    assert problems(FINISHED, half, generated=True) == []
 
 
-def test_a_drawn_fault_without_evidence_of_injection_or_heal_is_unsound() -> None:
+def test_a_generated_fault_without_evidence_of_injection_or_heal_is_unsound() -> None:
     unknown = replace(EPISODE, injected=(SEEN, UNSEEN))
-    assert problems(FINISHED, EPISODE, unknown, drawn=True) == [
+    assert problems(FINISHED, EPISODE, unknown, generated=True) == [
         "nothing shows that kill on n1, n2 acted | 412 packets"
     ]
-    assert problems(FINISHED, EPISODE, replace(IDLE, healed=(UNSEEN,)), drawn=True) == [
+    assert problems(FINISHED, EPISODE, replace(IDLE, healed=(UNSEEN,)), generated=True) == [
         "nothing shows that kill on n1, n2 was healed | 412 packets"
     ]
 

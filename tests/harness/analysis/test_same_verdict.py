@@ -61,9 +61,9 @@ def textbook(name: str, *changes: str) -> Scenario:
 @pytest.mark.parametrize(
     "scenario,verdict",
     [
-        (unshape("append"), Verdict.HOLDS),
-        (textbook("01-async-failover.yaml", "workload.name=mixed"), Verdict.HOLDS),
-        (textbook("01-async-power-cut.yaml", "settings.bug=ack-before-local-flush"), Verdict.VIOLATED),
+        (unshape("append"), Verdict.PASSED),
+        (textbook("01-async-failover.yaml", "workload.name=mixed"), Verdict.PASSED),
+        (textbook("01-async-power-cut.yaml", "settings.bug=ack-before-local-flush"), Verdict.FAILED),
     ],
     ids=["no loss", "permitted loss", "forbidden loss"],
 )
@@ -75,4 +75,4 @@ def test_a_run_gets_the_same_verdict_when_it_is_checked_again(recorded, scenario
 def test_a_permitted_loss_of_transactions_is_no_anomaly(recorded, workload):
     run = recorded(textbook("01-async-failover.yaml", f"workload.name={workload}"))
     (isolation,) = (each for each in run.checks if each.checker == "transactions")
-    assert run.verdict is Verdict.HOLDS and run.permitted and isolation.figures["left_out"]
+    assert run.verdict is Verdict.PASSED and run.permitted and isolation.figures["left_out"]

@@ -67,7 +67,12 @@ def test_writes_are_counted_and_reads_are_not() -> None:
             read(5),
         ]
     )
-    assert (counted.acknowledged, counted.failed, counted.unknown, counted.by_clients) == (2, 1, 2, 1)
+    assert (counted.acknowledged, counted.failed_operations, counted.unknown, counted.by_clients) == (
+        2,
+        1,
+        2,
+        1,
+    )
 
 
 def test_latency_counts_only_acknowledged_writes_of_clients() -> None:

@@ -18,7 +18,7 @@ from harness.api import *
 class Mine(System):
     modes = (Mode.ASYNC, Mode.SYNC)
     ports = {}
-    timers = ()
+    timeouts = ()
     def contract(self): return contract_for(Mode.ASYNC, self.config.nodes)
     async def start(self, machine): ...
     async def status(self, node): ...
@@ -39,15 +39,15 @@ def build(tmp_path: Path) -> Build:
     return build
 
 
-@pytest.mark.parametrize("member", ["modes", "ports", "timers", "contract", "start", "status", "client"])
+@pytest.mark.parametrize("member", ["modes", "ports", "timeouts", "contract", "start", "status", "client"])
 def test_a_member_on_which_verdicts_rest_has_no_default(build: Build, member: str) -> None:
     with pytest.raises(UsageError, match=f"lacks.* `?{member}"):
         build(SOUND.replace(f" {member}", " _gone", 1))
 
 
-def test_the_store_is_refused_if_its_timers_are_called_timeouts(build: Build) -> None:
-    text = Path(reference.__file__).read_text().replace("timers", "timeouts")
-    with pytest.raises(UsageError, match="lacks required members: timers"):
+def test_the_store_is_refused_if_its_timeouts_are_called_deadlines(build: Build) -> None:
+    text = Path(reference.__file__).read_text().replace("timeouts", "deadlines")
+    with pytest.raises(UsageError, match="lacks required members: timeouts"):
         build(text.replace("ReferenceSystem", "Mine"))
 
 
@@ -66,7 +66,7 @@ def test_the_store_is_refused_if_its_timers_are_called_timeouts(build: Build) ->
         ("def logFiles(self, machine): ...", "mean `log_files`"),
         (INIT + "self.operation = {}", "mean `operations`"),
         (INIT + "self.compares = self.status", "mean `compare`"),
-        ("pass\nclass Mine(Mine): timer = ()", "mean `timers`"),
+        ("pass\nclass Mine(Mine): timeout = ()", "mean `timeouts`"),
         (INIT + "self.settings = config.settings", "hides the method `settings`"),
         ("def client(self, *, process, node=None): ...", "as `def client(self, node)`"),
         ("async def promote(self, node): ...", "as `async def promote(self, node, *, force=False)`"),
@@ -74,8 +74,8 @@ def test_the_store_is_refused_if_its_timers_are_called_timeouts(build: Build) ->
         ("def form(self): ...", "as `async def form(self)`"),
         ("def draw_setup(self, draws, wanted): ...", "as `@staticmethod def draw_setup(draws, wanted)`"),
         ("version = '1.0'", "as `async def version(self, node)`"),
-        ("def timers(self): ...", "`timers` as a method"),
-        ("timers = {'lease': 5}", "must be a tuple of Timer"),
+        ("def timeouts(self): ...", "`timeouts` as a method"),
+        ("timeouts = {'lease': 5}", "must be a tuple of Timeout"),
         ("ports = (7000,)", "must map names to port numbers"),
         ("def __init__(self, config): ...", "super().__init__(config)"),
         ("pass\nclass Mine: ...", "not a subclass of harness.api.System"),

@@ -9,7 +9,7 @@ from harness.errors import UsageError
 from harness.verdict import ExitCode, Verdict
 from tests.support.fakes.batch import batch, entry, planned
 
-HOLDS, VIOLATED = entry("holds"), entry("violated", Verdict.VIOLATED)
+PASSED, FAILED = entry("passed"), entry("failed", Verdict.FAILED)
 ERROR, DOUBTFUL = entry("error", Verdict.ERROR), entry("doubtful", Verdict.INCONCLUSIVE)
 SKIPPED = entry("skipped", Verdict.INCONCLUSIVE, skipped="no disk")
 
@@ -17,16 +17,16 @@ SKIPPED = entry("skipped", Verdict.INCONCLUSIVE, skipped="no disk")
 @pytest.mark.parametrize(
     "runs,allow_skipped,missing,expected",
     [
-        ([HOLDS, entry("too")], False, [], Verdict.HOLDS),
-        ([HOLDS, SKIPPED], False, [], Verdict.INCONCLUSIVE),
-        ([HOLDS, SKIPPED], True, [], Verdict.HOLDS),
+        ([PASSED, entry("too")], False, [], Verdict.PASSED),
+        ([PASSED, SKIPPED], False, [], Verdict.INCONCLUSIVE),
+        ([PASSED, SKIPPED], True, [], Verdict.PASSED),
         ([SKIPPED], True, [], Verdict.INCONCLUSIVE),
         ([], True, [], Verdict.INCONCLUSIVE),
-        ([HOLDS, DOUBTFUL], True, [], Verdict.INCONCLUSIVE),
-        ([ERROR, HOLDS, SKIPPED], True, [], Verdict.ERROR),
-        ([ERROR, VIOLATED, SKIPPED], False, [], Verdict.VIOLATED),
-        ([HOLDS], True, ["never"], Verdict.INCONCLUSIVE),
-        ([VIOLATED], False, ["never"], Verdict.VIOLATED),
+        ([PASSED, DOUBTFUL], True, [], Verdict.INCONCLUSIVE),
+        ([ERROR, PASSED, SKIPPED], True, [], Verdict.ERROR),
+        ([ERROR, FAILED, SKIPPED], False, [], Verdict.FAILED),
+        ([PASSED], True, ["never"], Verdict.INCONCLUSIVE),
+        ([FAILED], False, ["never"], Verdict.FAILED),
     ],
 )
 def test_the_verdicts_of_runs_merge_into_the_verdict_of_the_batch(
@@ -36,17 +36,17 @@ def test_the_verdicts_of_runs_merge_into_the_verdict_of_the_batch(
     assert suite.conclude(batch(*runs, allow_skipped=allow_skipped)).verdict is expected
 
 
-TWICE = ListedRuns(replace(planned(name), cell="holds") for name in "ab")
+TWICE = ListedRuns(replace(planned(name), cell="passed") for name in "ab")
 
 
-def test_a_cell_holds_only_if_all_its_runs_were_made() -> None:
-    result = TWICE.conclude(batch(HOLDS))
+def test_a_cell_passes_only_if_all_its_runs_were_made() -> None:
+    result = TWICE.conclude(batch(PASSED))
     assert (result.verdict, result.cells[0].headline) == (Verdict.INCONCLUSIVE, "only 1 of 2 runs were made")
 
 
-@pytest.mark.parametrize(("digests", "verdict"), [("aa", Verdict.HOLDS), ("ab", Verdict.INCONCLUSIVE)])
+@pytest.mark.parametrize(("digests", "verdict"), [("aa", Verdict.PASSED), ("ab", Verdict.INCONCLUSIVE)])
 def test_a_seed_that_gives_two_different_simulations_is_inconclusive(digests: str, verdict: Verdict) -> None:
-    assert TWICE.conclude(batch(*(replace(HOLDS, digest=each) for each in digests))).verdict is verdict
+    assert TWICE.conclude(batch(*(replace(PASSED, digest=each) for each in digests))).verdict is verdict
 
 
 def test_a_run_name_that_collides_with_a_second_try_is_refused() -> None:

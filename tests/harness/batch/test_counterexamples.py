@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from harness.api.contract import Mode
 from harness.batch import attempts, batch_directory, shrinker
 from harness.batch.counterexamples import ShrinkOrder
-from harness.batch.records import JournalEntry, violated_causes
+from harness.batch.records import JournalEntry, failed_causes
 from harness.batch.simulation import SimulationRequest, simulate, unjudged
 from harness.batch.suite import PlannedRun
 from harness.files import Scratch
@@ -28,7 +28,7 @@ from harness.verdict import Verdict
 
 pytestmark = pytest.mark.slow
 
-AIM = scenarios.Aim(
+FUZZ_TARGET = scenarios.FuzzTarget(
     workload="append",
     modes=(Mode.QUORUM,),
     settings={"bug": "ack-before-replica-flush"},
@@ -38,7 +38,7 @@ AIM = scenarios.Aim(
 
 def keys(scenario: Scenario) -> list[str]:
     summary = simulate(SimulationRequest(scenario=scenario, limit_s=60)).summary
-    return [cause.key for cause in violated_causes(summary)]
+    return [cause.key for cause in failed_causes(summary)]
 
 
 def to_script(scenario: Scenario) -> tuple[Scenario, ...]:
@@ -59,7 +59,7 @@ def shrink_scenario(scenario: Scenario, key: str, maker: attempts.Attempts, fold
 
 @pytest.fixture(scope="module")
 def failing() -> Scenario:
-    return next(filter(keys, (scenarios.scenario(seed, AIM) for seed in range(20))))
+    return next(filter(keys, (scenarios.scenario(seed, FUZZ_TARGET) for seed in range(20))))
 
 
 def test_a_run_converted_to_a_script_still_fails_and_round_trips_through_yaml(failing):
@@ -71,7 +71,7 @@ def test_a_run_converted_to_a_script_still_fails_and_round_trips_through_yaml(fa
 
 
 def test_a_run_converted_to_a_script_keeps_its_quiet_periods():
-    scenario = scenarios.scenario(1, scenarios.Aim(modes=(Mode.QUORUM,), nodes=3, span_s=4.0))
+    scenario = scenarios.scenario(1, scenarios.FuzzTarget(modes=(Mode.QUORUM,), nodes=3, span_s=4.0))
     written = to_script(replace(scenario, faults=(), rate=40.0, quiet_s=1.0))[1]
     assert written.quiet_s == 0
     assert {int(call["at"]) for call in written.workload_options["calls"]} == {0, 2}
@@ -81,7 +81,7 @@ def test_a_run_converted_to_a_script_names_the_nodes_that_its_faults_struck():
     first = FaultStep(fault="pause", target="replica", at_s=0.5, for_s=0.2, bind="f0")
     again = FaultStep(fault="kill", target="$f0", at_s=0.9, for_s=0.3)
     nobody = FaultStep(fault="partition", at_s=1.0, for_s=0.1, options={"shape": "clients-cut-off"})
-    scenario = scenarios.scenario(1, scenarios.Aim(modes=(Mode.QUORUM,), nodes=3, span_s=3.0))
+    scenario = scenarios.scenario(1, scenarios.FuzzTarget(modes=(Mode.QUORUM,), nodes=3, span_s=3.0))
     steps = to_script(replace(scenario, faults=(first, again, nobody)))[0].faults
     assert steps[0].target == steps[1].target
     assert steps[0].target in ("n1", "n2", "n3")
@@ -97,7 +97,7 @@ def test_a_failing_run_shrinks_to_a_few_operations(failing, tmp_path):
     assert len(small.workload_options["calls"]) <= 10
     assert key in keys(small)
     chart = sequence.drawn(sequence.chart_of(tmp_path / batch_directory.shortest_run("cell", key)))
-    assert f"VIOLATED, says {key.split('/')[0]}: " in chart
+    assert f"FAILED, says {key.split('/')[0]}: " in chart
     assert ": append " in chart
     assert len(chart.splitlines()) < 150
 
@@ -139,8 +139,8 @@ class RuleBasedAttempts(attempts.Attempts):
     async def make(self, planned: PlannedRun, folder: Path, left_s: float) -> JournalEntry:
         summary = summarise(unjudged(planned.scenario), folder=None)
         if key := self._rule(planned.scenario):
-            cause = RootCause(verdict=Verdict.VIOLATED, checker=key.split("/")[0], key=key, title="lost")
-            summary = replace(summary, verdict=Verdict.VIOLATED, causes=(cause,))
+            cause = RootCause(verdict=Verdict.FAILED, checker=key.split("/")[0], key=key, title="lost")
+            summary = replace(summary, verdict=Verdict.FAILED, causes=(cause,))
         return attempts.entry_of(planned, summary, folder, 0.0)
 
 

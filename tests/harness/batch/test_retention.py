@@ -33,10 +33,10 @@ def make_run(root: Path, name: str, *, days: int, outcome: Mapping[str, Any] | N
 
 @pytest.fixture
 def root(tmp_path: Path) -> Path:
-    make_run(tmp_path, "old", days=40, outcome={"verdict": "holds"}, size=3_000_000)
-    make_run(tmp_path, "bad", days=30, outcome={"verdict": "violated"}, size=2_000_000)
+    make_run(tmp_path, "old", days=40, outcome={"verdict": "passed"}, size=3_000_000)
+    make_run(tmp_path, "bad", days=30, outcome={"verdict": "failed"}, size=2_000_000)
     make_run(tmp_path, "killed", days=20, outcome=None, size=1_000_000)
-    make_run(tmp_path, "new", days=0, outcome={"verdict": "holds"}, size=1_000_000)
+    make_run(tmp_path, "new", days=0, outcome={"verdict": "passed"}, size=1_000_000)
     return tmp_path
 
 

@@ -31,12 +31,12 @@ def inconclusive_entry(machines: str = "local", **fields: int) -> JournalEntry:
 @pytest.mark.slow
 def test_only_a_run_without_a_verdict_is_retried_and_both_tries_are_reported(tmp_path: Path) -> None:
     wanted = {
-        "holds": ("passing", None),
+        "passed": ("passing", None),
         "starved-once": ("flaky", Verdict.INCONCLUSIVE),
         "starved-crash": ("flaky", Verdict.ERROR),
         "starved-always": ("inconclusive", Verdict.INCONCLUSIVE),
         "starved-loss": ("inconclusive", None),
-        "starved-violated": ("failing", None),
+        "starved-failed": ("failing", None),
         "doubtful": ("inconclusive", Verdict.INCONCLUSIVE),
     }
     result = work(tmp_path, *wanted)
@@ -52,22 +52,22 @@ def test_only_a_run_without_a_verdict_is_retried_and_both_tries_are_reported(tmp
         and "RuntimeError: no answer in time. The host was busy" in description
     )
     page = batch_report.render(result, None, ())
-    assert "holds, flaky" in page and "0.40 s late" in page and "&lt;module&gt;" in page
+    assert "passed, flaky" in page and "0.40 s late" in page and "&lt;module&gt;" in page
 
 
-def test_neither_a_simulation_nor_a_drawn_seed_on_an_idle_host_is_retried(tmp_path: Path) -> None:
+def test_neither_a_simulation_nor_a_generated_seed_on_an_idle_host_is_retried(tmp_path: Path) -> None:
     assert retries.first_try(inconclusive_entry(), tmp_path)
     assert not retries.first_try(inconclusive_entry("sim"), tmp_path)
-    assert not retries.first_try(replace(inconclusive_entry(), drawn=True), tmp_path)
+    assert not retries.first_try(replace(inconclusive_entry(), generated=True), tmp_path)
 
 
 @pytest.mark.parametrize(
     ("second", "outcome"),
     [
-        (entry("x"), "holds, flaky"),
+        (entry("x"), "passed, flaky"),
         (entry("x", interrupted=True), "inconclusive"),
-        (entry("x", Verdict.VIOLATED), "violated"),
-        (entry("x", Verdict.VIOLATED, interrupted=True), "violated"),
+        (entry("x", Verdict.FAILED), "failed"),
+        (entry("x", Verdict.FAILED, interrupted=True), "failed"),
     ],
 )
 def test_a_second_try_that_was_cut_short_counts_only_with_a_violation(

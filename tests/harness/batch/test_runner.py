@@ -34,20 +34,20 @@ def journal(folder: Path) -> list[str]:
 
 
 def test_runs_start_and_are_reported_in_their_order(tmp_path: Path) -> None:
-    watcher, names = Watched(), ["slow-holds", "holds", "violated"]
+    watcher, names = Watched(), ["slow-passed", "passed", "failed"]
     result = work(tmp_path, *names, watcher=watcher)
     assert list(states(result).items()) == list(zip(names, ("passing", "passing", "failing"), strict=True))
     assert list(watcher.begun) == names
     assert sorted(watcher.done) == journal(tmp_path) == sorted(names)
     assert [cell.example.folder for cell in result.cells] == [f"cells/{name}" for name in names]
-    assert (result.verdict, result.interrupted, result.gaps) == (Verdict.VIOLATED, False, ())
+    assert (result.verdict, result.interrupted, result.gaps) == (Verdict.FAILED, False, ())
 
 
 def test_a_run_that_crashes_is_an_error_with_its_last_output(tmp_path: Path) -> None:
-    crashed, killed, held = errors(tmp_path, "crash", "killed", "holds")
+    crashed, killed, passed = errors(tmp_path, "crash", "killed", "passed")
     assert crashed.startswith("exit status 1, no results: ")
     assert "RuntimeError: the worker fell over" in crashed
-    assert (killed, held) == ("killed by signal 9", None)
+    assert (killed, passed) == ("killed by signal 9", None)
 
 
 def test_a_run_that_hangs_is_killed_with_all_it_started_and_gets_no_second_try(tmp_path: Path) -> None:
@@ -60,25 +60,25 @@ def test_a_run_that_hangs_is_killed_with_all_it_started_and_gets_no_second_try(t
 
 def test_a_result_that_the_exit_status_contradicts_is_an_error(tmp_path: Path) -> None:
     liar, garbage = errors(tmp_path, "liar", "garbage")
-    assert liar == "exit status 3 does not fit its result, holds"
+    assert liar == "exit status 3 does not fit its result, passed"
     assert garbage.startswith("exit status 0, unreadable results (")
 
 
 def test_a_violation_stands_although_its_process_crashes_afterwards(tmp_path: Path) -> None:
-    assert work(tmp_path, "violated-then-crash").verdict is Verdict.VIOLATED
+    assert work(tmp_path, "failed-then-crash").verdict is Verdict.FAILED
 
 
 def test_a_skipped_run_starts_no_process(tmp_path: Path) -> None:
-    result = work(tmp_path, planned("holds", skipped="no disk"))
+    result = work(tmp_path, planned("passed", skipped="no disk"))
     assert (result.verdict, result.cells[0].headline) == (Verdict.INCONCLUSIVE, "no disk")
     assert not (tmp_path / "cells").exists()
 
 
 def test_a_run_that_cannot_start_does_not_stop_the_other_runs(tmp_path: Path) -> None:
-    (tmp_path / "cells" / "holds.stdout").mkdir(parents=True)
-    held, violated = work(tmp_path, "holds", "violated", jobs=1).cells
-    assert "holds.stdout: can't be written: Is a directory" in held.example.first_try.why
-    assert violated.state == "failing"
+    (tmp_path / "cells" / "passed.stdout").mkdir(parents=True)
+    passed, failed = work(tmp_path, "passed", "failed", jobs=1).cells
+    assert "passed.stdout: can't be written: Is a directory" in passed.example.first_try.why
+    assert failed.state == "failing"
 
 
 def test_runs_on_hosts_go_one_at_a_time_and_only_they_get_the_host_options(tmp_path: Path) -> None:
@@ -86,7 +86,7 @@ def test_runs_on_hosts_go_one_at_a_time_and_only_they_get_the_host_options(tmp_p
         return (
             "sh",
             "-c",
-            'echo "$@"; exec "$0" "$1" holds "$2"',
+            'echo "$@"; exec "$0" "$1" passed "$2"',
             sys.executable,
             str(batch.FAKE),
             str(folder),
@@ -94,7 +94,7 @@ def test_runs_on_hosts_go_one_at_a_time_and_only_they_get_the_host_options(tmp_p
 
     runs = [planned(f"{kind}-{number}", kind) for kind in ("ssh", "local") for number in (1, 2)]
     watcher, maker = Watched(), Attempts(Interrupts(), hosts=("--node", "a"), command=echo)
-    assert work(tmp_path, *runs, jobs=3, watcher=watcher, maker=maker).verdict is Verdict.HOLDS
+    assert work(tmp_path, *runs, jobs=3, watcher=watcher, maker=maker).verdict is Verdict.PASSED
     assert watcher.begun["local-2"] == {"ssh-1", "local-1"}
     assert "ssh-1" not in watcher.begun["ssh-2"]
     with_hosts = [
@@ -108,28 +108,28 @@ def test_runs_on_hosts_go_one_at_a_time_and_only_they_get_the_host_options(tmp_p
 
 def test_a_run_that_the_budget_cuts_short_is_dropped_and_the_batch_is_inconclusive(tmp_path: Path) -> None:
     watcher = Watched()
-    result = work(tmp_path, "hang", "holds", jobs=1, watcher=watcher, budget_s=1)
+    result = work(tmp_path, "hang", "passed", jobs=1, watcher=watcher, budget_s=1)
     assert (result.verdict, result.interrupted) == (Verdict.INCONCLUSIVE, False)
-    assert states(result) == {"hang": "not reached", "holds": "not reached"}
+    assert states(result) == {"hang": "not run", "passed": "not run"}
     assert (list(watcher.begun), journal(tmp_path)) == (["hang"], [])
 
 
 def test_a_resumed_batch_makes_only_the_missing_runs(tmp_path: Path) -> None:
     watcher = Watched()
-    work(tmp_path, "violated")
-    result = work(tmp_path, "violated", "holds", watcher=watcher, starts=2)
-    assert (list(watcher.begun), result.runs, result.verdict) == (["holds"], 2, Verdict.VIOLATED)
+    work(tmp_path, "failed")
+    result = work(tmp_path, "failed", "passed", watcher=watcher, starts=2)
+    assert (list(watcher.begun), result.runs, result.verdict) == (["passed"], 2, Verdict.FAILED)
 
 
-@pytest.mark.parametrize(("budget_s", "state"), [(600, "not reached"), (1200, "passing")])
+@pytest.mark.parametrize(("budget_s", "state"), [(600, "not run"), (1200, "passing")])
 def test_the_budget_includes_the_time_spent_before_a_resume(
     tmp_path: Path, budget_s: int, state: str
 ) -> None:
-    assert states(work(tmp_path, "holds", starts=2, spent_s=600, budget_s=budget_s)) == {"holds": state}
+    assert states(work(tmp_path, "passed", starts=2, spent_s=600, budget_s=budget_s)) == {"passed": state}
 
 
-@pytest.mark.parametrize(("name", "made_again"), [("violated", False), ("holds", True)])
-def test_a_resume_does_not_repeat_a_violated_run_that_is_missing_from_the_journal(
+@pytest.mark.parametrize(("name", "made_again"), [("failed", False), ("passed", True)])
+def test_a_resume_does_not_repeat_a_failed_run_that_is_missing_from_the_journal(
     tmp_path: Path, name: str, made_again: bool
 ) -> None:
     watcher, first = Watched(), work(tmp_path, name)
@@ -138,7 +138,7 @@ def test_a_resume_does_not_repeat_a_violated_run_that_is_missing_from_the_journa
     assert (result.verdict, result.gaps, bool(watcher.begun)) == (first.verdict, (), made_again)
 
 
-@pytest.mark.parametrize(("name", "verdict"), [("holds", Verdict.ERROR), ("violated", Verdict.VIOLATED)])
+@pytest.mark.parametrize(("name", "verdict"), [("passed", Verdict.ERROR), ("failed", Verdict.FAILED)])
 @pytest.mark.parametrize("writer", ["add_run", "save_record"])
 def test_a_full_disk_ends_the_batch_and_loses_no_violation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, writer: str, name: str, verdict: Verdict
@@ -147,8 +147,8 @@ def test_a_full_disk_ends_the_batch_and_loses_no_violation(
         raise FolderError("No space left on device")
 
     monkeypatch.setattr(batch_directory, writer, fail)
-    result = work(tmp_path, name, "slow-holds", jobs=1)
-    assert (result.verdict, states(result)["slow-holds"]) == (verdict, "not reached")
+    result = work(tmp_path, name, "slow-passed", jobs=1)
+    assert (result.verdict, states(result)["slow-passed"]) == (verdict, "not run")
     assert "no further runs: No space left on device" in result.gaps
 
 
@@ -179,12 +179,12 @@ def pids(folder: Path) -> list[int]:
 def test_an_interrupt_asks_the_runs_to_end_and_starts_no_more(
     start, tmp_path: Path, number: signal.Signals
 ) -> None:
-    driver = start(tmp_path, "polite", "polite-2", "holds")
+    driver = start(tmp_path, "polite", "polite-2", "passed")
     os.killpg(driver.pid, number)
-    cells = {"polite": "passing", "polite-2": "passing", "holds": "not reached"}
+    cells = {"polite": "passing", "polite-2": "passing", "passed": "not run"}
     assert json.loads(driver.communicate(timeout=20)[0]) == [True, "inconclusive", cells]
     assert (tmp_path / "cells" / "polite" / "signals").read_text() == "SIGTERM\n"
-    assert not (tmp_path / "cells" / "holds").exists()
+    assert not (tmp_path / "cells" / "passed").exists()
 
 
 def test_a_second_interrupt_kills_the_runs_and_keeps_their_results(start, tmp_path: Path) -> None:
@@ -193,17 +193,17 @@ def test_a_second_interrupt_kills_the_runs_and_keeps_their_results(start, tmp_pa
     driver.send_signal(signal.SIGINT)
     wait_until(lambda: len(list(tmp_path.glob("cells/*/signals"))) == 2, "both saw the first interrupt")
     driver.send_signal(signal.SIGINT)
-    cells = {"stubborn": "not reached", "done-but-stubborn": "passing"}
+    cells = {"stubborn": "not run", "done-but-stubborn": "passing"}
     assert json.loads(driver.communicate(timeout=20)[0]) == [True, "inconclusive", cells]
     assert not any(map(alive, running))
 
 
 def test_an_interrupted_run_enters_the_journal_only_with_a_violation(start, tmp_path: Path) -> None:
-    driver = start(tmp_path, "cut-inconclusive", "cut-violated")
+    driver = start(tmp_path, "cut-inconclusive", "cut-failed")
     driver.send_signal(signal.SIGINT)
-    cells = {"cut-inconclusive": "inconclusive", "cut-violated": "failing"}
-    assert json.loads(driver.communicate(timeout=20)[0]) == [True, "violated", cells]
-    assert journal(tmp_path) == ["cut-violated"]
+    cells = {"cut-inconclusive": "inconclusive", "cut-failed": "failing"}
+    assert json.loads(driver.communicate(timeout=20)[0]) == [True, "failed", cells]
+    assert journal(tmp_path) == ["cut-failed"]
 
 
 def test_runs_die_with_a_batch_that_is_killed(start, tmp_path: Path) -> None:

@@ -7,26 +7,26 @@ import pytest
 
 from harness.batch import simulation
 from harness.batch.simulation import SimulationReply, SimulationRequest
-from harness.scenario.generated.scenarios import Aim, scenario
+from harness.scenario.generated.scenarios import FuzzTarget, scenario
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
-SHORT = scenario(2, Aim(faults=("kill",), nodes=3, span_s=3.0))
+SHORT = scenario(2, FuzzTarget(faults=("kill",), nodes=3, span_s=3.0))
 
 
-def simulate(drawn: Scenario, **more: bool) -> SimulationReply:
-    return simulation.simulate(SimulationRequest(scenario=drawn, limit_s=60, **more))
+def simulate(generated: Scenario, **more: bool) -> SimulationReply:
+    return simulation.simulate(SimulationRequest(scenario=generated, limit_s=60, **more))
 
 
 def test_a_simulation_that_runs_twice_gives_the_same_reply() -> None:
     reply = simulate(SHORT, twice=True)
-    assert (reply.summary.verdict, reply.files) == (Verdict.HOLDS, {})
+    assert (reply.summary.verdict, reply.files) == (Verdict.PASSED, {})
     assert reply.digest and reply.features and reply == simulate(SHORT)
 
 
 def test_a_seed_gives_the_same_run_on_every_python() -> None:
     """Renew the hash after a change of the store or the simulator, and then run this on the other Pythons."""
-    files = simulate(scenario(4, Aim(span_s=4.0)), with_files=True).files
+    files = simulate(scenario(4, FuzzTarget(span_s=4.0)), with_files=True).files
     recorded = files["episodes.jsonl"] + files["history.jsonl"]
     assert hashlib.sha256(recorded).hexdigest()[:16] == "e48643269ac1c74d"
 

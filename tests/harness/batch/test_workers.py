@@ -74,7 +74,7 @@ def test_a_worker_is_used_again_and_replaced_when_it_dies(started: Started, tmp_
 
     here = simulation.simulate(SimulationRequest(scenario=SHORT, limit_s=60))
     assert {(each.summary.verdict, each.digest) for each in asyncio.run(main())} == {
-        (Verdict.HOLDS, here.digest)
+        (Verdict.PASSED, here.digest)
     }
     assert [alive(each.pid) for each in started] == [False, False]
     assert not list(tmp_path.iterdir())

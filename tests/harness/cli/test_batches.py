@@ -81,7 +81,7 @@ def test_a_batch_continues_only_with_resume_and_the_same_command(home: Path) -> 
         code, result = acked(home, line)
         assert code == 64 and message in result["error"]
     code, result = acked(home, "run calm.yaml lossy.yaml --resume both")
-    assert (code, result["runs"], result["failed"]) == (1, 2, "failed")
+    assert (code, result["runs"], result["failed_scenarios_directory"]) == (1, 2, "failed")
     assert (home / "both/journal.jsonl").read_bytes() == journal
 
 
@@ -96,7 +96,7 @@ def test_a_journal_that_lost_its_violation_never_passes(home: Path, tmp_path: Pa
 def test_a_journal_entry_with_a_damaged_cell_name_is_an_error(home: Path, tmp_path: Path) -> None:
     journal = shutil.copytree(home / "both", tmp_path / "both") / "journal.jsonl"
     journal.write_text(journal.read_text().replace('"cell":"lossy"', '"cell":"lousy"'))
-    code, result = acked(home, f"run calm.yaml lossy.yaml --resume {journal.parent} --fail-on violated")
+    code, result = acked(home, f"run calm.yaml lossy.yaml --resume {journal.parent} --fail-on failed")
     assert code == 3 and "lossy has the wrong cell" in result["gaps"][0]
 
 
@@ -124,12 +124,12 @@ def test_an_interrupted_verification_says_how_to_resume(home: Path, tmp_path: Pa
     assert "another command still works" in refused["error"]
     assert process.returncode == 130 and f"to go on: acked {line} --resume {folder}\n" in out
     code, result = acked(tmp_path, f"{line} --resume {folder} --budget 1s")
-    assert (code, states(result)) == (2, {"calm": "not reached"})
+    assert (code, states(result)) == (2, {"calm": "not run"})
     assert "resumed 1 time" in result["about"]
 
 
 def test_a_run_that_the_budget_cuts_short_leaves_no_folder(home: Path, tmp_path: Path) -> None:
-    line = f"verify {home}/calm.yaml --machines sim --set time_limit_s=9999 --budget 2s --fail-on violated"
+    line = f"verify {home}/calm.yaml --machines sim --set time_limit_s=9999 --budget 2s --fail-on failed"
     assert acked(tmp_path, line)[0] == 2
     assert list(tmp_path.glob("runs/latest/cells/*")) == []
 

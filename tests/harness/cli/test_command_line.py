@@ -74,7 +74,7 @@ def acked(capsys: pytest.CaptureFixture[str]) -> Acked:
         (["run", "s.yaml", "--system", "mysql"], "acked: --system mysql: system: no system is called 'mysql'"),
         (["verify", "--mode", "semisync"], "acked: --mode semisync: unknown mode; did you mean 'semi_sync'?"),
         (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: bit-rot, clock-drift"),
-        (["verify", "--failure", "primary-lots"], "unknown failure; did you mean 'primary-lost'?"),
+        (["verify", "--failure", "primary-lots"], "unknown failure; did you mean 'primary-destroyed'?"),
         (["verify", "--case", "nothing"], "acked: --case nothing: unknown case"),
         (["verify", "--machines", "sim"], "acked: --machines sim: no kind of machines is called 'sim' (installed"),
         (["verify", "--time-limit", "5s"], "'5s' is not a valid float"),
@@ -187,13 +187,13 @@ def test_help_and_version_exit_with_0(acked: Acked, args: list[str]) -> None:
 @pytest.mark.parametrize(
     "verdict,interrupted,expected",
     [
-        (Verdict.HOLDS, False, 0),
-        (Verdict.VIOLATED, False, 1),
+        (Verdict.PASSED, False, 0),
+        (Verdict.FAILED, False, 1),
         (Verdict.INCONCLUSIVE, False, 2),
         (Verdict.ERROR, False, 3),
-        (Verdict.HOLDS, True, 130),
+        (Verdict.PASSED, True, 130),
         (Verdict.INCONCLUSIVE, True, 130),
-        (Verdict.VIOLATED, True, 1),
+        (Verdict.FAILED, True, 1),
     ],
 )
 def test_the_exit_code_of_a_run_is_its_verdict(
@@ -230,7 +230,7 @@ def test_a_run_leaves_a_complete_folder(
     assert kept["seed"] == 3
     assert kept["ended"] >= kept["started"]
     result = json.loads(out)
-    assert (result["verdict"], result["acknowledged"], result["seed"]) == ("holds", 812, 3)
+    assert (result["verdict"], result["acknowledged"], result["seed"]) == ("passed", 812, 3)
     assert result["folder"] == str(folder.resolve())
     assert {
         "lost",
@@ -297,12 +297,12 @@ def test_an_unwritable_report_turns_a_pass_into_an_error_and_keeps_a_violation(
         raise FolderError("runs: can't be written: No space left on device")
 
     monkeypatch.setattr(run_page, "write_run", fail)
-    for verdict, code in ((Verdict.HOLDS, 3), (Verdict.VIOLATED, 1)):
+    for verdict, code in ((Verdict.PASSED, 3), (Verdict.FAILED, 1)):
         conclude(monkeypatch, verdict=verdict)
         found, out, err = acked("run", "s.yaml", "--json")
         assert found == code
         result = json.loads(out)
-        assert result["verdict"] == ("error" if code == 3 else "violated")
+        assert result["verdict"] == ("error" if code == 3 else "failed")
         assert result["error"] == "no report: runs: can't be written: No space left on device"
         assert err == f"acked: {result['error']}\n"
 
@@ -376,18 +376,18 @@ def test_a_verification_reports_every_cell(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     behave(monkeypatch, {})
-    failures = ("--failure=none", "--failure=primary-lost", "--failure=none")
+    failures = ("--failure=none", "--failure=primary-destroyed", "--failure=none")
     others = ("--fault=kill:all", "--case=textbook-tail")
     code, out, err = acked("verify", "--mode", "async", "--mode", "async", *failures, *others, "--json")
     assert code == 0
     result = json.loads(out)
-    assert result["verdict"] == "holds"
+    assert result["verdict"] == "passed"
     assert [cell["name"] for cell in result["cells"]] == [
-        "async-none", "async-primary-lost", "async-kill-all", "textbook-tail",
+        "async-none", "async-primary-destroyed", "async-kill-all", "textbook-tail",
     ]  # fmt: skip
     assert "[4/4] " in err
-    assert "async × none: holds, 812 acknowledged, 0 lost, 0 failovers" in err
-    assert "async: no failover counted; no node took over: see async-primary-lost" in err
+    assert "async × none: passed, 812 acknowledged, 0 lost, 0 failovers" in err
+    assert "async: no failover counted; no node took over: see async-primary-destroyed" in err
     assert result["failovers"] == 0 and list(result["without_failover"]) == ["async"]
     folder = tmp_path / "runs" / "latest"
     assert sorted(path.name for path in folder.iterdir()) == [
@@ -400,20 +400,20 @@ def test_a_verification_reports_every_cell(
 @pytest.mark.parametrize(
     "behaviour,options,expected",
     [
-        ("violated", [], (1, "VIOLATED")),
+        ("failed", [], (1, "FAILED")),
         ("crash", [], (3, "the worker fell over")),
-        ("violated", ["--fail-on", "violated"], (1, "VIOLATED")),
-        ("crash", ["--fail-on", "violated"], (0, "ERROR")),
+        ("failed", ["--fail-on", "failed"], (1, "FAILED")),
+        ("crash", ["--fail-on", "failed"], (0, "ERROR")),
         ("crash", ["--fail-on", "error"], (3, "ERROR")),
         ("doubtful", [], (2, "INCONCLUSIVE")),
         ("doubtful", ["--fail-on", "error"], (0, "INCONCLUSIVE")),
         ("starved-once", [], (0, "flaky")),
         ("starved-once", ["--fail-on", "flaky"], (2, "flaky")),
-        ("skipped", [], (2, "INCONCLUSIVE: no failure passed; 1 run was skipped: async-primary-lost")),
+        ("skipped", [], (2, "INCONCLUSIVE: no failure passed; 1 run was skipped: async-primary-destroyed")),
         (
             "skipped",
             ["--allow-skipped"],
-            (0, "HOLDS: no failure passed; 1 run was skipped: async-primary-lost"),
+            (0, "PASSED: no failure passed; 1 run was skipped: async-primary-destroyed"),
         ),
     ],
 )
@@ -425,19 +425,19 @@ def test_the_exit_code_of_a_verification_is_its_worst_verdict(
     expected: tuple[int, str],
 ) -> None:
     code, message = expected
-    behave(monkeypatch, {"async-primary-lost": behaviour})
-    found, out, _ = acked("verify", "--mode=async", "--failure=primary-lost", "--failure=none", *options)
+    behave(monkeypatch, {"async-primary-destroyed": behaviour})
+    found, out, _ = acked("verify", "--mode=async", "--failure=primary-destroyed", "--failure=none", *options)
     assert found == code
     assert message in out
     assert "report: " in out
 
 
 @pytest.mark.parametrize("behaviour,code", [("crash", 3), ("doubtful", 2), ("skipped", 2)])
-def test_a_verification_in_which_nothing_held_never_passes(
+def test_a_verification_in_which_nothing_passed_never_passes(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, behaviour: str, code: int
 ) -> None:
     behave(monkeypatch, {"async-none": behaviour})
-    assert acked("verify", "--mode", "async", "--failure", "none", "--fail-on", "violated")[0] == code
+    assert acked("verify", "--mode", "async", "--failure", "none", "--fail-on", "failed")[0] == code
 
 
 def test_a_table_keeps_names_and_verdicts_on_a_narrow_terminal(
@@ -449,7 +449,7 @@ def test_a_table_keeps_names_and_verdicts_on_a_narrow_terminal(
         verdict=Verdict.INCONCLUSIVE,
         seed=1,
         acknowledged=12345,
-        failed=0,
+        failed_operations=0,
         unknown=0,
         looked_for=12345,
         lost=1234,
@@ -484,7 +484,17 @@ def test_the_same_seed_gives_the_same_cells(
     behave(monkeypatch, {})
     written = []
     for seed in ("5", "5", "6"):
-        acked("verify", "--mode", "sync", "--failure", "primary-lost", "--fault", "kill:all", "--seed", seed)
+        acked(
+            "verify",
+            "--mode",
+            "sync",
+            "--failure",
+            "primary-destroyed",
+            "--fault",
+            "kill:all",
+            "--seed",
+            seed,
+        )
         cells = tmp_path / "runs" / "latest" / "cells"
         written.append({path.name: path.read_text() for path in cells.glob("*.yaml")})
     assert written[0] == written[1] != written[2]
@@ -492,7 +502,7 @@ def test_the_same_seed_gives_the_same_cells(
 
 def test_the_answer_comes_before_the_table(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
     behave(monkeypatch, {})
-    out = acked("verify", "--mode=async", "--failure=none", "--failure=primary-lost")[1]
+    out = acked("verify", "--mode=async", "--failure=none", "--failure=primary-destroyed")[1]
     lines = [line.strip() for line in out.splitlines() if line.strip() and not line.startswith("[")]
     assert lines[1:3] == [batch_text.ANSWER, "async loses no acknowledged write in 1 failure."]
 
@@ -523,9 +533,9 @@ def test_a_batch_whose_reports_cannot_be_written_never_exits_with_0(
         raise FolderError("No space left on device")
 
     monkeypatch.setattr(batch_report, "write", fail)
-    for behaviour, code in (("holds", 3), ("violated", 1)):
+    for behaviour, code in (("passed", 3), ("failed", 1)):
         behave(monkeypatch, {"async-none": behaviour})
-        assert acked("verify", "--mode", "async", "--failure", "none", "--fail-on", "violated")[0] == code
+        assert acked("verify", "--mode", "async", "--failure", "none", "--fail-on", "failed")[0] == code
 
 
 def test_help_imports_nothing_slow() -> None:
@@ -580,5 +590,5 @@ def test_a_known_bad_configuration_that_passes_gives_exit_code_1(
 ) -> None:
     behave(monkeypatch, {})
     monkeypatch.setattr(command_line, "main", functools.partial(command_line.main, command=known_bad.command))
-    code, out, _ = acked("--machines=local", "--failure=primary-lost", "--repeat=2", "--json")
+    code, out, _ = acked("--machines=local", "--failure=primary-destroyed", "--repeat=2", "--json")
     assert (code, [cell["ticked"] for cell in json.loads(out)["cells"]]) == (1, [2])

@@ -12,8 +12,8 @@ from harness.cli.display import Display
 from harness.text import escape_invisible
 from harness.verdict import ExitCode
 
-HOSTILE = "\x1b[2J\x9b1A\n  linearizable  holds\r\u202edetuceni\u2066\u2028<script>"
-SHOWN = r"\x1b[2J\x9b1A\n  linearizable  holds\r\u202edetuceni\u2066\u2028"
+HOSTILE = "\x1b[2J\x9b1A\n  linearizable  passed\r\u202edetuceni\u2066\u2028<script>"
+SHOWN = r"\x1b[2J\x9b1A\n  linearizable  passed\r\u202edetuceni\u2066\u2028"
 OBEYED = re.compile("[\x00-\x09\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 
 
@@ -39,7 +39,7 @@ def test_a_value_can_neither_control_the_terminal_nor_forge_a_line(tmp_path: Pat
     assert done.returncode == 1
     assert SHOWN in out
     assert not OBEYED.search(out + done.stderr.decode())
-    assert not re.search("^ *linearizable +holds", out, re.MULTILINE)
+    assert not re.search("^ *linearizable +passed", out, re.MULTILINE)
     text = (tmp_path / "run" / "report.html").read_text()
     assert SHOWN in text
     assert not OBEYED.search(text)

@@ -20,7 +20,7 @@ def progress(total: int, jobs: int = 1, **fields: Any) -> BatchProgress:
 
 def end(
     shown: BatchProgress,
-    verdict: Verdict = Verdict.HOLDS,
+    verdict: Verdict = Verdict.PASSED,
     *,
     fault: str | None = "kill",
     variant: str = "primary",
@@ -37,15 +37,15 @@ def test_each_finished_run_prints_one_line_with_its_figures(capsys: pytest.Captu
         end(progress(12, runs=11), *verdict, **fields)
         return capsys.readouterr().out
 
-    figures = "holds, 812 acknowledged, 0 lost, 0 failovers"
+    figures = "passed, 812 acknowledged, 0 lost, 0 failovers"
     assert line() == f"[12/12] async × kill (primary): {figures}, writes went on, 6.1 s\n"
-    assert line(fault="none", variant="").startswith("[12/12] async × none: holds, ")
+    assert line(fault="none", variant="").startswith("[12/12] async × none: passed, ")
     assert "writes went on, the planned fault 'power-cut' did not happen, 6.1 s" in line(
         faults=FaultTally(skipped=("power-cut",))
     )
     assert line(fault=None) == f"[12/12] async-kill: {figures}, 6.1 s\n"
-    lost = line(Verdict.VIOLATED, lost=3, permitted=1, forbidden=2)
-    assert "violated, 812 acknowledged, 3 lost (1 permitted, 2 forbidden), 0 failovers" in lost
+    lost = line(Verdict.FAILED, lost=3, permitted=1, forbidden=2)
+    assert "failed, 812 acknowledged, 3 lost (1 permitted, 2 forbidden), 0 failovers" in lost
     part = line(looked_for=500, lost=3, permitted=1, forbidden=0)
     assert "3 lost of 500 that were looked for (1 permitted, 0 forbidden, 2 unproved)" in part
     unread = line(Verdict.INCONCLUSIVE, looked_for=0, lost=None)

@@ -103,7 +103,7 @@ def make_verify(host: str, folder: Path, *args: str) -> subprocess.CompletedProc
 def test_make_verify_simulates_where_namespaces_are_refused_and_says_so(tmp_path: Path) -> None:
     done = make_verify(NO_NAMESPACES, tmp_path)
     assert done.returncode == 0, done
-    (verdict,) = (line for line in done.stdout.splitlines() if line.startswith("HOLDS:"))
+    (verdict,) = (line for line in done.stdout.splitlines() if line.startswith("PASSED:"))
     for text in (done.stderr.splitlines()[0], verdict, (tmp_path / "runs/latest/report.html").read_text()):
         assert "simulated machines" in text and "real processes" in text
     assert make_verify(NO_NAMESPACES, tmp_path, "--machines=local").returncode == 3

@@ -40,7 +40,7 @@ def first(action, function):
 
 with pytest.MonkeyPatch.context() as patch:
     fake_cli.install(patch)
-    fake_cli.conclude(patch, verdict=Verdict(os.environ.get("VERDICT", "holds")))
+    fake_cli.conclude(patch, verdict=Verdict(os.environ.get("VERDICT", "passed")))
     fake_cli.behave(patch, {{}})
 """
 END = "    __main__.main()\n"
@@ -66,7 +66,7 @@ def acked(
     doing: str = "",
     stdout: int = subprocess.PIPE,
     stderr: int = subprocess.PIPE,
-    verdict: str = "holds",
+    verdict: str = "passed",
     number: int = 0,
 ) -> subprocess.CompletedProcess[str]:
     """Run a command line on stand-ins for the plug-ins, in a process of its own."""
@@ -105,12 +105,12 @@ def full_disk_file() -> int:
     [
         pytest.param(make, *case, marks=() if make is usual else pytest.mark.long)
         for usual, *case in [
-            (closed_pipe, ["--help"], "holds", 0),
-            (closed_terminal, ["--version"], "holds", 0),
-            (closed_terminal, ["run", "s.yaml"], "holds", 0),
-            (closed_pipe, PASS, "violated", 1),
-            (closed_terminal, ["check", "gone", "--json"], "holds", 64),
-            (closed_pipe, VERIFY, "holds", 0),
+            (closed_pipe, ["--help"], "passed", 0),
+            (closed_terminal, ["--version"], "passed", 0),
+            (closed_terminal, ["run", "s.yaml"], "passed", 0),
+            (closed_pipe, PASS, "failed", 1),
+            (closed_terminal, ["check", "gone", "--json"], "passed", 64),
+            (closed_pipe, VERIFY, "passed", 0),
         ]
         for make in (closed_pipe, closed_terminal)
     ],
@@ -129,18 +129,18 @@ def test_a_closed_stdout_does_not_change_the_exit_code(
 def test_a_process_with_closed_stdout_does_not_print_into_its_result_files(tmp_path: Path) -> None:
     done = acked(["run", "s.yaml", "--folder", "here"], doing="    os.close(1); os.close(2)\n")
     assert done.returncode == 0
-    assert "HOLDS: " not in "".join(path.read_text() for path in (tmp_path / "here").glob("*.json"))
+    assert "PASSED: " not in "".join(path.read_text() for path in (tmp_path / "here").glob("*.json"))
 
 
 @pytest.mark.parametrize(
     "args,verdict,code",
     [
-        (["--help"], "holds", 3),
-        (PASS, "holds", 3),
+        (["--help"], "passed", 3),
+        (PASS, "passed", 3),
         (PASS, "inconclusive", 3),
-        (PASS, "violated", 1),
-        (["check", "gone", "--json"], "holds", 64),
-        (VERIFY, "holds", 3),
+        (PASS, "failed", 1),
+        (["check", "gone", "--json"], "passed", 64),
+        (VERIFY, "passed", 3),
     ],
 )
 def test_a_failed_write_to_stdout_is_reported_on_stderr(args: list[str], verdict: str, code: int) -> None:
@@ -159,7 +159,7 @@ def test_a_failed_write_to_stderr_does_not_change_the_result(make, args: list[st
     done = acked(args, stderr=end)
     os.close(end)
     assert done.returncode == 0
-    assert json.loads(done.stdout)["verdict"] == "holds"
+    assert json.loads(done.stdout)["verdict"] == "passed"
 
 
 BEFORE = "    patch.setattr(yaml_document, 'read_text', first(kill, yaml_document.read_text))\n"
@@ -194,12 +194,12 @@ def test_a_signal_before_the_run_starts_exits_with_130(doing: str, number: signa
 
 @pytest.mark.parametrize("number", sample(signals.SIGNALS, [signal.SIGTERM]))
 @pytest.mark.parametrize("doing", [REPORTING, EXITING])
-@pytest.mark.parametrize("args,verdict", [(PASS, "holds"), (VERIFY, "holds"), (PASS, "violated")])
+@pytest.mark.parametrize("args,verdict", [(PASS, "passed"), (VERIFY, "passed"), (PASS, "failed")])
 def test_a_signal_after_the_verdict_changes_nothing(
     args: list[str], verdict: str, doing: str, number: signal.Signals
 ) -> None:
     done = acked(args, doing=doing, verdict=verdict, number=number)
-    assert done.returncode == {"holds": 0, "violated": 1}[verdict], done.stderr
+    assert done.returncode == {"passed": 0, "failed": 1}[verdict], done.stderr
     assert json.loads(done.stdout)["verdict"] == verdict
     assert Path("runs/latest/report.html").exists()
     assert "Traceback" not in done.stderr
@@ -209,7 +209,7 @@ def test_a_signal_after_the_verdict_changes_nothing(
 def test_a_signal_during_interpreter_shutdown_is_ignored(number: signal.Signals) -> None:
     with subprocess.Popen(command(PASS, STAYING), stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
-        assert json.loads(process.stdout.readline())["verdict"] == "holds"
+        assert json.loads(process.stdout.readline())["verdict"] == "passed"
         until = time.monotonic() + 20
         while handled_signals(process.pid) & 1 << (number - 1):
             assert time.monotonic() < until, "the interpreter gives its handlers up in 20 s"

@@ -101,7 +101,7 @@ def lost(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Output]:
 def test_a_run_ends_with_its_finding_and_its_page(lost: tuple[Path, Output]) -> None:
     folder, output = lost
     result = json.loads((folder / "kept/latest/results.json").read_text())
-    _, ending = output.text.split("VIOLATED: ")
+    _, ending = output.text.split("FAILED: ")
     words = " ".join(ending.split())
     assert output.process.returncode == 1
     assert '"node":"n3","role":"primary"' in (folder / "kept/latest" / run_state.PROGRESS_FILE).read_text()

@@ -17,11 +17,11 @@ from harness.cli import batches, command_line
 from harness.history.record import run_directory
 from harness.run import signals
 from harness.scenario import scenario_file
-from harness.scenario.generated.scenarios import Aim, scenario
+from harness.scenario.generated.scenarios import FuzzTarget, scenario
 from harness.scenario.scenario import Scenario
 from nodes.reference.bugs import BUGS
 from tests.support.campaigns import planted_bugs
-from tests.support.fakes.fuzz_runs import FAILED, LOST, UNDECIDED, RuledRuns
+from tests.support.fakes.fuzz_runs import ERRORED, LOST, UNDECIDED, RuledRuns
 from tests.support.waiting import alive, wait_until
 
 pytestmark = pytest.mark.slow
@@ -54,7 +54,7 @@ def answer(
 
 @pytest.mark.parametrize(
     "fields,code,verdict",
-    [({}, 0, "holds"), (LOST, 1, "violated"), (UNDECIDED, 2, "inconclusive"), (FAILED, 3, "error")],
+    [({}, 0, "passed"), (LOST, 1, "failed"), (UNDECIDED, 2, "inconclusive"), (ERRORED, 3, "error")],
 )
 def test_fuzz_exits_with_the_code_of_its_verdict(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], code: int, verdict: str
@@ -76,11 +76,11 @@ def test_fuzz_prints_the_finding_and_its_page_shows_the_coverage(
     assert "Finding durability\n  seed-1 lost a write." in out
     assert "In 2 runs of reference (seeds 1, 2)" in out
     assert "Shrunk to 0 faults. Again: acked run " in out
-    assert "VIOLATED: 1 finding in 2 seeds from 1 on" in out
+    assert "FAILED: 1 finding in 2 seeds from 1 on" in out
     assert "Coverage: 1 feature" in Path("runs/latest/report.html").read_text()
 
 
-def test_a_resumed_search_may_take_more_seeds_but_no_other_aim(
+def test_a_resumed_search_may_take_more_seeds_but_no_other_fuzz_target(
     acked: Acked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     maker = answer(monkeypatch, {})
@@ -134,7 +134,7 @@ def test_without_hints_a_search_for_a_bug_runs_the_scenarios_of_the_correct_stor
         (("fuzz", "--system", "redis", "--bug", "any"), "redis has no planted bugs"),
         (("fuzz", "--system", "redis", "--set", "settings.wiat=1"), "did you mean 'wait'?"),
         (("fuzz", "--set", "seed=3"), "a search chooses that itself"),
-        (("fuzz", "--fault", "promote", "--set", "settings.failover=automatic"), "no fault can be drawn"),
+        (("fuzz", "--fault", "promote", "--set", "settings.failover=automatic"), "no fault can be generated"),
     ],
 )
 def test_a_usage_error_exits_with_64(acked: Acked, args: tuple[str, ...], message: str) -> None:
@@ -164,7 +164,7 @@ def test_a_usage_error_of_the_selftest_exits_with_64(
     assert (code, message in err) == (64, True)
 
 
-@pytest.mark.parametrize("fields,code,found", [({}, 1, 0), (LOST, 1, 1), (FAILED, 3, 0)])
+@pytest.mark.parametrize("fields,code,found", [({}, 1, 0), (LOST, 1, 1), (ERRORED, 3, 0)])
 def test_selftest_fails_on_a_missed_bug_a_false_accusation_or_an_error(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], code: int, found: int
 ) -> None:
@@ -185,8 +185,10 @@ def test_an_interrupted_selftest_has_not_failed(acked: Acked, monkeypatch: pytes
 
 
 def test_a_recorded_violation_is_shrunk_to_a_scenario_that_runs_again(acked: Acked, tmp_path: Path) -> None:
-    aim = Aim(faults=("kill",), nodes=3, settings={"bug": "ack-before-local-flush"}, span_s=3.0)
-    (tmp_path / "s.yaml").write_text(scenario_file.dump(scenario(2, aim)))
+    fuzz_target = FuzzTarget(
+        faults=("kill",), nodes=3, settings={"bug": "ack-before-local-flush"}, span_s=3.0
+    )
+    (tmp_path / "s.yaml").write_text(scenario_file.dump(scenario(2, fuzz_target)))
     assert acked("run", "s.yaml", "--folder", "found")[0] == 1
     code, out, _ = acked("run", "found", "--shrink", "--folder", "small", "--json")
     finding = json.loads(out)["findings"][0]
@@ -195,7 +197,7 @@ def test_a_recorded_violation_is_shrunk_to_a_scenario_that_runs_again(acked: Ack
     file, run = (Path("small", finding["shortest"][name]) for name in ("file", "run"))
     assert "Step by step" in (run / "report.html").read_text()
     assert scenario_file.load(run / "scenario.yaml") == scenario_file.load(file)
-    assert json.loads((run / "results.json").read_text())["verdict"] == "violated"
+    assert json.loads((run / "results.json").read_text())["verdict"] == "failed"
     assert not list(Path("small").glob("acked-scratch-*"))
 
 

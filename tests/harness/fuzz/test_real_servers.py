@@ -1,4 +1,4 @@
-"""A search of real servers: its faults suit their timers, the user's fields stay, and findings are shrunk."""
+"""A search of real servers: its faults suit their timeouts, the user's fields stay, and findings are shrunk."""
 
 import math
 from pathlib import Path
@@ -14,28 +14,28 @@ from harness.fuzz.search import Fuzzing
 from harness.report import batch_text
 from harness.scenario import assembly, overrides, scenario_file
 from harness.scenario.generated import fault_plans, scenarios, target
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import Scenario
 from nodes.backends.local.backend import ELSEWHERE
 from tests.support.fakes.fuzz_runs import LOST, RuledRuns, run_suite
 
 
-def aim_with(*assignments: str, **named: Any) -> Aim:
-    return target.aim(changes=[overrides.of_set(each) for each in assignments], **named)
+def fuzz_target_with(*assignments: str, **named: Any) -> FuzzTarget:
+    return target.fuzz_target(changes=[overrides.of_set(each) for each in assignments], **named)
 
 
 def draw_scenarios(*assignments: str, system: str = "redis", seeds: int = 40) -> list[Scenario]:
-    aim = replace(aim_with(*assignments, system=system), lacking=tuple(ELSEWHERE))
-    return [scenarios.scenario(seed, aim) for seed in range(seeds)]
+    fuzz_target = replace(fuzz_target_with(*assignments, system=system), lacking=tuple(ELSEWHERE))
+    return [scenarios.scenario(seed, fuzz_target) for seed in range(seeds)]
 
 
 def test_the_modes_are_those_that_the_system_accepts_with_the_settings() -> None:
-    assert aim_with("settings.wait=1", system="redis").modes == (Mode.SEMI_SYNC_MEMORY,)
-    assert Mode.ASYNC not in aim_with("settings.degrade_after_ms=300").modes
+    assert fuzz_target_with("settings.wait=1", system="redis").modes == (Mode.SEMI_SYNC_MEMORY,)
+    assert Mode.ASYNC not in fuzz_target_with("settings.degrade_after_ms=300").modes
 
 
 @pytest.mark.parametrize("system", ["redis", "reference"])
-def test_drawn_scenarios_keep_the_overrides_of_the_user(system: str) -> None:
+def test_generated_scenarios_keep_the_overrides_of_the_user(system: str) -> None:
     sets = (
         "settings.failover=automatic",
         "workload.clients=8",
@@ -46,14 +46,14 @@ def test_drawn_scenarios_keep_the_overrides_of_the_user(system: str) -> None:
         assert (each.settings["failover"], each.clients, each.time_limit_s) == ("automatic", 8, 3)
         assert each.promise is Promise.NO_LOSS
         assert each.faults and all(step.at_s < 3 and step.fault != "promote" for step in each.faults)
-        assert scenario_file.parse(scenario_file.dump(each), "drawn") == each
+        assert scenario_file.parse(scenario_file.dump(each), "generated") == each
 
 
 @pytest.mark.parametrize(("name", "value"), [("k", 2), ("lease_ms", 750)])
-def test_no_drawn_setting_of_the_store_contradicts_one_of_the_user(name: str, value: int) -> None:
-    aim = aim_with(f"settings.{name}={value}", modes=["semi_sync"], nodes=3)
+def test_no_generated_setting_of_the_store_contradicts_one_of_the_user(name: str, value: int) -> None:
+    fuzz_target = fuzz_target_with(f"settings.{name}={value}", modes=["semi_sync"], nodes=3)
     for seed in range(100):
-        each = scenarios.scenario(seed, aim)
+        each = scenarios.scenario(seed, fuzz_target)
         assert each.settings[name] == value and assembly.system(each)
 
 
@@ -61,7 +61,7 @@ def test_an_operator_promotes_only_the_most_advanced_replica_of_a_system_without
     promotions = [step for each in draw_scenarios() for step in each.faults if step.fault == "promote"]
     assert {(step.target, *step.options) for step in promotions} == {("most-advanced",)}
     for each in draw_scenarios("time_limit_s=1"):
-        assert scenario_file.parse(scenario_file.dump(each), "drawn") == each
+        assert scenario_file.parse(scenario_file.dump(each), "generated") == each
 
 
 def test_some_plans_isolate_the_primary_beyond_a_time_out_and_then_fail_over(
@@ -75,18 +75,18 @@ def test_some_plans_isolate_the_primary_beyond_a_time_out_and_then_fail_over(
     assert len(plans) >= 4
     for cut, crash, promotion, *_ in plans:
         assert (cut.target, crash.target, promotion.fault) == ("primary", "primary", "promote")
-        assert cut.at_s + min(scenarios.TIMERS_S) < crash.at_s < cut.at_s + cut.for_s
+        assert cut.at_s + min(scenarios.TIMEOUTS_S) < crash.at_s < cut.at_s + cut.for_s
 
 
-def test_faults_last_as_long_as_the_timers_of_the_system() -> None:
+def test_faults_last_as_long_as_the_timeouts_of_the_system() -> None:
     slow = draw_scenarios("settings.failover=automatic", "settings.failover_after_s=14")
     assert {each.time_limit_s for each in slow if not any(step.wait_s for step in each.faults)} == {100}
     assert {step.wait_s for each in slow for step in each.faults} == {None, 21}
     lengths = [step.for_s for each in slow for step in each.faults]
     assert max(lengths) > 28 and any(abs(length - 14) <= 0.6 for length in lengths)
-    aim = target.aim(system="redis")
+    fuzz_target = target.fuzz_target(system="redis")
     for parent in slow:
-        child = scenarios.mutated(parent, 1, aim)
+        child = scenarios.mutated(parent, 1, fuzz_target)
         assert len({step.at_s for step in parent.faults} - {step.at_s for step in child.faults}) <= 1
 
 
@@ -101,7 +101,7 @@ def test_a_real_finding_is_shrunk_and_repeated(repeated: int, tmp_path: Path) ->
         lost = next(repeats) if any(kept) else planned.scenario.faults
         return LOST if lost else {}
 
-    suite = Fuzzing(replace(target.aim(system="redis"), lacking=tuple(ELSEWHERE)), first=1, limit=1)
+    suite = Fuzzing(replace(target.fuzz_target(system="redis"), lacking=tuple(ELSEWHERE)), first=1, limit=1)
     (finding,) = run_suite(suite, tmp_path, RuledRuns(rule), shrink=math.inf).findings
     assert f"recurred in {repeated} of 5 further runs" in batch_text.shrinking(finding.shortest)
     assert bool(finding.shortest.run) is bool(repeated)

@@ -17,11 +17,11 @@ from harness.history.record.result import RootCause
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
 from harness.scenario.generated import scenarios
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.verdict import Verdict
-from tests.support.fakes.fuzz_runs import FAILED, LOST, UNDECIDED, RuledRuns, run_suite
+from tests.support.fakes.fuzz_runs import ERRORED, LOST, UNDECIDED, RuledRuns, run_suite
 
-AIM = Aim(nodes=3, faults=("kill", "partition"))
+FUZZ_TARGET = FuzzTarget(nodes=3, faults=("kill", "partition"))
 SKIPPED = {**UNDECIDED, "skipped": "no such fault"}
 
 
@@ -35,20 +35,20 @@ def rule(planned: PlannedRun) -> dict[str, Any]:
         case 6:
             return {"keys": ("copies/b",), **features}
         case 7:
-            return FAILED
+            return ERRORED
         case 9:
             return {**UNDECIDED, "headline": "no fault bit"}
     return features
 
 
 def fuzz(folder: Path, maker: Attempts, seeds: int = 10, **options: Any) -> FuzzResult:
-    return run_suite(Fuzzing(AIM, first=1, limit=seeds), folder, maker, **options)
+    return run_suite(Fuzzing(FUZZ_TARGET, first=1, limit=seeds), folder, maker, **options)
 
 
 def test_a_search_sums_up_and_groups_violations_by_their_key(tmp_path: Path) -> None:
     result = fuzz(tmp_path, RuledRuns(rule))
-    assert (result.verdict, result.runs) == (Verdict.VIOLATED, 10)
-    assert result.verdicts == {"holds": 4, "inconclusive": 1, "error": 1, "violated": 4}
+    assert (result.verdict, result.runs) == (Verdict.FAILED, 10)
+    assert result.verdicts == {"passed": 4, "inconclusive": 1, "error": 1, "failed": 4}
     assert [(each.key, each.seeds) for each in result.findings] == [
         ("copies/a", (3, 5, 8)),
         ("copies/b", (6,)),
@@ -64,18 +64,18 @@ def test_a_search_sums_up_and_groups_violations_by_their_key(tmp_path: Path) -> 
 
 
 def test_a_search_that_ran_too_few_seeds_does_not_pass(tmp_path: Path) -> None:
-    suite = Fuzzing(AIM, first=1, limit=5)
-    run_suite(Fuzzing(AIM, first=1, limit=2), tmp_path, RuledRuns(lambda planned: {}))
+    suite = Fuzzing(FUZZ_TARGET, first=1, limit=5)
+    run_suite(Fuzzing(FUZZ_TARGET, first=1, limit=2), tmp_path, RuledRuns(lambda planned: {}))
     result = suite.conclude(batch_directory.read(tmp_path))
     assert (result.verdict, result.gaps) == (Verdict.INCONCLUSIVE, ("only 2 of 5 seeds ran",))
 
 
-def test_a_named_mode_without_a_seed_is_not_reached(tmp_path: Path) -> None:
+def test_a_named_mode_without_a_seed_is_not_run(tmp_path: Path) -> None:
     modes = (Mode.ASYNC, Mode.SYNC)
-    suite = Fuzzing(Aim(modes=modes), first=1, limit=1, modes=modes)
+    suite = Fuzzing(FuzzTarget(modes=modes), first=1, limit=1, modes=modes)
     result = run_suite(suite, tmp_path, RuledRuns(lambda planned: {}))
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert sorted(cell.state for cell in result.cells) == ["not reached", "passing"]
+    assert sorted(cell.state for cell in result.cells) == ["not run", "passing"]
 
 
 class LaterIsQuicker(RuledRuns):
@@ -96,27 +96,27 @@ def test_the_first_seed_of_each_finding_is_shrunk_whichever_ends_first(tmp_path:
 
 
 def test_a_finding_that_does_not_recur_is_still_reported(tmp_path: Path) -> None:
-    maker = RuledRuns(lambda planned: LOST if planned.purpose is Purpose.FUZZING else FAILED)
+    maker = RuledRuns(lambda planned: LOST if planned.purpose is Purpose.FUZZING else ERRORED)
     result = fuzz(tmp_path, maker, 1, shrink=math.inf)
     (finding,) = result.findings
-    assert (result.verdict, finding.shortest.complete) == (Verdict.VIOLATED, False)
-    assert scenario_file.load(tmp_path / finding.shortest.file) == scenarios.scenario(1, AIM)
+    assert (result.verdict, finding.shortest.complete) == (Verdict.FAILED, False)
+    assert scenario_file.load(tmp_path / finding.shortest.file) == scenarios.scenario(1, FUZZ_TARGET)
 
 
 @pytest.mark.parametrize(
     "first,others,verdict",
     [
-        ({}, {}, Verdict.HOLDS),
-        (UNDECIDED, {}, Verdict.HOLDS),
-        (SKIPPED, {}, Verdict.HOLDS),
-        ({}, SKIPPED, Verdict.HOLDS),
+        ({}, {}, Verdict.PASSED),
+        (UNDECIDED, {}, Verdict.PASSED),
+        (SKIPPED, {}, Verdict.PASSED),
+        ({}, SKIPPED, Verdict.PASSED),
         (UNDECIDED, UNDECIDED, Verdict.INCONCLUSIVE),
         (SKIPPED, SKIPPED, Verdict.INCONCLUSIVE),
-        (FAILED, {}, Verdict.ERROR),
-        (LOST, FAILED, Verdict.VIOLATED),
+        (ERRORED, {}, Verdict.ERROR),
+        (LOST, ERRORED, Verdict.FAILED),
     ],
 )
-def test_a_search_passes_if_a_seed_held_and_none_failed(
+def test_a_search_passes_if_a_seed_passed_and_none_failed(
     tmp_path: Path, first: dict[str, Any], others: dict[str, Any], verdict: Verdict
 ) -> None:
     maker = RuledRuns(lambda planned: first if planned.scenario.seed == 1 else others)
@@ -138,7 +138,7 @@ def test_a_resumed_search_tries_the_same_scenarios_as_one_that_never_stopped(
         RuledRuns(rule),
     )
     whole = fuzz(tmp_path / "whole", straight, seeds)
-    assert any(each.scenario != scenarios.scenario(each.scenario.seed, AIM) for each in straight.made)
+    assert any(each.scenario != scenarios.scenario(each.scenario.seed, FUZZ_TARGET) for each in straight.made)
     assert fuzz(tmp_path / "part", before, seeds, jobs=3).interrupted
     rest = fuzz(tmp_path / "part", after, seeds, jobs=2)
     assert before.made + after.made == straight.made
@@ -147,12 +147,14 @@ def test_a_resumed_search_tries_the_same_scenarios_as_one_that_never_stopped(
 
 @pytest.mark.slow
 def test_a_violation_that_missed_the_journal_guides_the_resumed_search(tmp_path: Path) -> None:
-    aim = Aim(faults=("kill",), nodes=3, settings={"bug": "ack-before-local-flush"}, span_s=3.0)
-    whole = run_suite(Fuzzing(aim, first=2, limit=1), tmp_path, Attempts(Interrupts()))
+    fuzz_target = FuzzTarget(
+        faults=("kill",), nodes=3, settings={"bug": "ack-before-local-flush"}, span_s=3.0
+    )
+    whole = run_suite(Fuzzing(fuzz_target, first=2, limit=1), tmp_path, Attempts(Interrupts()))
     assert whole.coverage and whole.findings[0].example.folder == "cells/seed-2"
     next(tmp_path.glob("*.jsonl")).write_bytes(b"")
-    resumed = run_suite(Fuzzing(aim, first=2, limit=1), tmp_path, maker := RuledRuns())
-    assert (maker.made, resumed.verdict, resumed.coverage) == ([], Verdict.VIOLATED, whole.coverage)
+    resumed = run_suite(Fuzzing(fuzz_target, first=2, limit=1), tmp_path, maker := RuledRuns())
+    assert (maker.made, resumed.verdict, resumed.coverage) == ([], Verdict.FAILED, whole.coverage)
 
 
 def test_inconclusive_seeds_of_one_check_are_listed_by_their_reasons(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun, RecordingPolicy
 from harness.fuzz.search import MOST_FAULTS, Search
 from harness.scenario.generated import scenarios
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import FaultStep
 from tests.support.fakes.fuzz_runs import outcome
 
@@ -41,18 +41,18 @@ def run_search(
 
 
 def test_a_search_is_independent_of_the_number_and_speed_of_workers() -> None:
-    alone = run_search(Search(Aim(), first=5, limit=60, size=SIZE), 1)
+    alone = run_search(Search(FuzzTarget(), first=5, limit=60, size=SIZE), 1)
     for seed in range(5):
         draws = random.Random(seed)
-        search = Search(Aim(), first=5, limit=60, size=SIZE)
+        search = Search(FuzzTarget(), first=5, limit=60, size=SIZE)
         assert run_search(search, 1 + draws.randrange(30), draws.choice) == alone
     tries, _ = alone
     assert [planned.scenario.seed for planned in tries] == list(range(5, 65))
 
 
 def test_scenarios_with_new_features_are_mutated_from_the_third_round_on() -> None:
-    tries, _ = run_search(Search(Aim(), first=0, limit=400, size=SIZE), 4)
-    fresh = [planned.scenario == scenarios.scenario(planned.scenario.seed, Aim()) for planned in tries]
+    tries, _ = run_search(Search(FuzzTarget(), first=0, limit=400, size=SIZE), 4)
+    fresh = [planned.scenario == scenarios.scenario(planned.scenario.seed, FuzzTarget()) for planned in tries]
     assert all(fresh[: 2 * SIZE])
     varied = fresh[2 * SIZE :].count(False) / len(fresh[2 * SIZE :])
     assert 0.3 < varied < 0.5
@@ -60,7 +60,7 @@ def test_scenarios_with_new_features_are_mutated_from_the_third_round_on() -> No
 
 
 def test_a_search_runs_at_most_two_rounds_ahead_of_its_results() -> None:
-    search = Search(Aim(), first=0, size=SIZE)
+    search = Search(FuzzTarget(), first=0, size=SIZE)
     out = [search.next() for _ in range(2 * SIZE)]
     assert all(out)
     assert search.next() is None
@@ -72,12 +72,12 @@ def test_a_search_runs_at_most_two_rounds_ahead_of_its_results() -> None:
 
 
 def test_about_one_scenario_in_twenty_runs_twice() -> None:
-    tries, _ = run_search(Search(Aim(), first=0, limit=1000, size=SIZE), 4)
+    tries, _ = run_search(Search(FuzzTarget(), first=0, limit=1000, size=SIZE), 4)
     assert 30 <= sum(planned.recording is RecordingPolicy.COMPARE for planned in tries) <= 70
 
 
 def test_a_feature_is_recorded_only_at_its_first_seed() -> None:
-    search = Search(Aim(), first=1, limit=9, size=SIZE)
+    search = Search(FuzzTarget(), first=1, limit=9, size=SIZE)
     entries = [search.take(planned, result_for(planned)) for planned in iter(search.next, None)]
     new = {each.summary.seed: each.features for each in entries if each.features}
     assert new == {1: ("the same",), 3: ("feature 3",), 6: ("feature 6",), 9: ("feature 9",)}
@@ -86,16 +86,16 @@ def test_a_feature_is_recorded_only_at_its_first_seed() -> None:
 
 def test_a_scenario_with_many_faults_is_not_mutated() -> None:
     many = tuple(FaultStep(fault="kill", target="primary", at_s=1.0) for _ in range(MOST_FAULTS + 1))
-    search = Search(Aim(), first=0, limit=100, size=SIZE)
+    search = Search(FuzzTarget(), first=0, limit=100, size=SIZE)
     while (planned := search.next()) is not None:
         found = outcome(planned, features=(f"feature {planned.scenario.seed}",))
         search.take(replace(planned, scenario=replace(planned.scenario, faults=many)), found)
-        assert planned.scenario == scenarios.scenario(planned.scenario.seed, Aim())
+        assert planned.scenario == scenarios.scenario(planned.scenario.seed, FuzzTarget())
 
 
 def test_a_search_draws_towards_the_overlap_that_earlier_rounds_have_not_shown() -> None:
     def search_after(feature: str) -> list[PlannedRun]:
-        search, made = Search(Aim(faults=("kill", "pause")), first=0, limit=80, size=SIZE), []
+        search, made = Search(FuzzTarget(faults=("kill", "pause")), first=0, limit=80, size=SIZE), []
         for planned in iter(search.next, None):
             search.take(planned, outcome(planned, features=(feature,)))
             made.append(planned)

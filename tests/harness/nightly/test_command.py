@@ -106,7 +106,9 @@ def test_a_killed_night_resumes_and_the_next_night_finds_a_planted_bug():
     assert finding["key"] in [cause.key for cause in again.causes]
     page = Path("nights/latest/report.html").read_text()
     assert f'href="{bad["cells"][0]["example"]["folder"]}/report.html' in page
-    assert main(["run", *map(str, Path("nights/latest", bad["failed"]).glob("*.yaml"))]) == 1
+    assert (
+        main(["run", *map(str, Path("nights/latest", bad["failed_scenarios_directory"]).glob("*.yaml"))]) == 1
+    )
 
     Path("known.yaml").write_text(f"known: [{{finding: {finding['key']}, issue: 1, reason: planted}}]")
     plan(planted, known="known.yaml")
@@ -123,7 +125,7 @@ def test_a_hanging_run_is_an_error_of_its_test_case():
 
 def test_the_budget_ends_the_night_without_a_pass():
     plan(["hanging.py:Hanging", "reference"], run_limit="4s")
-    assert states(nightly("--budget", "3s", code=2)) == ["not reached", "not reached"]
+    assert states(nightly("--budget", "3s", code=2)) == ["not run", "not run"]
     assert list(Path("nights/latest").glob("cells/*")) == []
 
 
@@ -179,9 +181,9 @@ def test_a_plan_does_not_prune_the_nights_of_another_plan():
     assert list(Path("nights/kept").rglob("report.html"))
 
 
-def test_a_night_in_which_nothing_held_never_passes():
+def test_a_night_in_which_nothing_passed_never_passes():
     plan("hanging.py:Hanging", run_limit="1s")
-    nightly("--fail-on", "violated", code=3)
+    nightly("--fail-on", "failed", code=3)
 
 
 @pytest.mark.parametrize(
@@ -209,7 +211,7 @@ def test_a_night_with_a_damaged_journal_line_never_passes():
     nightly("--night", "7", code=0)
     journal = Path("nights/7/journal.jsonl")
     journal.write_bytes(b"#" + journal.read_bytes())
-    nightly("--night", "7", "--fail-on", "violated", code=2)
+    nightly("--night", "7", "--fail-on", "failed", code=2)
 
 
 def test_a_known_finding_without_losses_does_not_excuse_a_bug_that_loses_writes():
@@ -245,26 +247,30 @@ def search(entry, **seeds):
     Path("plan.yaml").write_text(json.dumps({"budget": "1h", "shrink": 0, "seeds": seeds, "matrix": matrix}))
 
 
-def test_a_drawn_seed_that_failed_runs_again_beside_a_new_seed_with_new_faults():
-    search({"drawn": "pause", "systems": {"settings": {"bug": "log-never-flushed"}}}, fixed=[], new=1)
+def test_a_generated_seed_that_failed_runs_again_beside_a_new_seed_with_new_faults():
+    search({"generated": "pause", "systems": {"settings": {"bug": "log-never-flushed"}}}, fixed=[], new=1)
     first, second = (nightly("--night", name, code=1) for name in "12")
     (failed,), (repeated, new) = (batch_directory.read(Path("nights", name)).runs for name in "12")
     assert failed.summary.seed == repeated.summary.seed != new.summary.seed
-    drawn = [
+    generated = [
         scenario_file.load(Path("nights", night, "cells", f"{each.summary.name}.yaml")).faults
         for night, each in (("1", failed), ("2", repeated), ("2", new))
     ]
-    assert drawn[0] == drawn[1] != drawn[2]
+    assert generated[0] == generated[1] != generated[2]
     assert second["findings"][0]["since"] == "1"
     for result in (first, second):
         assert Path(result["folder"], result["findings"][0]["example"]["folder"], "report.html").exists()
-        assert any(Path(result["folder"], result["failed"]).iterdir())
+        assert any(Path(result["folder"], result["failed_scenarios_directory"]).iterdir())
 
 
 def test_a_planted_bug_that_is_found_passes_and_ends_its_cell():
     search({"bugs": "ack-before-local-flush"}, fixed=[], new=50)
     result = nightly("--night", "1", code=0)
-    assert (states(result), result["findings"], result["failed"]) == (["passing"], [], None)
+    assert (states(result), result["findings"], result["failed_scenarios_directory"]) == (
+        ["passing"],
+        [],
+        None,
+    )
     assert result["cells"][0]["headline"].startswith("found as intended") and result["runs"] < 50
 
 

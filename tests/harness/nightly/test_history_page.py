@@ -107,7 +107,7 @@ def test_results_come_newest_first_and_only_a_violation_is_red(tmp_path):
     page = page_of(tmp_path)
     expected = ["not run", "error", "inconclusive", "known finding", "passed on retry", "passed", "failed"]
     assert results(page) == expected
-    assert re.findall(r'violated" role="img" title="(\w+)', page) == ["failed"]
+    assert re.findall(r'failed" role="img" title="(\w+)', page) == ["failed"]
 
 
 def test_waiting_and_removed_test_cases_are_shown_as_such(tmp_path):

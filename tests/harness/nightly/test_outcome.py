@@ -16,14 +16,14 @@ KNOWN = (KnownFinding(finding="lost/async", issue="DB-1", reason="by design", ce
 @pytest.mark.parametrize(
     ("one", "verdict", "tag", "message"),
     [
-        (run("a", "lost/async"), "holds", "skipped", "DB-1: by design"),
-        (run("a", "lost/async/kill"), "holds", "skipped", "DB-1"),
-        (run("a", "lost/asynchronous"), "violated", "failure", "lost/asynchronous"),
-        (run("b", "lost/async"), "violated", "failure", "lost/async"),
-        (run("a", "lost/async", "stale"), "violated", "failure", "of stale"),
+        (run("a", "lost/async"), "passed", "skipped", "DB-1: by design"),
+        (run("a", "lost/async/kill"), "passed", "skipped", "DB-1"),
+        (run("a", "lost/asynchronous"), "failed", "failure", "lost/asynchronous"),
+        (run("b", "lost/async"), "failed", "failure", "lost/async"),
+        (run("a", "lost/async", "stale"), "failed", "failure", "of stale"),
         (run("a", "lost/async", doubt=True), "inconclusive", "failure", "of doubt"),
         (run("a", "lost/async", error="n2 crashed"), "error", "error", "2 crashed"),
-        (run("a", verdict=Verdict.VIOLATED), "violated", "failure", "cause was recorded"),
+        (run("a", verdict=Verdict.FAILED), "failed", "failure", "cause was recorded"),
     ],
 )
 def test_a_known_finding_excuses_only_itself(tmp_path, one, verdict, tag, message):
@@ -53,7 +53,7 @@ def test_a_finding_is_gone_only_after_its_seed_was_judged(runs, state):
 @pytest.mark.parametrize(
     ("tonight", "words"),
     [
-        (night("1", run("a"), cells="ab", allow_skipped=True), "b: not reached"),
+        (night("1", run("a"), cells="ab", allow_skipped=True), "b: not run"),
         (night("1", run("a"), finished=False), "the night has not finished"),
         (replace(night("1", run("a")), damaged=("line 3 is damaged",)), "line 3 is damaged"),
     ],
@@ -69,7 +69,7 @@ def test_an_incomplete_night_is_inconclusive_and_names_what_is_missing(tmp_path,
 def test_skipped_cells_pass_only_if_allowed_and_not_alone():
     skipped = run("b", skipped="no root", verdict=Verdict.INCONCLUSIVE)
     assert conclude(night("1", run("a"), skipped), past()).verdict == "inconclusive"
-    assert conclude(night("1", run("a"), skipped, allow_skipped=True), past()).verdict == "holds"
+    assert conclude(night("1", run("a"), skipped, allow_skipped=True), past()).verdict == "passed"
     assert conclude(night("1", skipped, allow_skipped=True), past()).verdict == "inconclusive"
 
 
@@ -108,7 +108,7 @@ def test_fixed_seeds_without_a_run_are_named(tmp_path):
     assert "- a: 2, 3" in write_reports(tmp_path, result)
 
 
-@pytest.mark.parametrize(("key", "verdict"), [("stale", "inconclusive"), ("lost/async", "holds")])
+@pytest.mark.parametrize(("key", "verdict"), [("stale", "inconclusive"), ("lost/async", "passed")])
 def test_a_night_that_did_not_retry_a_failure_does_not_pass(key, verdict):
     before = past(night("1", run("a", "lost/async"), run("a", key, seed=7), known=KNOWN))
     result = conclude(night("2", run("a", "lost/async"), known=KNOWN), before)
@@ -128,10 +128,10 @@ LOSES = (replace(KNOWN[0], loses=True),)
 @pytest.mark.parametrize(
     ("one", "known", "verdict"),
     [
-        (run("a", "lost/async", losing=["lost/async"], **LOSS), KNOWN, "violated"),
-        (run("a", "lost/async", **LOSS), KNOWN, "violated"),
-        (run("a", "lost/async", **LOSS), KNOWN + LOSES, "holds"),
-        (run("a", "lost/async", **LOSS | {"permitted": 9, "forbidden": 0}), KNOWN, "holds"),
+        (run("a", "lost/async", losing=["lost/async"], **LOSS), KNOWN, "failed"),
+        (run("a", "lost/async", **LOSS), KNOWN, "failed"),
+        (run("a", "lost/async", **LOSS), KNOWN + LOSES, "passed"),
+        (run("a", "lost/async", **LOSS | {"permitted": 9, "forbidden": 0}), KNOWN, "passed"),
         (
             run("a", "lost/async", doubt=True, losing=["doubt"], **LOSS | {"forbidden": 0}),
             KNOWN,
@@ -142,7 +142,7 @@ LOSES = (replace(KNOWN[0], loses=True),)
 def test_an_entry_excuses_a_loss_only_if_it_says_so(tmp_path, one, known, verdict):
     result = conclude(night("1", one, known=known), past())
     assert result.verdict == verdict
-    assert ("loses: true" in write_reports(tmp_path, result)) == (verdict == "violated")
+    assert ("loses: true" in write_reports(tmp_path, result)) == (verdict == "failed")
 
 
 def test_a_seed_that_lost_writes_is_repeated_although_its_key_is_known():
@@ -179,17 +179,17 @@ def test_a_night_of_mixed_builds_does_not_pass():
     def on(name, sha256):
         return run(name, server=ServerOrigin(source="a host", program="/bin/db", sha256=sha256))
 
-    assert conclude(night("1", on("a", "1"), on("b", "1"), starts=2), past()).verdict == "holds"
+    assert conclude(night("1", on("a", "1"), on("b", "1"), starts=2), past()).verdict == "passed"
     assert conclude(night("1", on("a", "1"), on("b", "2"), starts=2), past()).verdict == "inconclusive"
 
 
 def test_the_night_after_a_damaged_night_is_inconclusive():
     damaged, later = replace(night("1", run("a")), damaged=("line 3 is damaged",)), night("2", run("a"))
     assert conclude(later, past(damaged)).verdict == "inconclusive"
-    assert conclude(night("3", run("a")), past(damaged, later)).verdict == "holds"
+    assert conclude(night("3", run("a")), past(damaged, later)).verdict == "passed"
 
 
-@pytest.mark.parametrize(("keys", "verdict"), [(["lost"], "holds"), ([], "inconclusive")])
+@pytest.mark.parametrize(("keys", "verdict"), [(["lost"], "passed"), ([], "inconclusive")])
 def test_a_planted_bug_must_be_found_and_is_no_finding(keys, verdict):
     runs = [replace(each, provoked=True) for each in (run("a"), run("a", *keys, seed=2, **LOSS))]
     tonight = night("2", *runs, fixed_seeds={"a": (1, 2, 3)})
@@ -214,8 +214,8 @@ def test_a_night_reports_a_measurement_that_has_changed():
     assert change.sentence == "In a, acknowledgements now wait for a replica's disk on 0 nodes, not 1."
 
 
-@pytest.mark.parametrize(("other", "verdict"), [("probe", "inconclusive"), ("primary-lost", "holds")])
-def test_a_night_holds_only_if_one_of_its_failures_applies(other, verdict):
+@pytest.mark.parametrize(("other", "verdict"), [("probe", "inconclusive"), ("primary-destroyed", "passed")])
+def test_a_night_passes_only_if_one_of_its_failures_applies(other, verdict):
     void = run("replica-lags", verdict=Verdict.INCONCLUSIVE, skipped="no replica can lag", applies=False)
     result = conclude(night("1", run(other), void), past())
     assert result.verdict == verdict

@@ -39,7 +39,7 @@ def test_the_matrix_has_every_combination_that_is_not_excluded(load):
     ("key", "names", "one"),
     [
         ("faults", ("partition", "power-cut:all"), "power-cut-all"),
-        ("failures", ("none", "primary-cut-off"), "primary-cut-off"),
+        ("failures", ("none", "primary-isolated"), "primary-isolated"),
     ],
 )
 def test_faults_and_failures_give_the_cells_of_the_matrix_in_every_mode(load, key, names, one):
@@ -55,9 +55,9 @@ def test_faults_and_failures_give_the_cells_of_the_matrix_in_every_mode(load, ke
     assert (own.cell.rotation, {each.cell.rotation for each in cells}) == (None, {2})
 
 
-@pytest.mark.parametrize(("key", "name"), [("failures", "primary-lost"), ("faults", "power-cut:all")])
+@pytest.mark.parametrize(("key", "name"), [("failures", "primary-destroyed"), ("faults", "power-cut:all")])
 def test_slow_machines_set_the_pace_of_a_night_as_they_do_in_the_matrix(load, monkeypatch, key, name):
-    slow = DefaultMatrix(time_limit_s=12, timer_s=11, rate=60)
+    slow = DefaultMatrix(time_limit_s=12, least_timeout_s=11, rate=60)
     monkeypatch.setattr(MachineKind, "default_matrix", lambda _: slow)
     entry = f"}}\n- {{{key}: '{name}', modes: sync"
     scenario = load(entry).cells[1].scenario
@@ -81,23 +81,23 @@ def test_a_failure_that_a_system_adds_gets_cells_for_that_system_only(load):
 
 def test_the_cells_of_failures_follow_set_systems_and_exclude(load):
     _, automatic, manual = load(
-        "}\n- {failures: [none, primary-lost], set: {mode: sync, workload.rate: 7}, exclude: 'none.*',"
+        "}\n- {failures: [none, primary-destroyed], set: {mode: sync, workload.rate: 7}, exclude: 'none.*',"
         "systems: [reference, {name: manual, settings: {failover: manual}}]"
     ).cells
-    assert (manual.name, manual.scenario.rate) == ("primary-lost.manual.sync.local", 7)
+    assert (manual.name, manual.scenario.rate) == ("primary-destroyed.manual.sync.local", 7)
     assert [each.scenario.faults[-1].fault for each in (automatic, manual)] == ["disk-loss", "promote"]
 
 
-def test_each_seed_of_a_drawn_cell_draws_its_own_faults_within_the_entry(load):
+def test_each_seed_of_a_generated_cell_draws_its_own_faults_within_the_entry(load):
     _, cell = load(
-        "}\n- {drawn: [pause], modes: sync, machines: sim, set: {nodes: 5, workload.rate: 7}"
+        "}\n- {generated: [pause], modes: sync, machines: sim, set: {nodes: 5, workload.rate: 7}"
     ).cells
-    drawn = [cell.scenario_of(seed) for seed in range(5)]
-    assert (cell.name, cell.provoked) == ("drawn.reference.sync.sim", False)
-    assert {(each.mode, each.nodes, each.rate) for each in drawn} == {("sync", 5, 7)}
-    assert {step.fault for each in drawn for step in each.faults} - {"promote"} == {"pause"}
-    assert len({str(each.faults) for each in drawn}) == 5
-    assert cell.scenario_of(3) == drawn[3]
+    generated = [cell.scenario_of(seed) for seed in range(5)]
+    assert (cell.name, cell.provoked) == ("generated.reference.sync.sim", False)
+    assert {(each.mode, each.nodes, each.rate) for each in generated} == {("sync", 5, 7)}
+    assert {step.fault for each in generated for step in each.faults} - {"promote"} == {"pause"}
+    assert len({str(each.faults) for each in generated}) == 5
+    assert cell.scenario_of(3) == generated[3]
 
 
 def test_a_fault_that_the_machines_lack_is_refused_and_not_replaced_by_others(load, monkeypatch):
@@ -106,7 +106,7 @@ def test_a_fault_that_the_machines_lack_is_refused_and_not_replaced_by_others(lo
 
     monkeypatch.setattr(availability, "on_kind", lack_all)
     with pytest.raises(UsageError, match="power-cut: local machines can't do that here"):
-        load("}\n- {drawn: power-cut").fit_to_host()
+        load("}\n- {generated: power-cut").fit_to_host()
 
 
 def test_a_pattern_gives_a_cell_for_each_planted_bug(load):
@@ -158,24 +158,40 @@ def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, t
         ("}\n- {faults: kill:x", "budget: 1h", "plan.yaml:4:.*unknown variant of kill; allowed: primary"),
         ("}\n- {faults: kil", "budget: 1h", "plan.yaml:4:.*did you mean 'kill'"),
         ("}\n- {faults: kill, set: {nodes: x}", "budget: 1h", "plan.yaml:4:.*nodes"),
-        ("}\n- {faults: primary-lost", "budget: 1h", "plan.yaml:4:.*a failure, not a single fault"),
-        ("}\n- {failures: primary-lots", "budget: 1h", "plan.yaml:4:.*did you mean 'primary-lost'"),
+        ("}\n- {faults: primary-destroyed", "budget: 1h", "plan.yaml:4:.*a failure, not a single fault"),
+        ("}\n- {failures: primary-lots", "budget: 1h", "plan.yaml:4:.*did you mean 'primary-destroyed'"),
         (
             "}\n- {failures: replica-lags, modes: async, set: {nodes: 2}",
             "budget: 1h",
             "plan.yaml:4:.*failures: replica-lags can't run: it takes 3 nodes",
         ),
-        ("drawn: all", "budget: 1h", "plan.yaml:3:.*matrix.0.drawn: an entry has `scenarios` or `drawn`"),
-        ("}\n- {drawn: [kill, kil]", "budget: 1h", "plan.yaml:4:.*matrix.1.drawn.1: .*did you mean 'kill'"),
-        ("}\n- {drawn: true, modes: [sync, async]", "budget: 1h", "plan.yaml:4:.*matrix.1.drawn.*allowed"),
         (
-            "}\n- {drawn: []",
+            "generated: all",
             "budget: 1h",
-            "plan.yaml:4:.*name `scenarios`, `failures`, `faults`, `drawn` or `bugs`",
+            "plan.yaml:3:.*matrix.0.generated: an entry has `scenarios` or `generated`",
         ),
-        ("}\n- {drawn: all, set: {seed: 3}", "budget: 1h", "plan.yaml:4:.*drawn: .*a search chooses that"),
-        ("}\n- {drawn: all, set: {nodes: x}", "budget: 1h", "plan.yaml:4:.*nodes"),
-        ("}\n- {drawn: all, systems: redis, machines: sim", "budget: 1h", "plan.yaml:4:.*redis"),
+        (
+            "}\n- {generated: [kill, kil]",
+            "budget: 1h",
+            "plan.yaml:4:.*matrix.1.generated.1: .*did you mean 'kill'",
+        ),
+        (
+            "}\n- {generated: true, modes: [sync, async]",
+            "budget: 1h",
+            "plan.yaml:4:.*matrix.1.generated.*allowed",
+        ),
+        (
+            "}\n- {generated: []",
+            "budget: 1h",
+            "plan.yaml:4:.*name `scenarios`, `failures`, `faults`, `generated` or `bugs`",
+        ),
+        (
+            "}\n- {generated: all, set: {seed: 3}",
+            "budget: 1h",
+            "plan.yaml:4:.*generated: .*a search chooses that",
+        ),
+        ("}\n- {generated: all, set: {nodes: x}", "budget: 1h", "plan.yaml:4:.*nodes"),
+        ("}\n- {generated: all, systems: redis, machines: sim", "budget: 1h", "plan.yaml:4:.*redis"),
         (
             "}\n- {bugs: 'no-such-*', machines: [sim, local]",
             "budget: 1h",

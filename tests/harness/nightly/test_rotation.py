@@ -58,7 +58,7 @@ def test_a_cell_that_went_wrong_runs_first_and_cells_outside_the_rotation_follow
 
 def test_waiting_cells_affect_neither_verdict_nor_changes_and_show_when_they_last_ran(tmp_path):
     result = conclude(rotating("2", run("b", on=1)), past(rotating("1", run("a"))))
-    assert (result.verdict, result.changes) == ("holds", ())
+    assert (result.verdict, result.changes) == ("passed", ())
     assert result.headline == "1 of 3 kept its promise; 2 must wait for their turn"
     assert [cell.last_ran for cell in result.cells if not cell.runs] == [
         "last ran on 2026-01-01",
@@ -80,7 +80,7 @@ def test_a_cell_that_went_wrong_never_waits(wrong):
     result = conclude(rotating("3", run("c")), past(rotating("1", wrong), rotating("2", run("b"))))
     assert (result.verdict, states(result)) == (
         "inconclusive",
-        {"a": "not reached", "b": "waiting", "c": "passing"},
+        {"a": "not run", "b": "waiting", "c": "passing"},
     )
 
 
@@ -94,4 +94,4 @@ def test_a_night_in_which_no_cell_of_an_entry_ran_is_inconclusive(runs):
     tonight = night("1", run("other"), *runs, allow_skipped=True)
     cells = (cell("a", rotation=1), cell("b", rotation=1), cell("other", rotation=2))
     result = conclude(replace(tonight, record=replace(tonight.record, cells=cells)), past())
-    assert (result.verdict, states(result)["b"]) == ("inconclusive", "not reached")
+    assert (result.verdict, states(result)["b"]) == ("inconclusive", "not run")

@@ -106,8 +106,8 @@ def test_github_publishes_a_page_for_each_plan_and_compares_each_only_with_itsel
     for folder, previous in (("nights/2", "1"), ("nights/vms/2-vms", "1-vms")):
         result = json.loads(Path(folder, "batch.json").read_text())
         assert (result["previous"], result["changes"]) == (previous, [])
-    assert "VIOLATED: 0 of 1 kept their promise; 1 broke its promise" in Path("public/index.html").read_text()
-    assert "HOLDS: 1 of 1 kept its promise" in Path("public/vms/index.html").read_text()
+    assert "FAILED: 0 of 1 kept their promise; 1 broke its promise" in Path("public/index.html").read_text()
+    assert "PASSED: 1 of 1 kept its promise" in Path("public/vms/index.html").read_text()
     assert_only_pages_are_published()
 
 
@@ -124,7 +124,7 @@ def test_github_publishes_a_red_night_and_keeps_its_exit_code():
             assert shell(step["run"], NIGHT="7.1", GITHUB_STEP_SUMMARY="summary") == 0
         else:
             assert all(Path(path).exists() for path in step["with"]["path"].split())
-    assert "VIOLATED: 0 of 1 kept their promise; 1 broke its promise" in Path("summary").read_text()
+    assert "FAILED: 0 of 1 kept their promise; 1 broke its promise" in Path("summary").read_text()
     assert_only_pages_are_published()
 
 

@@ -13,7 +13,7 @@ from harness.scenario.scenario import FaultStep
 from harness.verdict import Verdict
 
 CLEAN = RunResult(
-    name="x", verdict=Verdict.HOLDS, mode="sync", seed=1, machines="local", clients_s=600.0,
+    name="x", verdict=Verdict.PASSED, mode="sync", seed=1, machines="local", clients_s=600.0,
     acknowledged=48_211, looked_for=48_211, lost=0, failovers=37,
 )  # fmt: skip
 
@@ -61,7 +61,7 @@ def test_too_little_evidence_gives_a_reason_and_no_bound(runs, weakness):
         run(lost=1, permitted=1),
         run(lost=1, verdict=Verdict.INCONCLUSIVE),
         run(lost=1, machines="sim", failovers=1),
-        run(verdict=Verdict.VIOLATED),
+        run(verdict=Verdict.FAILED),
         replace(run(), first_try=FirstTry(verdict=Verdict.ERROR, why="", lost=1, folder="")),
     ],
 )
@@ -98,5 +98,5 @@ def test_a_verification_keeps_modes_systems_and_cases_apart():
     found = confidence.by_mode([cell, case, run(mode="async", lost=2)])
     assert found["sync"].sentence and "both-disks" in found["sync"].weaknesses[-1]
     assert found["async"].tally == "2 of 48,211 writes lost over 37 failovers"
-    assert confidence.by_mode([cell, replace(case, verdict=Verdict.VIOLATED)])["sync"].sentence is None
+    assert confidence.by_mode([cell, replace(case, verdict=Verdict.FAILED)])["sync"].sentence is None
     assert list(confidence.by_mode([run(system="a"), run(system="b")])) == ["sync (a)", "sync (b)"]

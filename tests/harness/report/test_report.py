@@ -58,7 +58,7 @@ def operations() -> Iterator[Operation]:
         )
 
 
-def page(text: str = "plain", verdict: Verdict = Verdict.VIOLATED) -> RunPage:
+def page(text: str = "plain", verdict: Verdict = Verdict.FAILED) -> RunPage:
     """Return a page on which every text that can come from outside is `text`."""
     episode = Episode(
         id=0,
@@ -136,7 +136,7 @@ def info(text: str) -> RunInfo:
 
 
 def verification(text: str = "plain") -> BatchResult:
-    """Return a result with a cell for each verdict and one that was not reached."""
+    """Return a result with a cell for each verdict and one that was not run."""
     run = summary.summarise(page(text).result, folder=Path("cells", text))
     cells = [
         CellResult(
@@ -145,7 +145,7 @@ def verification(text: str = "plain") -> BatchResult:
         )
         for verdict, fault in zip(Verdict, ("kill", text, None, None), strict=True)
     ]  # fmt: skip
-    cells.append(CellResult(name=text, state=CellState.NOT_REACHED, headline=text))
+    cells.append(CellResult(name=text, state=CellState.NOT_RUN, headline=text))
     shortest = Counterexample(file=text, faults=1, operations=3, complete=True, run=run.folder)
     finding = BatchFinding(
         key=text, system=text, title=text, sentence=text, runs=1, lost=3, cells=(text,), seeds=(7,), example=run,
@@ -153,8 +153,9 @@ def verification(text: str = "plain") -> BatchResult:
     )  # fmt: skip
     sections = (Section(text, (text,)), Section(text, columns=(text, text), rows=((text, text),)))
     return replace(
-        batch.EMPTY, verdict=Verdict.VIOLATED, command=text, headline=text, about=text, cells=tuple(cells),
-        findings=(finding,), gaps=(text, text), warnings=(text,), sections=sections, failed=text, folder=text,
+        batch.EMPTY, verdict=Verdict.FAILED, command=text, headline=text, about=text, cells=tuple(cells),
+        findings=(finding,), gaps=(text, text), warnings=(text,), sections=sections,
+        failed_scenarios_directory=text, folder=text,
         answer=LossesByMode(modes={text: text}, failures={text: (text, text)}),
     )  # fmt: skip
 
@@ -239,7 +240,7 @@ def test_long_lines_of_errors_are_not_shortened() -> None:
     result = page("plain").result
     checks = tuple(
         replace(check, findings=(Finding(verdict=verdict, title=verdict, lines=(long,)),))
-        for check, verdict in zip(result.checks, (Verdict.ERROR, Verdict.VIOLATED), strict=True)
+        for check, verdict in zip(result.checks, (Verdict.ERROR, Verdict.FAILED), strict=True)
     )
     text = Tags(run_page.render_run(replace(
         page("plain"), result=replace(result, checks=checks)
@@ -253,9 +254,9 @@ def test_long_lines_of_errors_are_not_shortened() -> None:
 
 def test_an_unmet_expectation_alone_is_not_shown_as_a_broken_promise() -> None:
     result = page().result
-    unmet = CheckResult(checker="expectations", verdict=Verdict.VIOLATED, summary="0 of 1 met")
-    kept = CheckResult(checker="durability", verdict=Verdict.HOLDS, summary="98 lost: 98 permitted")
-    broken = replace(kept, verdict=Verdict.VIOLATED)
+    unmet = CheckResult(checker="expectations", verdict=Verdict.FAILED, summary="0 of 1 met")
+    kept = CheckResult(checker="durability", verdict=Verdict.PASSED, summary="98 lost: 98 permitted")
+    broken = replace(kept, verdict=Verdict.FAILED)
     only_expected = replace(result, checks=(kept, unmet))
     both = replace(result, checks=(broken, unmet))
     remark = "An expectation of the scenario was not met"
@@ -275,7 +276,7 @@ def test_the_page_of_a_verification_shows_its_counts_gaps_and_findings() -> None
         "1 of 5 kept its promise; 1 broke its promise: plain",
         "1 ended in an error: plain",
         "1 could not be judged: plain",
-        "1 was not reached: plain",
+        "1 was not run: plain",
         "a gap",
         "Shrunk to 1 fault and 3 operations",
         "acked run plain/plain",
@@ -294,7 +295,7 @@ def test_results_of_one_case_on_several_kinds_of_machines_are_shown_side_by_side
             ),
         )
         for cell, kind, verdict in zip(
-            outcome.cells, ("sim", "ssh"), (Verdict.HOLDS, Verdict.VIOLATED), strict=False
+            outcome.cells, ("sim", "ssh"), (Verdict.PASSED, Verdict.FAILED), strict=False
         )
     )
     text = batch_report.render(replace(outcome, cells=cells), info("plain"), {"cells/ssh"})
@@ -317,8 +318,8 @@ def test_a_run_with_only_an_error_still_has_a_page() -> None:
 def test_reports_are_written_from_a_folder(tmp_path: Path) -> None:
     files.write_json(tmp_path / "results.json", page().result)
     assert run_page.write_run(Recording(tmp_path)) == tmp_path / "report.html"
-    assert "VIOLATED" in (tmp_path / "report.html").read_text()
-    assert b'<failure type="violated"' not in (tmp_path / "junit.xml").read_bytes()
+    assert "FAILED" in (tmp_path / "report.html").read_text()
+    assert b'<failure type="failed"' not in (tmp_path / "junit.xml").read_bytes()
     assert b"<skipped" in (tmp_path / "junit.xml").read_bytes()
 
 
@@ -360,8 +361,8 @@ def junit_of(verdict: Verdict, *, skipped: str | None = None) -> str:
 
 def test_junit_maps_each_verdict() -> None:
     cases = {
-        Verdict.HOLDS: None,
-        Verdict.VIOLATED: ("failure", "violated"),
+        Verdict.PASSED: None,
+        Verdict.FAILED: ("failure", "failed"),
         Verdict.INCONCLUSIVE: ("failure", "inconclusive"),
         Verdict.ERROR: ("error", "error"),
     }

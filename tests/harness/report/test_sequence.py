@@ -43,7 +43,7 @@ faults:
 """
 
 LOSS = RootCause(
-    verdict=Verdict.VIOLATED,
+    verdict=Verdict.FAILED,
     checker="durability",
     key="durability",
     title="lost",
@@ -72,11 +72,11 @@ def lines_of(rows: Iterable[Row | Gap], columns: tuple[str, ...] = ("n1",)) -> l
 
 @pytest.fixture(scope="module")
 def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A violated run of some hundred operations, most of which have nothing to do with it."""
+    """A failed run of some hundred operations, most of which have nothing to do with it."""
     for seed in range(20):
         scenario = replace(scenario_file.parse(UNFENCED, "unfenced"), seed=seed)
         folder = tmp_path_factory.mktemp("recorded")
-        if lifecycle.perform(Recording(folder, scenario)).verdict is Verdict.VIOLATED:
+        if lifecycle.perform(Recording(folder, scenario)).verdict is Verdict.FAILED:
             return folder
     raise AssertionError("the planted bug was not found with 20 seeds")
 
@@ -234,7 +234,7 @@ def test_the_chart_of_a_recorded_run_shows_clients_nodes_and_faults(recorded: Pa
     assert any(who == "n2" and text.startswith("has 1") for who, _, text in seen)
     assert any(text.endswith(" times in all") for _, _, text in seen)
     assert {who for who, kind, _ in seen if kind == "read"} == {"n1", "n2", "n3"}
-    assert {finding.verdict for finding in chart.violations} == {Verdict.VIOLATED}
+    assert {finding.verdict for finding in chart.violations} == {Verdict.FAILED}
 
 
 def operation(**fields: object) -> Operation:
@@ -348,7 +348,7 @@ def test_only_the_first_three_violations_are_listed() -> None:
     assert "2 more violations" in text
 
 
-def test_the_page_of_a_violated_run_includes_the_sequence_chart(recorded: Path) -> None:
+def test_the_page_of_a_failed_run_includes_the_sequence_chart(recorded: Path) -> None:
     assert run_page.load(Recording(recorded)).sequence == chart_of(recorded)
 
 
@@ -390,4 +390,4 @@ def test_the_story_of_a_primary_without_a_fence_can_be_read_in_a_minute(recorded
     lines = sequence.drawn(sequence.chart_of(recorded)).splitlines()
     assert len(lines) < 200
     assert any("left out)" in line for line in lines)
-    assert any(line.startswith("VIOLATED, says ") for line in lines)
+    assert any(line.startswith("FAILED, says ") for line in lines)

@@ -27,7 +27,7 @@ def simulate(folder: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **settin
         name="x", mode=mode, machines="sim", rate=40, time_limit_s=3, faults=steps, settings=settings
     )
     recording = Recording(folder, scenario)
-    assert lifecycle.perform(recording).verdict is Verdict.HOLDS
+    assert lifecycle.perform(recording).verdict is Verdict.PASSED
     return recording
 
 
@@ -107,4 +107,4 @@ def test_an_optional_kill_of_a_dead_node_is_not_reported_as_missing(tmp_path: Pa
     """
     result = lifecycle.perform(Recording(tmp_path, scenario_file.parse(text, "x")))
     assert result.episodes[1].idle
-    assert (result.verdict, result.faults) == (Verdict.HOLDS, FaultTally(proved=1))
+    assert (result.verdict, result.faults) == (Verdict.PASSED, FaultTally(proved=1))

@@ -84,7 +84,7 @@ def test_a_death_during_the_run_is_reported_and_does_not_change_the_verdict(tmp_
 
     fake.system.before_append = die  # type: ignore[assignment]
     result = fake.execute()
-    assert result.verdict is Verdict.HOLDS, result
+    assert result.verdict is Verdict.PASSED, result
     (death,) = result.deaths
     assert death.description == WORDS
     line = describe_deaths(result.deaths)[0]

@@ -89,7 +89,7 @@ def test_a_failed_start_is_raised_and_may_be_tried_again() -> None:
     asyncio.run(main())
 
 
-def test_a_hold_waits_for_a_start_under_way() -> None:
+def test_a_stall_waits_for_a_start_under_way() -> None:
     gate, began = asyncio.Event(), asyncio.Event()
 
     class Slow(FakeSystem):

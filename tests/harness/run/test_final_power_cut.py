@@ -29,17 +29,17 @@ def simulate(folder: Path, mode: Mode, *faults: FaultStep, cut: bool = True, **s
 
 
 @pytest.mark.parametrize("mode", Mode)
-def test_a_correct_store_holds_after_the_cut(mode: Mode, tmp_path: Path) -> None:
+def test_a_correct_store_passes_after_the_cut(mode: Mode, tmp_path: Path) -> None:
     result = simulate(tmp_path, mode)
-    assert (result.verdict, result.lost, result.rto, result.faults.proved) == (Verdict.HOLDS, 0, None, 1)
+    assert (result.verdict, result.lost, result.rto, result.faults.proved) == (Verdict.PASSED, 0, None, 1)
     assert [(each.fault, each.targets) for each in result.episodes] == [("power-cut", ("n1", "n2", "n3"))]
     assert result.clients_s < 1.1
     assert analyse(Recording(tmp_path)).checks == result.checks
 
 
 def test_the_cut_shows_data_that_was_only_in_memory(tmp_path: Path) -> None:
-    assert simulate(tmp_path / "a", Mode.QUORUM, bug="log-not-replayed", cut=False).verdict is Verdict.HOLDS
-    assert simulate(tmp_path / "b", Mode.QUORUM, bug="log-not-replayed").verdict is Verdict.VIOLATED
+    assert simulate(tmp_path / "a", Mode.QUORUM, bug="log-not-replayed", cut=False).verdict is Verdict.PASSED
+    assert simulate(tmp_path / "b", Mode.QUORUM, bug="log-not-replayed").verdict is Verdict.FAILED
 
 
 def test_no_cut_mends_what_the_first_recovery_has_shown(tmp_path: Path) -> None:
@@ -52,7 +52,7 @@ def test_no_cut_mends_what_the_first_recovery_has_shown(tmp_path: Path) -> None:
 def test_the_cut_does_not_turn_an_earlier_help_of_the_operator_into_a_violation(tmp_path: Path) -> None:
     result = simulate(tmp_path, Mode.QUORUM, FaultStep(fault="disk-loss", target="primary+holder", at_s=0.5))
     assert [each.fault for each in result.episodes] == ["disk-loss", "promote", "power-cut"]
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
 
 
 def test_reads_from_before_the_cut_are_not_final(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -61,8 +61,8 @@ def test_reads_from_before_the_cut_are_not_final(tmp_path: Path, monkeypatch: py
     assert simulate(tmp_path, Mode.QUORUM).verdict is Verdict.INCONCLUSIVE
 
 
-def test_a_run_does_not_hold_without_its_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lifecycle, "_holds_so_far", mock.AsyncMock(return_value=False))
+def test_a_run_does_not_pass_without_its_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lifecycle, "_passes_so_far", mock.AsyncMock(return_value=False))
     result = simulate(tmp_path, Mode.QUORUM)
     assert result.verdict is Verdict.INCONCLUSIVE
     assert result.checks[0].summary == "the final power cut did not take place"
@@ -73,7 +73,7 @@ def test_the_election_after_the_cut_is_no_failover(seed: int, tmp_path: Path) ->
     recording = Recording(tmp_path, replace(CUT, seed=seed, expect={"failover": "none"}))
     result = lifecycle.perform(recording)
     assert recording.state and recording.state.survivor != recording.state.first_primary
-    assert (result.verdict, result.failovers) == (Verdict.HOLDS, 0)
+    assert (result.verdict, result.failovers) == (Verdict.PASSED, 0)
 
 
 def test_a_failover_in_the_first_recovery_still_counts(tmp_path: Path) -> None:
@@ -87,7 +87,7 @@ ROT_ON_A_REPLICA = FaultStep(fault="bit-rot", target="n3", at_s=0.8, for_s=0.1)
 @pytest.mark.parametrize(
     ("failover", "more"), [("manual", ()), ("automatic", ()), ("manual", (ROT_ON_A_REPLICA,))]
 )
-@pytest.mark.parametrize(("outlived", "verdict"), [(True, Verdict.INCONCLUSIVE), (False, Verdict.HOLDS)])
+@pytest.mark.parametrize(("outlived", "verdict"), [(True, Verdict.INCONCLUSIVE), (False, Verdict.PASSED)])
 def test_a_fault_excuses_no_write_that_outlived_it(
     outlived: bool, verdict: Verdict, failover: str, more: tuple[FaultStep, ...]
 ) -> None:

@@ -71,7 +71,7 @@ def test_a_table_that_is_gone_loses_every_write(tmp_path: Path) -> None:
     went = run_state.read(tmp_path)
     assert went is not None
     assert (went.recovered, went.survivor) == (False, "n1")
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert result.lost == result.acknowledged == result.looked_for > 0
     answered = [op for op in final(tmp_path, "n1") if op.outcome is Outcome.OK]
     assert {op.error for op in answered} == {"there is no table lists"}
@@ -91,7 +91,7 @@ def test_of_a_batch_only_the_keys_that_do_not_exist_are_lost(tmp_path: Path) -> 
     key = f"k{RESERVED // 10}"
     system.gone = {key}
     fake, result = run_with_kill(tmp_path, system)
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     written = [
         op
         for op in read_recorded(tmp_path / "history.jsonl")
@@ -104,7 +104,7 @@ def test_a_key_that_a_repeated_read_finds_is_not_lost(tmp_path: Path) -> None:
     system = KeyLosingSystem()
     system.gone, system.denials = {f"k{RESERVED // 10}"}, SURE - 1
     fake, result = run_with_kill(tmp_path, system)
-    assert (result.verdict, result.lost) == (Verdict.HOLDS, 0), fake.found(result)
+    assert (result.verdict, result.lost) == (Verdict.PASSED, 0), fake.found(result)
 
 
 def test_a_run_in_which_no_read_finds_anything_is_inconclusive(tmp_path: Path) -> None:
@@ -121,7 +121,7 @@ def test_a_run_in_which_no_read_finds_anything_is_inconclusive(tmp_path: Path) -
 
 def test_zero_lost_is_reported_only_for_writes_that_were_looked_for() -> None:
     def loss_texts(**fields: Any) -> tuple[str, str]:
-        result = RunResult(name="x", verdict=Verdict.HOLDS, mode="sync", seed=1, acknowledged=9, **fields)
+        result = RunResult(name="x", verdict=Verdict.PASSED, mode="sync", seed=1, acknowledged=9, **fields)
         return summary_text.losses(result), summary_text.lost(result)
 
     assert loss_texts() == ("losses not looked for", "not looked for")

@@ -63,7 +63,7 @@ def test_a_healthy_run_that_is_interrupted_is_inconclusive(tmp_path, phase, afte
 
 @pytest.mark.parametrize("phase", ["read", "logs", "judge", "down"])
 def test_one_interrupt_after_the_recovery_lets_the_run_finish(tmp_path, phase):
-    assert verdicts(tmp_path, LATE, phase) == {Verdict.HOLDS}
+    assert verdicts(tmp_path, LATE, phase) == {Verdict.PASSED}
 
 
 def test_final_reads_that_two_interrupts_prevent_lose_no_write(tmp_path):

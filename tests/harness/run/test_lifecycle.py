@@ -55,7 +55,7 @@ def test_a_passing_run_goes_through_all_phases_and_saves_its_result(tmp_path: Pa
     fake = FakeRun(tmp_path, KILL)
     fake.observer = watch = PhaseHook("", lambda: None)
     result = fake.execute()
-    assert result.verdict is Verdict.HOLDS, fake.found(result)
+    assert result.verdict is Verdict.PASSED, fake.found(result)
     assert result.acknowledged > 10
     assert (result.lost, result.error, result.skipped, result.interrupted) == (0, None, None, False)
     assert [check.checker for check in result.checks] == ["soundness", "survival"]
@@ -76,7 +76,7 @@ def test_the_record_can_be_judged_again(tmp_path: Path) -> None:
     fake.system.lose = {RESERVED + 5}
     result = fake.execute()
     again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert (again.verdict, again.checks, again.episodes) == (result.verdict, result.checks, result.episodes)
 
 
@@ -101,7 +101,7 @@ def test_a_lost_write_is_a_violation(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path)
     fake.system.lose = {RESERVED + 1, RESERVED + 3}
     result = fake.execute()
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert (result.lost, result.forbidden) == (2, 2)
     assert f"lost ('k30', {RESERVED + 1})" in fake.found(result)
 
@@ -137,7 +137,7 @@ def test_a_failover_counts_if_the_final_reads_come_from_the_new_primary(
     fake = FakeRun(tmp_path, FaultStep(fault="kill", target="primary", at_s=0.05))
     fake.system = system()
     result = fake.execute()
-    assert result.verdict is Verdict.HOLDS, fake.found(result)
+    assert result.verdict is Verdict.PASSED, fake.found(result)
     assert result.failovers == failovers
     went = run_state.read(tmp_path)
     assert went is not None
@@ -173,7 +173,7 @@ def test_evidence_and_logs_are_kept(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path)
     fake.system = ReportingSystem()
     result = fake.execute()
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     for node in fake.system.nodes:
         assert b"hello from" in (tmp_path / "evidence" / f"{node}.jsonl").read_bytes()
         assert (tmp_path / "logs" / node / "store.log").read_text() == f"log of {node}"
@@ -197,10 +197,10 @@ def test_a_run_with_truncated_evidence_is_still_judged_and_warns(tmp_path: Path)
     fake.observer.on_warning = warnings.append  # type: ignore[method-assign]
     result = fake.execute()
     assert warnings == [*result.warnings], "the observer gets each warning"
-    assert (result.verdict, result.failovers) == (Verdict.HOLDS, 0)
+    assert (result.verdict, result.failovers) == (Verdict.PASSED, 0)
     assert any("the evidence of n1 ends at its limit of 1 MB" in warning for warning in result.warnings)
     again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
-    assert again.verdict is Verdict.HOLDS
+    assert again.verdict is Verdict.PASSED
 
 
 def test_a_run_is_skipped_if_the_machines_lack_an_ability(tmp_path: Path) -> None:
@@ -250,7 +250,7 @@ def test_a_violation_outranks_a_fault_without_evidence(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, KILL)
     fake.faults[0].shown = False
     fake.system.lose = {RESERVED + 1}
-    assert fake.execute().verdict is Verdict.VIOLATED
+    assert fake.execute().verdict is Verdict.FAILED
 
 
 def test_a_fault_scheduled_after_the_end_of_the_run_is_inconclusive(tmp_path: Path) -> None:
@@ -275,7 +275,7 @@ def test_clients_continue_until_a_late_fault_has_struck(tmp_path: Path, patience
     fake.beside = slowly
     result = fake.execute()
     (episode,) = result.episodes
-    assert result.verdict is Verdict.HOLDS, fake.found(result)
+    assert result.verdict is Verdict.PASSED, fake.found(result)
     went = run_state.read(tmp_path)
     assert went is not None and went.stopped_ns is not None and episode.injected_ns is not None
     assert went.stopped_ns >= episode.injected_ns
@@ -310,7 +310,7 @@ def test_a_scenario_may_expect_that_the_system_does_not_recover(tmp_path: Path) 
     fake = FakeRun(tmp_path, recovery_s=0.2, expect={"recovered": False})
     fake.observer = PhaseHook("recover", lambda: setattr(fake.system, "primary_rules", False))
     verdicts = {check.checker: check.verdict for check in fake.execute().checks}
-    assert (verdicts["soundness"], verdicts["expectations"]) == (Verdict.HOLDS, Verdict.HOLDS)
+    assert (verdicts["soundness"], verdicts["expectations"]) == (Verdict.PASSED, Verdict.PASSED)
     went = run_state.read(tmp_path)
     assert went is not None
     assert went.recovered is False
@@ -392,7 +392,7 @@ def test_a_node_that_is_just_starting_is_read_once_it_answers(
     monkeypatch.setattr("harness.run.final_reads.PAUSE_S", 0.0)
     fake = FakeRun(tmp_path)
     fake.system.refuse_reads_of = Starting()
-    assert fake.execute().verdict is Verdict.HOLDS
+    assert fake.execute().verdict is Verdict.PASSED
     assert fake.system.refuse_reads_of.refusals <= 0
 
 
@@ -403,7 +403,7 @@ def test_a_checker_that_fails_is_an_error_of_its_own(tmp_path: Path) -> None:
     assert result.verdict is Verdict.ERROR
     assert "ZeroDivisionError: of the checker" in fake.found(result)
     assert "fakes/store.py" in str(result.checks[1].findings[0].lines)
-    assert result.checks[2].verdict is Verdict.HOLDS
+    assert result.checks[2].verdict is Verdict.PASSED
 
 
 def test_a_violation_outranks_a_failed_checker_and_a_checker_that_is_not_there(tmp_path: Path) -> None:
@@ -411,11 +411,11 @@ def test_a_violation_outranks_a_failed_checker_and_a_checker_that_is_not_there(t
     fake.workload = Appends("Crash", "Nowhere", "Survival")
     fake.system.lose = {RESERVED + 1}
     result = fake.execute()
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert [check.verdict for check in result.checks[1:]] == [
         Verdict.ERROR,
         Verdict.ERROR,
-        Verdict.VIOLATED,
+        Verdict.FAILED,
     ]
 
 
@@ -460,7 +460,7 @@ def test_a_failed_teardown_is_only_a_warning(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, KILL)
     fake.prepare = lambda cluster: setattr(cluster, "fail_down", NodeError("n3 is stuck"))
     result = fake.execute()
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.warnings == ("the teardown failed: NodeError: n3 is stuck",)
     assert fake.kept() == result
 
@@ -497,7 +497,7 @@ def test_a_client_error_ends_the_run_and_an_earlier_violation_stands(tmp_path: P
     fake.system.lose = {RESERVED + 5}
     result = fake.execute()
     assert result.error == "mine.py: no such thing"
-    assert result.verdict is Verdict.VIOLATED
+    assert result.verdict is Verdict.FAILED
     assert fake.cluster.downs == 1
 
 
@@ -516,7 +516,7 @@ def test_one_interrupt_in_any_phase_stops_the_run_cleanly(
     assert fake.kept() == result
     early = phase in ("up", "start", "run")
     assert result.interrupted is early
-    assert result.verdict is (Verdict.INCONCLUSIVE if early else Verdict.HOLDS)
+    assert result.verdict is (Verdict.INCONCLUSIVE if early else Verdict.PASSED)
     if phase not in ("up", "start"):
         went = run_state.read(tmp_path)
         assert went is not None
@@ -536,7 +536,7 @@ def test_an_interrupted_run_still_reports_its_violation(tmp_path: Path) -> None:
 
     fake.beside = beside
     result = fake.execute()
-    assert (result.verdict, result.interrupted) == (Verdict.VIOLATED, True)
+    assert (result.verdict, result.interrupted) == (Verdict.FAILED, True)
 
 
 def test_the_second_interrupt_heals_and_stops(tmp_path: Path) -> None:
@@ -601,7 +601,7 @@ class Connected(FakeSystem):
 def test_connections_that_a_system_keeps_are_dropped_before_the_machines_go(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path)
     fake.system = system = Connected(fake)
-    assert fake.execute().verdict is Verdict.HOLDS
+    assert fake.execute().verdict is Verdict.PASSED
     assert system.downs == [0]
     assert fake.cluster.downs == 1
 
@@ -610,7 +610,7 @@ def test_connections_that_are_not_dropped_do_not_keep_the_machines_up(tmp_path: 
     fake = FakeRun(tmp_path)
     fake.system = Connected(fake, OSError("stuck"))
     result = fake.execute()
-    assert (result.verdict, fake.cluster.downs) == (Verdict.HOLDS, 1)
+    assert (result.verdict, fake.cluster.downs) == (Verdict.PASSED, 1)
     assert result.warnings == ("the teardown failed: OSError: stuck",)
 
 
@@ -621,7 +621,7 @@ def test_a_disconnect_that_hangs_does_not_block_the_teardown(
     fake = FakeRun(tmp_path)
     fake.system = Connected(fake, hangs=True)
     result = fake.execute()
-    assert (result.verdict, fake.cluster.downs) == (Verdict.HOLDS, 1)
+    assert (result.verdict, fake.cluster.downs) == (Verdict.PASSED, 1)
     assert result.warnings == ("the teardown failed: TimeoutError: ",)
 
 
@@ -682,7 +682,7 @@ def test_an_event_loop_exception_is_a_warning_and_prints_nothing(
     fake = FakeRun(tmp_path)
     fake.observer = PhaseHook("run", complain)
     result = fake.execute()
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.warnings == ("store.log: the log ends here: No space left",)
     assert "OSError: No space left" in (tmp_path / "error.txt").read_text()
     assert (capsys.readouterr().err, caplog.records) == ("", [])
@@ -702,7 +702,7 @@ def test_a_run_whose_state_cannot_be_saved_is_judged_and_is_an_error(
     result = FakeRun(tmp_path).execute()
     assert result.verdict is Verdict.ERROR
     assert "course.json: No space left on device" in str(result.error)
-    assert [check.verdict for check in result.checks] == [Verdict.HOLDS] * len(result.checks)
+    assert [check.verdict for check in result.checks] == [Verdict.PASSED] * len(result.checks)
 
 
 def test_results_that_cannot_be_written_are_an_error_in_the_result(
@@ -720,7 +720,7 @@ def test_results_that_cannot_be_written_are_an_error_in_the_result(
     fake.system.lose = {RESERVED + 1}
     result = fake.execute()
     assert "No space left" in (result.error or "")
-    assert result.verdict in (Verdict.VIOLATED, Verdict.ERROR)
+    assert result.verdict in (Verdict.FAILED, Verdict.ERROR)
     assert fake.cluster.downs == 1
 
 
@@ -729,14 +729,14 @@ def test_a_killed_harness_leaves_a_record_that_does_not_pass(tmp_path: Path) -> 
     fake.execute()
     (tmp_path / "course.json").unlink()
     result = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
-    assert result.verdict in (Verdict.INCONCLUSIVE, Verdict.VIOLATED)
+    assert result.verdict in (Verdict.INCONCLUSIVE, Verdict.FAILED)
     assert "the harness was killed before the run was over" in fake.found(result)
     assert not result.interrupted, "nobody asked it to stop"
 
 
 def test_a_harness_that_was_killed_while_it_judged_leaves_no_pass(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, KILL)
-    assert fake.execute().verdict is Verdict.HOLDS
+    assert fake.execute().verdict is Verdict.PASSED
     (tmp_path / "results.json").unlink()
     result = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert result.verdict is Verdict.INCONCLUSIVE
@@ -840,7 +840,7 @@ def without_a_primary(folder: Path, system: FakeSystem, **changes: Any) -> tuple
 
 def test_an_operator_promotes_a_node_if_the_nodes_can_be_compared(tmp_path: Path) -> None:
     fake, result = without_a_primary(tmp_path, Comparable())
-    assert result.verdict is Verdict.HOLDS, fake.found(result)
+    assert result.verdict is Verdict.PASSED, fake.found(result)
     assert [episode.compared for episode in result.episodes] == [(), ("n1", "n2", "n3")]
     assert result.episodes[-1].targets == ("n1",)
 
@@ -913,7 +913,7 @@ def test_the_clients_begin_when_every_node_has_its_role_and_the_first_write(tmp_
     run, left = FakeRun(tmp_path, ready_s=50), list[float]()
     system = run.system = SlowToJoin(statuses=3, reads=2)
     run.observer = PhaseHook("run", lambda: left.extend((system.statuses, system.reads)))
-    assert run.execute().verdict is Verdict.HOLDS
+    assert run.execute().verdict is Verdict.PASSED
     assert max(left) < 0
 
 

@@ -59,7 +59,7 @@ def check(result: RunResult, name: str) -> Any:
 @pytest.mark.parametrize("mode", list(Mode))
 def test_an_operator_promotes_the_most_advanced_node(tmp_path: Path, mode: Mode, failover: str) -> None:
     result = simulate(tmp_path, *lose("n1", "n2"), mode=mode, failover=failover)
-    assert result.verdict is Verdict.HOLDS, result.checks
+    assert result.verdict is Verdict.PASSED, result.checks
     promotion = result.episodes[-1]
     assert (promotion.fault, promotion.targets, promotion.compared) == (
         "promote",
@@ -86,7 +86,7 @@ def test_no_operator_acts_in_a_cluster_that_can_elect_a_primary(tmp_path: Path) 
     kill = FaultStep(fault="kill", target="primary", at_s=2, for_s=0.5)
     result = simulate(tmp_path, kill, code=store_without_elections(tmp_path))
     assert [episode.fault for episode in result.episodes] == ["kill"]
-    assert check(result, "liveness").verdict is Verdict.VIOLATED
+    assert check(result, "liveness").verdict is Verdict.FAILED
 
 
 CAUGHT_UP = (
@@ -99,14 +99,14 @@ CAUGHT_UP = (
 
 def test_a_cluster_whose_disks_are_lost_one_after_the_other_needs_no_operator(tmp_path: Path) -> None:
     result = simulate(tmp_path, *CAUGHT_UP)
-    assert result.verdict is Verdict.HOLDS, result.checks
+    assert result.verdict is Verdict.PASSED, result.checks
     assert len(result.episodes) == len(CAUGHT_UP)
 
 
 def test_no_operator_hides_a_failed_election_in_a_cluster_that_could_elect(tmp_path: Path) -> None:
     result = simulate(tmp_path, *CAUGHT_UP, code=store_without_elections(tmp_path))
     assert len(result.episodes) == len(CAUGHT_UP)
-    assert check(result, "liveness").verdict is Verdict.VIOLATED
+    assert check(result, "liveness").verdict is Verdict.FAILED
 
 
 def test_a_write_lost_by_promoting_the_wrong_node_is_a_violation(tmp_path: Path) -> None:
@@ -119,7 +119,7 @@ def test_a_write_lost_by_promoting_the_wrong_node_is_a_violation(tmp_path: Path)
     result = simulate(tmp_path, *lose("n1", "n2"), code=lying)
     assert result.episodes[-1].targets != ("n3",)
     durability = check(result, "durability")
-    assert durability.verdict is Verdict.VIOLATED
+    assert durability.verdict is Verdict.FAILED
     assert "as the most advanced, but n3 had the write" in "\n".join(durability.findings[0].lines)
 
 
@@ -131,12 +131,12 @@ def test_a_living_primary_needs_no_operator(tmp_path: Path, mode: Mode, summary:
     before = "if core.disk_full or core.log.epoch_at("
     stuck = patch_store(tmp_path, "replica.py", before, before.replace("if", "if core.log.last > 20 or"))
     liveness = check(simulate(tmp_path, mode=mode, failover="manual", code=stuck), "liveness")
-    assert liveness.verdict is Verdict.VIOLATED
+    assert liveness.verdict is Verdict.FAILED
     assert liveness.summary.startswith(summary)
 
 
 def test_replicas_that_apply_late_on_purpose_are_awaited(tmp_path: Path) -> None:
-    assert simulate(tmp_path, apply_delay_ms=25_000).verdict is Verdict.HOLDS
+    assert simulate(tmp_path, apply_delay_ms=25_000).verdict is Verdict.PASSED
 
 
 def test_an_operator_promotes_no_blank_node_while_a_whole_one_runs_in_silence(

@@ -107,7 +107,7 @@ def test_random_targets_follow_the_seed_and_fit_their_role(seed: int) -> None:
         assert set(chosen) <= allowed
 
 
-def test_every_candidate_of_a_random_target_can_be_drawn() -> None:
+def test_every_candidate_of_a_random_target_can_be_generated() -> None:
     system = cluster(n1=5, n3=9, n4=9, n5=2)
     assert {resolve(system, "holder", seed) for seed in range(40)} == {("n3",), ("n4",)}
     assert {"n2" in resolve(system, "majority", seed) for seed in range(40)} == {True, False}

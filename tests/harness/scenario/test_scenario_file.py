@@ -214,7 +214,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
             "operation_timeout_s, "
             "keep_clients, "
             "ready_s, recovery_s, log_limit_mb, seed, faults, final_power_cut, "
-            "does_not_apply, drawn, checkers, expect"
+            "does_not_apply, generated, checkers, expect"
         ],
     ),
     "a name with a slash": (
@@ -440,7 +440,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
             "s.yaml:4:1: bogus: unknown field; allowed: name, description, system, mode, nodes, machines, ip, "
             "disk_mb, config, settings, promise, workload, time_limit_s, operation_timeout_s, keep_clients, "
             "ready_s, "
-            "recovery_s, log_limit_mb, seed, faults, final_power_cut, does_not_apply, drawn, checkers, expect",
+            "recovery_s, log_limit_mb, seed, faults, final_power_cut, does_not_apply, generated, checkers, expect",
             f"s.yaml:2:7: mode: 'asinc' is not known; did you mean 'async'? allowed: {MODES}",
             "s.yaml:3:8: nodes: 0 is not allowed; allowed: a whole number from 1 to 99",
             f"s.yaml:6:6: faults.0.kil: unknown fault; did you mean 'kill'? allowed: {FAULTS}, {STEP}",

@@ -1,4 +1,4 @@
-"""Faults that other packages install are drawn and get a column as Acked's own do, once they are asked for."""
+"""Faults that other packages install are generated and get a column as Acked's own do, once they are asked for."""
 
 import json
 import subprocess
@@ -13,11 +13,11 @@ pytestmark = pytest.mark.slow
 
 THEIRS = """\
 from faults.process import Kill
-from harness.api.planning import Column, Drawn, Strike, aimed_at
+from harness.api.planning import Column, FuzzSpec, InjectionSpec, aimed_at
 
 
 class OutOfMemory(Kill):
-    in_search = Drawn(strike=lambda draws, nodes: Strike(target=f"n{nodes}", for_s=0.7))
+    in_fuzzing = FuzzSpec(injection=lambda draws, nodes: InjectionSpec(target=f"n{nodes}", for_s=0.7))
     in_matrix = Column(variants=aimed_at("replica"))
 
 
@@ -26,7 +26,7 @@ class AsKill(Kill):
 
 
 class OnlyNamed(Kill):
-    in_search = None
+    in_fuzzing = None
     in_matrix = None
 """
 
@@ -36,19 +36,19 @@ SHOW = """\
 import json
 from harness.scenario import planned_faults
 from harness.fuzz import fault_plans, fault_steps
-from harness.scenario.generated.scenarios import Aim, scenario
+from harness.scenario.generated.scenarios import FuzzTarget, scenario
 from harness.verify import matrix
 
 columns = matrix.columns(matrix.Plan(faults=("as-kill:all", "out-of-memory")))
 usual = [column.title for column in matrix.columns(matrix.Plan(full=True))]
 print(json.dumps({
-    "in search": list(planned_faults.in_search()),
+    "in search": list(planned_faults.in_fuzzing()),
     "in matrix": list(planned_faults.in_matrix()),
     "unasked": [fault_steps.usual(), fault_steps.usual(["Clocks"]), usual],
-    "drawn": [
+    "generated": [
         (step.fault, step.target, step.for_s)
         for seed in range(10)
-        for step in scenario(seed, Aim(faults=("out-of-memory",), nodes=4)).faults
+        for step in scenario(seed, FuzzTarget(faults=("out-of-memory",), nodes=4)).faults
     ],
     "columns": [column.title for column in columns],
 }))
@@ -78,13 +78,13 @@ def packages(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_third_party_faults_are_drawn_and_get_a_column_only_on_request(packages: Path) -> None:
+def test_third_party_faults_are_generated_and_get_a_column_only_on_request(packages: Path) -> None:
     alone = json.loads(run("-c", SHOW.replace('"out-of-memory"', '"kill"').replace("as-kill", "kill")))
     shown = json.loads(run("-c", SHOW, packages=packages))
     assert shown["in search"] == [*alone["in search"], "as-kill", "out-of-memory"]
     assert set(shown["in matrix"]) - set(alone["in matrix"]) == {"as-kill", "out-of-memory"}
     assert shown["unasked"] == alone["unasked"], "a seed stands for the same whatever is installed"
-    assert ["out-of-memory", "n4", 0.7] in shown["drawn"]
+    assert ["out-of-memory", "n4", 0.7] in shown["generated"]
     assert shown["columns"] == ["as-kill-all", "out-of-memory-replica"]
 
 
@@ -99,7 +99,7 @@ def test_a_search_runs_with_a_third_party_fault(packages: Path, tmp_path: Path) 
     found = json.loads(
         subprocess.check_output([tmp_path / "venv/bin/python", "-P", "-m", "harness", *command])
     )
-    assert (found["verdict"], found["runs"], found["failed"]) == ("holds", 1, None)
+    assert (found["verdict"], found["runs"], found["failed_scenarios_directory"]) == ("passed", 1, None)
 
 
 @pytest.mark.parametrize(

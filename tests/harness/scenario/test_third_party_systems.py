@@ -38,16 +38,19 @@ def test_the_bugs_cases_and_search_space_of_a_third_party_system_are_used(theirs
     system = f"{theirs}:Rich"
     assert assembly.can_simulate(system) and list(target.bugs(system)) == ["lazy"]
     assert [file.name for file in matrix.textbook_files(system)] == ["case.yaml"]
-    drawn = [scenarios.scenario(seed, scenarios.Aim(system=system)) for seed in range(10)]
-    assert {(each.nodes, *each.settings.items()) for each in drawn} == {(4, ("pages", 1)), (4, ("pages", 2))}
+    generated = [scenarios.scenario(seed, scenarios.FuzzTarget(system=system)) for seed in range(10)]
+    assert {(each.nodes, *each.settings.items()) for each in generated} == {
+        (4, ("pages", 1)),
+        (4, ("pages", 2)),
+    }
 
 
 def test_a_system_that_offers_nothing_gets_faults_and_keeps_its_settings(theirs: Path) -> None:
     system = f"{theirs}:Plain"
     assert not assembly.can_simulate(system) and not target.bugs(system)
     for seed in range(10):
-        drawn = scenarios.scenario(seed, scenarios.Aim(system=system, settings={"pages": 7}))
-        assert drawn.faults and (drawn.system, drawn.settings) == (system, {"pages": 7})
+        generated = scenarios.scenario(seed, scenarios.FuzzTarget(system=system, settings={"pages": 7}))
+        assert generated.faults and (generated.system, generated.settings) == (system, {"pages": 7})
 
 
 def test_settings_are_safe_only_if_the_system_says_so() -> None:

@@ -47,7 +47,7 @@ def test_unfinished(acked_cluster):
 def test_expected(acked_cluster):
     time.sleep(0.05)
     isolate(acked_cluster)
-    assert acked_cluster.finish().verdict == "violated"
+    assert acked_cluster.finish().verdict == "failed"
 
 def test_raises(acked, acked_cluster):
     kill = acked_cluster.inject("kill", "n1")
@@ -130,7 +130,7 @@ def run_of(suite: Path, name: str) -> Path:
 
 def test_an_unchecked_violation_fails_the_test_and_attaches_its_page(suite: Path) -> None:
     page, text = run_of(suite, "unfinished") / "report.html", case(suite, "unfinished")
-    assert re.search(r"<failure.*VIOLATED.*lost", text, re.DOTALL)
+    assert re.search(r"<failure.*FAILED.*lost", text, re.DOTALL)
     assert page.is_file()
     assert f'<property name="attachment" value="{page}"' in text
     assert f"[[ATTACHMENT|runs/{page.parent.name}/report.html]]" in text
@@ -192,7 +192,7 @@ def test_a_cluster_finishes_if_pytest_is_killed(tmp_path: Path) -> None:
     )
     folder = run_of(tmp_path, "killed")
     wait_until(lambda: not run_directory.in_progress(folder), "the run ends")
-    assert json_lines.read_record(folder / "results.json", RunResult).verdict == "holds"
+    assert json_lines.read_record(folder / "results.json", RunResult).verdict == "passed"
 
 
 @pytest.mark.parametrize(

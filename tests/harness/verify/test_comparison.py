@@ -19,7 +19,7 @@ def done(tmp_path_factory):
     cells = [
         cell
         for cell in verification.Verification(plan).runs
-        if cell.fault in ("primary-lost", "flush-pending")
+        if cell.fault in ("primary-destroyed", "flush-pending")
     ]
     return [
         (
@@ -74,9 +74,9 @@ def test_a_mode_is_not_called_safe_unless_both_failures_were_judged(done):
     assert texts(half)["Best for"][1:] == ["not measured"] * 3
 
 
-def test_a_violated_mode_is_recommended_for_nothing(done):
-    violated = [(cell, replace(result, verdict=Verdict.VIOLATED)) for cell, result in done]
-    assert texts(violated)["Best for"] == ["no advice"] * 4
+def test_a_failed_mode_is_recommended_for_nothing(done):
+    failed = [(cell, replace(result, verdict=Verdict.FAILED)) for cell, result in done]
+    assert texts(failed)["Best for"] == ["no advice"] * 4
 
 
 def test_only_a_plan_of_whole_modes_gets_more_cells():

@@ -13,8 +13,8 @@ ADAPTERS = Path(__file__).parents[2] / "support/fakes/wrong_adapters.py"
 @pytest.mark.parametrize(
     ("adapter", "step", "words"),
     [
-        ("ShortTimer", "timers", "but the longest of the `timers` is 0.5 s"),
-        ("NoTimer", "timers", "but `timers` has none"),
+        ("ShortTimeout", "timeouts", "but the longest of the `timeouts` is 0.5 s"),
+        ("NoTimeout", "timeouts", "but `timeouts` has none"),
         ("Slow", None, ""),
         ("RoutedByStatus", None, ""),
         ("EagerPeek", "waiting", "set `peek_shows_pending_writes`"),

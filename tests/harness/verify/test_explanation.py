@@ -27,15 +27,15 @@ CONFIG = Configuration(
         ServerSetting("synchronous_standby_names", "", "the server's default"),
     ),
 )
-FAILURES = ("primary-restarts", "all-lose-power", "primary-cut-off")
-HELD = {"acknowledged": 9, "looked_for": 9, "lost": 0, "failovers": 1}
-LOST = {**HELD, "verdict": Verdict.VIOLATED, "lost": 7}
+FAILURES = ("primary-restarts", "all-lose-power", "primary-isolated")
+PASSED = {"acknowledged": 9, "looked_for": 9, "lost": 0, "failovers": 1}
+LOST = {**PASSED, "verdict": Verdict.FAILED, "lost": 7}
 
 
 def verify(
     folder,
     outcomes,
-    trial=HELD,
+    trial=PASSED,
     *,
     system="postgresql",
     mode=Mode.ASYNC,
@@ -47,7 +47,7 @@ def verify(
     plan = Plan(system=system, modes=(mode,), failures=failures, nodes=nodes, expect_no_loss=True)
     suite, entries, trials = Verification(plan, [overrides.of_value("--config", "config", config)]), [], []
     while run := suite.next(math.inf, ()):
-        if fields := outcomes.get(run.fault, HELD) if run.purpose is Purpose.TEST else trial:
+        if fields := outcomes.get(run.fault, PASSED) if run.purpose is Purpose.TEST else trial:
             made = entry(run.name, **fields)
             made = suite.take(
                 run, replace(made, summary=replace(made.summary, fault=run.fault, folder=run.name))
@@ -60,7 +60,7 @@ def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
     log = tmp_path / "async-all-lose-power/logs/n2/postgres.log"
     log.parent.mkdir(parents=True)
     log.write_text("LOG: ready\nPANIC: <i>torn\n")
-    result, trials = verify(tmp_path, {"all-lose-power": LOST, "primary-cut-off": LOST})
+    result, trials = verify(tmp_path, {"all-lose-power": LOST, "primary-isolated": LOST})
     assert result.headline == "postgresql with <b>.conf loses acknowledged writes in 2 of 3 failures"
     assert [
         (cause.setting, cause.log) for each in result.configuration.explanations for cause in each.causes
@@ -74,7 +74,7 @@ def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
     assert result.configuration.snippet.text.endswith(
         "\nfsync = 'on'\nsynchronous_standby_names = 'ANY 1 (*)'\n"
     )
-    assert (result.verdict, len(result.cells)) == (Verdict.VIOLATED, 3)
+    assert (result.verdict, len(result.cells)) == (Verdict.FAILED, 3)
     page = batch_report.render(result, None, ())
     assert "&lt;i&gt;torn" in page and "<b>.conf" not in page
 
@@ -82,13 +82,13 @@ def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
 @pytest.mark.parametrize(
     ("trial", "line"),
     [
-        (HELD, "tried   0 of 9 writes lost; median latency"),
+        (PASSED, "tried   0 of 9 writes lost; median latency"),
         (LOST, "tried   still 7 of 9 writes lost"),
-        ({**HELD, "verdict": Verdict.INCONCLUSIVE}, "tried   no proof that it helps"),
+        ({**PASSED, "verdict": Verdict.INCONCLUSIVE}, "tried   no proof that it helps"),
         (None, "untried no run has tried"),
     ],
 )
-def test_only_a_run_that_held_shows_that_a_remedy_helps(tmp_path, trial, line):
+def test_only_a_run_that_passed_shows_that_a_remedy_helps(tmp_path, trial, line):
     result, _ = verify(tmp_path, {"all-lose-power": LOST}, trial)
     assert list(batch_text.answer(result, tmp_path))[1].lines[-1].startswith(line)
 
@@ -100,9 +100,9 @@ def file_with(**values):
 @pytest.mark.parametrize(
     ("trial", "first"),
     [
-        (HELD, "Other settings can still lose writes. remedy-all.conf also sets full_page_writes = on"),
+        (PASSED, "Other settings can still lose writes. remedy-all.conf also sets full_page_writes = on"),
         (LOST, "NOT ENOUGH: all-lose-power still loses writes with the remedy (7 of 9"),
-        ({**HELD, "verdict": Verdict.INCONCLUSIVE}, "NO PROOF: all-lose-power"),
+        ({**PASSED, "verdict": Verdict.INCONCLUSIVE}, "NO PROOF: all-lose-power"),
         (None, "NO PROOF: all-lose-power"),
     ],
 )
@@ -119,7 +119,7 @@ def test_terminal_page_and_snippet_have_the_steps_and_the_bare_snippet_erases_no
         batch_report.render(result, None, ()),
         snippet,
     ):
-        assert "CONFIG SET appendonly yes" in text and "NO PROOF: primary-cut-off" in text
+        assert "CONFIG SET appendonly yes" in text and "NO PROOF: primary-isolated" in text
     assert re.findall(r"(?m)^\w.*", snippet) == ["appendfsync always"]
 
 
@@ -186,18 +186,18 @@ def test_a_remedy_that_removes_a_time_out_is_tried_beyond_that_time_out(tmp_path
     sides = (ConfigLine(f"rpl_semi_sync_{side}_enabled", "1", "my.cnf:2") for side in ("source", "replica"))
     stock = Configuration(files=("my.cnf",), taken=tuple(sides))
     _, (trial,) = verify(
-        tmp_path, {"primary-cut-off": LOST}, system="mysql", mode=Mode.SEMI_SYNC_MEMORY, config=stock
+        tmp_path, {"primary-isolated": LOST}, system="mysql", mode=Mode.SEMI_SYNC_MEMORY, config=stock
     )
     assert trial.scenario.settings["parameters"] == {"rpl_semi_sync_source_timeout": 2**32 - 1}
     assert trial.scenario.faults[0].for_s > 10
 
 
 def test_losses_come_first_and_another_violation_is_not_blamed_on_a_setting(tmp_path):
-    result, trials = verify(tmp_path, {"all-lose-power": {**LOST, "lost": 0}, "primary-cut-off": LOST})
+    result, trials = verify(tmp_path, {"all-lose-power": {**LOST, "lost": 0}, "primary-isolated": LOST})
     explained = [(each.failure, len(each.causes)) for each in result.configuration.explanations]
-    assert explained == [("primary-cut-off", 1), ("all-lose-power", 0)]
-    assert [run.fault for run in trials] == ["primary-cut-off"]
-    assert [run.announce() for run in trials] == ["trying the remedy in primary-cut-off"]
+    assert explained == [("primary-isolated", 1), ("all-lose-power", 0)]
+    assert [run.fault for run in trials] == ["primary-isolated"]
+    assert [run.announce() for run in trials] == ["trying the remedy in primary-isolated"]
 
 
 @pytest.mark.parametrize(("line", "causes"), [("PANIC: torn", 1), ("PANIC: No space left on device", 0)])
@@ -211,7 +211,7 @@ def test_a_decisive_log_line_blames_its_setting_in_any_failure(tmp_path, line, c
 
 def test_a_pass_names_the_risks_that_no_run_has_shown(tmp_path):
     result, trials = verify(tmp_path, {})
-    assert (result.verdict, trials, result.configuration.snippet) == (Verdict.HOLDS, [], None)
+    assert (result.verdict, trials, result.configuration.snippet) == (Verdict.PASSED, [], None)
     for words in (
         "No run showed that.",
         "fsync = off",
@@ -222,7 +222,9 @@ def test_a_pass_names_the_risks_that_no_run_has_shown(tmp_path):
         assert any(words in line for line in result.configuration.not_tested)
 
 
-@pytest.mark.parametrize("outcome", [None, {**HELD, "verdict": Verdict.INCONCLUSIVE}, {**HELD, "lost": None}])
+@pytest.mark.parametrize(
+    "outcome", [None, {**PASSED, "verdict": Verdict.INCONCLUSIVE}, {**PASSED, "lost": None}]
+)
 def test_the_answer_names_the_failures_that_a_risk_needs_if_none_of_them_was_judged(tmp_path, outcome):
     lines = (("fsync", "off"), ("synchronous_commit", "remote_write"), ("synchronous_standby_names", "*"))
     config = Configuration(files=("a.conf",), taken=tuple(ConfigLine(*line, "a.conf:1") for line in lines))
@@ -232,7 +234,7 @@ def test_the_answer_names_the_failures_that_a_risk_needs_if_none_of_them_was_jud
     assert "Acked judged none: flush-pending." in said["synchronous_commit"]
 
 
-@pytest.mark.parametrize("outcome", [None, {**HELD, "verdict": Verdict.ERROR}, {**HELD, "lost": None}])
+@pytest.mark.parametrize("outcome", [None, {**PASSED, "verdict": Verdict.ERROR}, {**PASSED, "lost": None}])
 def test_a_failure_that_was_not_judged_does_not_count_as_harmless(tmp_path, outcome):
     result, _ = verify(tmp_path, {"all-lose-power": outcome})
     assert "loses no acknowledged write in 2 failures; Acked could not judge 1" in result.headline
@@ -266,11 +268,11 @@ def probed(state, behaves_as):
         )
         for copy in Copy
     )
-    return {**HELD, "failovers": 0, "measurement": Measurement(copies=tuple(copies), behaves_as=behaves_as)}
+    return {**PASSED, "failovers": 0, "measurement": Measurement(copies=tuple(copies), behaves_as=behaves_as)}
 
 
 def test_the_probe_blames_only_a_setting_that_skips_the_missing_copy(tmp_path):
-    broken = {**probed("broken", None), "verdict": Verdict.VIOLATED}
+    broken = {**probed("broken", None), "verdict": Verdict.FAILED}
     result, _ = verify(tmp_path, {"probe": broken}, probed("kept", Mode.ASYNC), failures=("probe",))
     (explained,) = result.configuration.explanations
     assert [cause.setting for cause in explained.causes] == ["fsync = off (<b>.conf:3)"]
@@ -281,14 +283,14 @@ def test_the_probe_blames_only_a_setting_that_skips_the_missing_copy(tmp_path):
     )
 
 
-def test_the_probe_alone_can_hold_and_says_that_no_failure_was_tried(tmp_path):
+def test_the_probe_alone_can_pass_and_says_that_no_failure_was_tried(tmp_path):
     result, _ = verify(tmp_path, {"probe": probed("kept", Mode.ASYNC)}, failures=("probe",))
-    assert result.verdict is Verdict.HOLDS and result.headline.endswith("no failure was tried")
+    assert result.verdict is Verdict.PASSED and result.headline.endswith("no failure was tried")
 
 
-def test_the_probe_alone_does_not_hold_if_it_could_measure_nothing(tmp_path):
+def test_the_probe_alone_does_not_pass_if_it_could_measure_nothing(tmp_path):
     result, _ = verify(tmp_path, {"probe": probed("impossible", None)}, failures=("probe",))
-    assert result.verdict is Verdict.INCONCLUSIVE and "hold back no copy" in result.headline
+    assert result.verdict is Verdict.INCONCLUSIVE and "stall no copy" in result.headline
 
 
 def test_the_probe_says_when_the_primary_gave_up_and_runs_again_with_any_remedy(tmp_path):

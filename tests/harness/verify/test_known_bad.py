@@ -29,7 +29,7 @@ from tests.support.effort import size
 from tests.support.fakes.batch import batch, entry
 from tests.support.pages import known_bad
 
-HOLDS, INCONCLUSIVE, ERROR, VIOLATED = Verdict
+PASSED, INCONCLUSIVE, ERROR, FAILED = Verdict
 ROOT = Path(__file__).parents[3]
 
 
@@ -58,7 +58,7 @@ def test_each_control_of_the_store_is_caught_in_simulation(tmp_path: Path, contr
     for run in runs:
         (tmp_path / run.name).mkdir()
         result = lifecycle.perform(Recording(tmp_path / run.name, run.scenario))
-        assert result.verdict is VIOLATED and (result.lost or not control.loses), result.headline
+        assert result.verdict is FAILED and (result.lost or not control.loses), result.headline
 
 
 def conclude(failure: str, *ends: tuple[Verdict, int | None], repeat: int = 2) -> ControlsResult:
@@ -71,20 +71,20 @@ def conclude(failure: str, *ends: tuple[Verdict, int | None], repeat: int = 2) -
 @pytest.mark.parametrize(
     ("failure", "second", "verdict", "counts"),
     [
-        ("primary-lost", [(VIOLATED, 1)], HOLDS, (2, 0, 0)),
-        ("primary-lost", [(HOLDS, 0)], VIOLATED, (1, 0, 1)),
-        ("primary-lost", [(INCONCLUSIVE, None)], INCONCLUSIVE, (1, 1, 0)),
-        ("primary-lost", [(VIOLATED, 0)], INCONCLUSIVE, (1, 1, 0)),
-        ("primary-lost", [(ERROR, None)], ERROR, (1, 0, 0)),
-        ("primary-lost", [], INCONCLUSIVE, (1, 0, 0)),
-        ("logs-diverge", [(VIOLATED, 0)], HOLDS, (2, 0, 0)),
-        ("logs-diverge", [(HOLDS, 9)], VIOLATED, (1, 0, 1)),
+        ("primary-destroyed", [(FAILED, 1)], PASSED, (2, 0, 0)),
+        ("primary-destroyed", [(PASSED, 0)], FAILED, (1, 0, 1)),
+        ("primary-destroyed", [(INCONCLUSIVE, None)], INCONCLUSIVE, (1, 1, 0)),
+        ("primary-destroyed", [(FAILED, 0)], INCONCLUSIVE, (1, 1, 0)),
+        ("primary-destroyed", [(ERROR, None)], ERROR, (1, 0, 0)),
+        ("primary-destroyed", [], INCONCLUSIVE, (1, 0, 0)),
+        ("logs-diverge", [(FAILED, 0)], PASSED, (2, 0, 0)),
+        ("logs-diverge", [(PASSED, 9)], FAILED, (1, 0, 1)),
     ],
 )
 def test_a_control_must_be_caught_in_every_run(
     failure: str, second: list[Any], verdict: Verdict, counts: tuple[int, ...]
 ) -> None:
-    result = conclude(failure, (VIOLATED, 3), *second)
+    result = conclude(failure, (FAILED, 3), *second)
     (cell,) = result.cells
     assert (result.verdict, (cell.caught, cell.inconclusive, cell.ticked)) == (verdict, counts)
 
@@ -96,31 +96,34 @@ def test_a_choice_without_a_control_is_refused(plan: Plan) -> None:
 
 
 def test_the_page_shows_a_tick_and_nothing_of_an_unfinished_batch(tmp_path: Path) -> None:
-    result = conclude("primary-lost", (VIOLATED, 3), (HOLDS, 0))
+    result = conclude("primary-destroyed", (FAILED, 3), (PASSED, 0))
     for host, saved in (("quiet", result), ("busy", replace(result, interrupted=True))):
         (tmp_path / f"reference-{host}").mkdir()
         (tmp_path / f"reference-{host}/batch.json").write_bytes(msgspec.json.encode(saved))
     (page := tmp_path / "page.md").touch()
     known_bad.measure(tmp_path, ["quiet", "reference"])
     known_bad.write(page, tmp_path)
-    assert "| `primary-lost` | reference: `async` | 1 of 2, 1 **ticked** | not measured |" in page.read_text()
+    assert (
+        "| `primary-destroyed` | reference: `async` | 1 of 2, 1 **ticked** | not measured |"
+        in page.read_text()
+    )
 
 
 def verify(failure: str, verdict: Verdict, **control: Any) -> VerifyResult:
-    """Conclude a matrix in which `async` ends as given on local machines. `quorum` is violated there."""
+    """Conclude a matrix in which `async` ends as given on local machines. `quorum` is failed there."""
     modes = (Mode.ASYNC, Mode.SYNC, Mode.QUORUM)
     suite = Verification(Plan(modes=modes, failures=(failure, "primary-restarts"), machines=("local", "sim")))
     special = (
         entry(f"async-{failure}-local", verdict, **control),
         entry(f"async-{failure}-sim", lost=5),
-        entry(f"quorum-{failure}-local", VIOLATED),
+        entry(f"quorum-{failure}-local", FAILED),
     )
     runs = {run.cell: run for run in (*(entry(run.name) for run in suite.runs), *special)}
     return suite.conclude(batch(*(replace(runs[run.cell], guards=run.known_bad_for) for run in suite.runs)))
 
 
-@pytest.mark.parametrize("failure", ["primary-lost", "primary-cut-off"])
-@pytest.mark.parametrize(("verdict", "lost"), [(HOLDS, 0), (INCONCLUSIVE, None)])
+@pytest.mark.parametrize("failure", ["primary-destroyed", "primary-isolated"])
+@pytest.mark.parametrize(("verdict", "lost"), [(PASSED, 0), (INCONCLUSIVE, None)])
 def test_no_mode_passes_a_failure_on_machines_where_async_lost_nothing(
     failure: str, verdict: Verdict, lost: int | None
 ) -> None:
@@ -135,24 +138,29 @@ def test_no_mode_passes_a_failure_on_machines_where_async_lost_nothing(
 
 def test_the_reports_of_a_missed_control_agree_with_its_cell(tmp_path: Path) -> None:
     calm = Scenario(name="a", mode=Mode.ASYNC, machines="sim", time_limit_s=0.5)
-    planned = VerifyRun(name="a", cell="a", scenario=calm, known_bad_for="primary-lost")
+    planned = VerifyRun(name="a", cell="a", scenario=calm, known_bad_for="primary-destroyed")
     maker = attempts.Attempts(Interrupts())
     with asyncio.Runner() as runner:
         runner.run(maker.make(planned, tmp_path / "a", math.inf))
         runner.run(maker.close())
     for name in ("report.html", "summary.md"):
-        assert "INCONCLUSIVE: the control of primary-lost was not" in (tmp_path / "a" / name).read_text()
+        assert "INCONCLUSIVE: the control of primary-destroyed was not" in (tmp_path / "a" / name).read_text()
 
 
 def test_the_other_modes_pass_once_async_has_lost_a_write() -> None:
-    assert {cell.state for cell in verify("primary-lost", HOLDS, lost=1).cells} == {"passing", "failing"}
+    assert {cell.state for cell in verify("primary-destroyed", PASSED, lost=1).cells} == {
+        "passing",
+        "failing",
+    }
 
 
 @pytest.mark.parametrize(("losses", "state"), [((0, 0), "inconclusive"), ((0, 3), "passing")])
 def test_a_night_tries_a_missed_control_again_and_heeds_it(
     tmp_path: Path, losses: tuple[int, ...], state: str
 ) -> None:
-    cells = "{failures: primary-lost, modes: [async, sync], machines: local, seeds: {fixed: [0, 1], new: 0}}"
+    cells = (
+        "{failures: primary-destroyed, modes: [async, sync], machines: local, seeds: {fixed: [0, 1], new: 0}}"
+    )
     (tmp_path / "plan.yaml").write_text(f"budget: 1m\nmatrix: [{cells}]")
     plan = load_plan(tmp_path / "plan.yaml")
     record = replace(batch().record, cells=tuple(each.cell for each in plan.cells))
@@ -167,7 +175,7 @@ def test_a_night_tries_a_missed_control_again_and_heeds_it(
         assert bool(retries.first_try(made, tmp_path)) is (weak and not lost)
         batch_directory.add_run(tmp_path, suite.take(run, made))
     states = {cell.name: cell.state for cell in suite.conclude(batch_directory.read(tmp_path)).cells}
-    assert states["primary-lost.reference.sync.local"] == state
+    assert states["primary-destroyed.reference.sync.local"] == state
 
 
 def test_a_second_try_may_show_that_a_failure_does_not_apply(tmp_path: Path) -> None:

@@ -16,7 +16,9 @@ pytestmark = pytest.mark.needs("machines")
 MODES = size(
     {"async", "semi_sync", "sync"}, {"async", "semi_sync", "semi_sync_memory", "sync", "quorum", "hybrid"}
 )
-COLUMNS = size({"primary-lost"}, {*usual(FAILURES), "partition", "kill", "pause", "power-cut", "disk-loss"})
+COLUMNS = size(
+    {"primary-destroyed"}, {*usual(FAILURES), "partition", "kill", "pause", "power-cut", "disk-loss"}
+)
 LOSING = {
     "01-async-failover",
     "04-sync-degraded-loss",
@@ -54,14 +56,14 @@ def verify(folder: Path, *options: str) -> tuple[int, dict[str, Any]]:
 def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path) -> None:
     status, result = verify(tmp_path, *size(SAMPLE, ["--full"]))
     cells = [cell["example"] for cell in result["cells"]]
-    unlike = [cell for cell in cells if cell["verdict"] != "holds" and cell["applies"]]
+    unlike = [cell for cell in cells if cell["verdict"] != "passed" and cell["applies"]]
     assert not unlike, unlike
     assert status == 0
     matrix = [cell for cell in cells if cell["fault"] is not None]
     assert {(cell["mode"], cell["fault"]) for cell in matrix} == {(m, f) for m in MODES for f in COLUMNS}
     assert all(cell["acknowledged"] > 50 for cell in matrix if cell["applies"])
-    assert all(cell["failovers"] for cell in matrix if cell["fault"] == "primary-lost")
-    losing = {cell["mode"] for cell in matrix if cell["fault"] == "primary-lost" and cell["lost"]}
+    assert all(cell["failovers"] for cell in matrix if cell["fault"] == "primary-destroyed")
+    losing = {cell["mode"] for cell in matrix if cell["fault"] == "primary-destroyed" and cell["lost"]}
     assert losing == {"async"}
     textbook = {cell["name"]: cell for cell in cells if cell["name"][0].isdigit()}
     assert textbook.keys() >= CASES

@@ -18,9 +18,9 @@ from harness.verdict import Verdict
 from harness.verify.verification import Verification
 from tests.support.fakes.batch import batch, entry
 
-PLAN = Plan(modes=(Mode.ASYNC,), failures=("none", "primary-restarts", "primary-lost"))
+PLAN = Plan(modes=(Mode.ASYNC,), failures=("none", "primary-restarts", "primary-destroyed"))
 NOTHING_LOST = {"acknowledged": 9, "looked_for": 9, "lost": 0, "permitted": 0, "forbidden": 0}
-UNKNOWN = "loses no acknowledged write in 1 failure; Acked could not judge primary-lost"
+UNKNOWN = "loses no acknowledged write in 1 failure; Acked could not judge primary-destroyed"
 
 
 @pytest.fixture(autouse=True)
@@ -43,27 +43,28 @@ def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
     ("last", "sentence"),
     [
         ({}, "loses no acknowledged write in 2 failures"),
-        ({"lost": 7, "permitted": 7}, "loses acknowledged writes in primary-lost (7 lost, permitted)"),
+        ({"lost": 7, "permitted": 7}, "loses acknowledged writes in primary-destroyed (7 lost, permitted)"),
         (
-            {"verdict": Verdict.VIOLATED, "lost": 7, "forbidden": 7},
-            "loses acknowledged writes in primary-lost (7 lost, forbidden)",
+            {"verdict": Verdict.FAILED, "lost": 7, "forbidden": 7},
+            "loses acknowledged writes in primary-destroyed (7 lost, forbidden)",
         ),
         (
-            {"verdict": Verdict.VIOLATED, "lost": 7, "permitted": 5, "forbidden": 2},
-            "loses acknowledged writes in primary-lost (7 lost, 2 forbidden)",
+            {"verdict": Verdict.FAILED, "lost": 7, "permitted": 5, "forbidden": 2},
+            "loses acknowledged writes in primary-destroyed (7 lost, 2 forbidden)",
         ),
         (
-            {"verdict": Verdict.VIOLATED},
-            "loses no acknowledged write in 1 failure; it breaks another promise in primary-lost",
+            {"verdict": Verdict.FAILED},
+            "loses no acknowledged write in 1 failure; it breaks another promise in primary-destroyed",
         ),
         (
-            {"verdict": Verdict.VIOLATED, "lost": 7, "permitted": 7},
-            "loses acknowledged writes in primary-lost (7 lost, permitted); "
-            "it breaks another promise in primary-lost",
+            {"verdict": Verdict.FAILED, "lost": 7, "permitted": 7},
+            "loses acknowledged writes in primary-destroyed (7 lost, permitted); "
+            "it breaks another promise in primary-destroyed",
         ),
         (
             {"verdict": Verdict.INCONCLUSIVE, "lost": 7},
-            "loses acknowledged writes in primary-lost (7 lost, unproved); Acked could not judge primary-lost",
+            "loses acknowledged writes in primary-destroyed (7 lost, unproved); "
+            "Acked could not judge primary-destroyed",
         ),
         ({"verdict": Verdict.INCONCLUSIVE}, UNKNOWN),
         ({"verdict": Verdict.INCONCLUSIVE, "skipped": "no root"}, UNKNOWN),
@@ -72,7 +73,7 @@ def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
         (None, UNKNOWN),
     ],
 )
-def test_a_failure_counts_as_harmless_only_if_its_cell_held_and_losses_were_looked_for(
+def test_a_failure_counts_as_harmless_only_if_its_cell_passed_and_losses_were_looked_for(
     last: dict[str, Any] | None, sentence: str
 ) -> None:
     assert conclude(last).answer.sentences == (f"async {sentence}.",)
@@ -90,13 +91,13 @@ def test_the_control_cell_does_not_count_as_a_passed_failure() -> None:
         (Plan(), {}, "in 16 of 16 failures, each of 6 modes kept its promise"),
         (
             Plan(modes=(Mode.ASYNC, Mode.SYNC)),
-            {"verdict": Verdict.VIOLATED},
+            {"verdict": Verdict.FAILED},
             "in 16 of 16 failures, each of 2 modes kept its promise; 1 run broke its promise: sync-latency",
         ),
         (
             replace(PLAN, modes=(Mode.ASYNC, Mode.SYNC)),
             None,
-            "in 1 of 2 failures, each of 2 modes kept its promise; 1 run was not reached: sync-primary-lost",
+            "in 1 of 2 failures, each of 2 modes kept its promise; 1 run was not run: sync-primary-destroyed",
         ),
         (
             PLAN,
@@ -118,10 +119,10 @@ def test_the_headline_counts_failures_but_neither_controls_nor_measurements(
 
 
 def test_each_kind_of_machines_has_its_own_sentence() -> None:
-    plan = replace(PLAN, failures=("primary-lost",), machines=("sim", "local"))
+    plan = replace(PLAN, failures=("primary-destroyed",), machines=("sim", "local"))
     assert conclude(None, plan).answer.sentences == (
         "async on sim machines loses no acknowledged write in 1 failure.",
-        "async on local machines passed no failure; Acked could not judge primary-lost.",
+        "async on local machines passed no failure; Acked could not judge primary-destroyed.",
     )
 
 
@@ -143,24 +144,24 @@ def outage(seconds: float, *, ended: bool = True) -> Outage:
 @pytest.mark.parametrize(
     ("last", "classes", "text"),
     [
-        ({"outages": (outage(1), outage(2.5))}, "holds", "✔ nothing lost writes stopped for 2.5 s"),
+        ({"outages": (outage(1), outage(2.5))}, "passed", "✔ nothing lost writes stopped for 2.5 s"),
         (
             {"outages": (outage(3), outage(2, ended=False))},
-            "holds",
+            "passed",
             "✔ nothing lost writes stopped for over 2.0 s",
         ),
         (
             {"faults": FaultTally(skipped=("power-cut",))},
-            "holds",
+            "passed",
             "✔ nothing lost writes went on the planned fault &#39;power-cut&#39; did not happen",
         ),
-        ({"lost": 7, "permitted": 7}, "holds permitted", "▼ 7 lost, permitted writes went on"),
+        ({"lost": 7, "permitted": 7}, "passed permitted", "▼ 7 lost, permitted writes went on"),
         (
-            {"verdict": Verdict.VIOLATED, "lost": 7, "forbidden": 7},
-            "violated",
+            {"verdict": Verdict.FAILED, "lost": 7, "forbidden": 7},
+            "failed",
             "✘ 7 lost, forbidden writes went on",
         ),
-        ({"verdict": Verdict.VIOLATED}, "violated", "✘ violated writes went on"),
+        ({"verdict": Verdict.FAILED}, "failed", "✘ failed writes went on"),
         ({"verdict": Verdict.INCONCLUSIVE}, "inconclusive", "? inconclusive writes went on"),
         (
             {"verdict": Verdict.INCONCLUSIVE, "lost": 7},
@@ -173,7 +174,7 @@ def outage(seconds: float, *, ended: bool = True) -> Outage:
 def test_a_tile_says_what_happened_with_its_own_sign_and_colour(
     last: dict[str, Any], classes: str, text: str
 ) -> None:
-    checks = (CheckResult(checker="durability", verdict=Verdict.HOLDS, summary=""),)
+    checks = (CheckResult(checker="durability", verdict=Verdict.PASSED, summary=""),)
     page = batch_report.render(conclude({"checks": checks, **last}), None, set())
     found, markup = re.findall(r'<div class="tile ([^"]*)"[^>]*>(.*?)</div>', page, re.DOTALL)[-1]
     assert (found, " ".join(re.sub("<[^>]*>", " ", markup).split())) == (classes, text)
@@ -183,7 +184,7 @@ SWITCHOVER = Episode(id=0, fault="switchover", targets=("n2",), effects=(Effect.
 
 
 def test_the_rows_are_grouped_and_a_loss_in_planned_work_is_named_apart() -> None:
-    plan = replace(PLAN, failures=("disk-fills", "primary-lost", "switchover"))
+    plan = replace(PLAN, failures=("disk-fills", "primary-destroyed", "switchover"))
     result = conclude({"lost": 3, "permitted": 3, "episodes": (SWITCHOVER,)}, plan)
     page = batch_report.render(result, None, set())
     assert re.findall('scope="rowgroup"[^>]*>([^<]+)', page) == ["Crashes", "Disks", "Planned work"]

@@ -36,9 +36,9 @@ NO_PROMOTION = "the system needs an operator to fail over, but has no `promote` 
 @pytest.mark.parametrize(
     ("system", "column", "why"),
     [
-        (FailoverSystem(Failover.MANUAL), "primary-restarts primary-lost", NO_PROMOTION),
-        (Promotable(Failover.MANUAL), "none", "no fault caused one: add --failure primary-lost"),
-        (FailoverSystem(Failover.AUTOMATIC), "none", "no fault caused one: add --failure primary-lost"),
+        (FailoverSystem(Failover.MANUAL), "primary-restarts primary-destroyed", NO_PROMOTION),
+        (Promotable(Failover.MANUAL), "none", "no fault caused one: add --failure primary-destroyed"),
+        (FailoverSystem(Failover.AUTOMATIC), "none", "no fault caused one: add --failure primary-destroyed"),
         (Promotable(Failover.MANUAL), "replica-lags", "no node took over: see async-replica-lags"),
     ],
 )
@@ -47,27 +47,27 @@ def test_expect_no_loss_does_not_pass_without_a_failover(
 ) -> None:
     monkeypatch.setattr(assembly, "system", lambda scenario: system)
 
-    def conclude(verdict: Verdict = Verdict.HOLDS, failovers: int = 0, **plan: bool) -> VerifyResult:
+    def conclude(verdict: Verdict = Verdict.PASSED, failovers: int = 0, **plan: bool) -> VerifyResult:
         suite = Verification(Plan(modes=(Mode.ASYNC,), failures=tuple(column.split()), **plan))
         return suite.conclude(batch(*(entry(run.name, verdict, failovers=failovers) for run in suite.runs)))
 
     plain, strict = conclude(), conclude(expect_no_loss=True)
-    assert (plain.verdict, strict.verdict) == (Verdict.HOLDS, Verdict.INCONCLUSIVE)
+    assert (plain.verdict, strict.verdict) == (Verdict.PASSED, Verdict.INCONCLUSIVE)
     assert plain.without_failover == strict.without_failover == {"async": why}
     assert strict.gaps == plain.sections[0].lines == (f"async: no failover counted; {why}",)
-    assert conclude(Verdict.VIOLATED, expect_no_loss=True).verdict is Verdict.VIOLATED
+    assert conclude(Verdict.FAILED, expect_no_loss=True).verdict is Verdict.FAILED
     failed_over = conclude(failovers=2, expect_no_loss=True)
-    assert (failed_over.verdict, failed_over.failovers, failed_over.without_failover) == ("holds", 2, {})
+    assert (failed_over.verdict, failed_over.failovers, failed_over.without_failover) == ("passed", 2, {})
 
 
 @pytest.mark.parametrize("failure", ["primary-restarts", "switchover", "rolling-restart", "replica-rebuilt"])
 def test_a_named_failure_that_needs_no_failover_passes_without_one(failure: str) -> None:
     suite = Verification(Plan(modes=(Mode.ASYNC,), failures=(failure,), expect_no_loss=True))
     result = suite.conclude(batch(*(entry(run.name, failovers=0) for run in suite.runs)))
-    assert (result.verdict, result.gaps) == (Verdict.HOLDS, ())
+    assert (result.verdict, result.gaps) == (Verdict.PASSED, ())
 
 
-def test_verify_does_not_advise_adding_a_failure_that_was_not_reached() -> None:
+def test_verify_does_not_advise_adding_a_failure_that_was_not_run() -> None:
     result = Verification(Plan(modes=(Mode.ASYNC,))).conclude(batch(entry("async-probe")))
     assert result.without_failover == {"async": "no cell that loses the primary was judged"}
 
@@ -77,7 +77,7 @@ def test_a_plan_adds_a_promotion_only_for_a_system_with_manual_failover(
 ) -> None:
     def steps(system: FailoverSystem) -> list[list[str]]:
         monkeypatch.setattr(assembly, "system", lambda scenario: system)
-        runs = Verification(Plan(modes=(Mode.ASYNC,), failures=("none", "primary-lost"))).runs
+        runs = Verification(Plan(modes=(Mode.ASYNC,), failures=("none", "primary-destroyed"))).runs
         return [[step.fault for step in run.scenario.faults] for run in runs[1:]]
 
     assert steps(FailoverSystem(Failover.MANUAL)) == []
@@ -95,7 +95,7 @@ def test_the_textbook_is_in_the_package() -> None:
 @pytest.mark.parametrize(
     ("other", "verdict", "headline"),
     [
-        ("primary-restarts", Verdict.HOLDS, "in 1 of 1 failure, sync kept its promise"),
+        ("primary-restarts", Verdict.PASSED, "in 1 of 1 failure, sync kept its promise"),
         ("none", Verdict.INCONCLUSIVE, "no failure applies"),
     ],
 )

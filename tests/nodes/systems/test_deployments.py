@@ -245,12 +245,12 @@ def test_a_remedy_keeps_the_old_words_of_semi_sync_because_the_new_plug_ins_excl
     assert {f"parameters.{name}" for name in SEMI_SYNC.split()} <= names
 
 
-def test_galera_gets_the_timers_of_its_file_but_no_address_command_or_secret():
+def test_galera_gets_the_timeouts_of_its_file_but_no_address_command_or_secret():
     options = "evs.suspect_timeout = PT1M2.5S; socket.ssl_key=s3cret; ist.recv_bind=s3cret; gcache.dir=s3cret"
     others = "wsrep_sst_auth = a:s3cret\nwsrep_notify_cmd = s3cret"
     made = scenario("galera", f'wsrep_on\nwsrep_provider_options = "{options}"\n{others}')
     assert "s3cret" not in repr(made)
-    assert [timer.seconds for timer in assembly.system(made).timers] == [62.5, 15]
+    assert [timeout.seconds for timeout in assembly.system(made).timeouts] == [62.5, 15]
 
 
 @pytest.mark.parametrize(

@@ -34,13 +34,13 @@ def cell(folder: Path, mode: str, failure: str, **settings: object) -> dict[str,
 @pytest.mark.main_job
 def test_a_synchronous_mirror_keeps_every_commit(tmp_path: Path) -> None:
     run = cell(tmp_path, "sync", "flush-pending", application="sqlite")
-    assert (run["verdict"], run["lost"]) == ("holds", 0), run
+    assert (run["verdict"], run["lost"]) == ("passed", 0), run
     assert "integrity" in {check["checker"] for check in run["checks"]}
 
 
 def test_commits_that_the_mirror_acknowledges_alone_count_as_degraded(tmp_path: Path) -> None:
     run = cell(tmp_path, "sync", "replicas-down", alone_after_ms=200)
-    assert (run["verdict"], run["lost"] > 0) == ("holds", True), run
+    assert (run["verdict"], run["lost"] > 0) == ("passed", True), run
     (results,) = tmp_path.glob("runs/2*/cells/sync-replicas-down/results.json")
     (figures,) = (
         each["figures"]
@@ -59,7 +59,7 @@ BY_THE_MATRIX = {
 @pytest.mark.parametrize("bug", sample(BY_THE_MATRIX, ["flush-returns-before-the-other-disk"]))
 def test_the_matrix_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
     run = cell(tmp_path, "sync", BY_THE_MATRIX[bug], bug=bug, **BUGS[bug].where.settings)
-    assert (run["verdict"], run["forbidden"] > 0) == ("violated", True), run
+    assert (run["verdict"], run["forbidden"] > 0) == ("failed", True), run
 
 
 @pytest.mark.long
@@ -85,7 +85,7 @@ def test_the_edit_of_each_planted_mirror_bug_applies_to_the_source(name: str) ->
 
 def test_sqlite_loses_its_last_commit_without_any_mirror(tmp_path: Path) -> None:
     result = acked(tmp_path, "run", "24a-sqlite-rollback-journal-full")
-    assert (result["verdict"], result["lost"] > 0) == ("violated", True)
+    assert (result["verdict"], result["lost"] > 0) == ("failed", True)
 
 
 def test_the_check_of_sqlite_finds_an_index_that_lacks_rows(tmp_path: Path) -> None:

@@ -31,9 +31,9 @@ def file(tmp_path: Path) -> Path:
 @pytest.mark.parametrize(
     ("before", "after", "message"),
     [
-        ("timers:", "timer:", "3:1: timer: .*did you mean 'timers'"),
-        ("timers:", "# timers:", "1:1: timers: timers is missing"),
-        ("election: 2", "election: soon", "3:1: timers: "),
+        ("timeouts:", "timeout:", "3:1: timeout: .*did you mean 'timeouts'"),
+        ("timeouts:", "# timeouts:", "1:1: timeouts: timeouts is missing"),
+        ("election: 2", "election: soon", "3:1: timeouts: "),
         ("modes:", "mode:", "1:1: mode: .*modes"),
         ("[quorum]", "[raft]", "1:1: modes: 'raft' is not known; allowed: async"),
         ("2380", "2379", "2:1: ports: .*used twice"),
@@ -57,7 +57,7 @@ def test_a_scenario_changes_single_settings_and_gets_only_the_listed_requests(fi
 
 
 def test_a_search_has_the_modes_of_the_file(file: Path) -> None:
-    assert target.aim(system=str(file)).modes == (Mode.QUORUM,)
+    assert target.fuzz_target(system=str(file)).modes == (Mode.QUORUM,)
 
 
 def test_a_night_names_its_cells_after_the_file(file: Path) -> None:
@@ -79,7 +79,13 @@ def test_simulated_machines_neither_replace_trust_nor_start_the_client(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    settings = {"start": ["true"], "client": ["touch", "ran"], "modes": ["quorum"], "ports": {}, "timers": {}}
+    settings = {
+        "start": ["true"],
+        "client": ["touch", "ran"],
+        "modes": ["quorum"],
+        "ports": {},
+        "timeouts": {},
+    }
     scenario = {**SCENARIO, "system": "program", "machines": "sim"}
     scenario["settings"] = settings | {"contract": {"failover": "manual"}}
     Path(SCENARIO_FILE).write_text(json.dumps(scenario))

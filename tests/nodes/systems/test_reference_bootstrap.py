@@ -33,4 +33,4 @@ def test_a_first_node_that_answers_late_has_founded_the_cluster(
     result = lifecycle.perform(Recording(tmp_path, scenario))
     assert flushes, "the disk was slow while the node was founding the cluster"
     assert result.error is None
-    assert result.verdict is Verdict.HOLDS, [check for check in result.checks if check.findings]
+    assert result.verdict is Verdict.PASSED, [check for check in result.checks if check.findings]

@@ -26,14 +26,14 @@ def simulate(folder: Path, case: str, *changes: str) -> RunResult:
 @pytest.mark.slow
 def test_the_rpo_grows_with_the_time_between_batches(tmp_path: Path) -> None:
     short, long = (simulate(tmp_path / each, f"11-async-{each}-batches") for each in ("short", "long"))
-    assert short.verdict is long.verdict is Verdict.HOLDS
+    assert short.verdict is long.verdict is Verdict.PASSED
     assert 0.1 < short.rpo.seconds <= 0.5 < long.rpo.seconds <= 2
 
 
 @pytest.mark.slow
 def test_replicas_that_get_rare_batches_are_awaited(tmp_path: Path) -> None:
     result = simulate(tmp_path / "run", "08-hybrid-failover", "settings.ship_every_ms=60000")
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.acknowledged > 50, "the pair does not wait for batches"
 
 

@@ -175,7 +175,7 @@ def test_replicas_may_show_commits_that_still_wait(system):
         (MariaDBSystem, {"slave-net-timeout": 60}, 62, 0),
     ],
 )
-def test_the_contract_knows_the_timers_of_the_servers(system, parameters, reconnect_s, apply_delay_s):
+def test_the_contract_knows_the_timeouts_of_the_servers(system, parameters, reconnect_s, apply_delay_s):
     made = contract(system, "async", parameters=parameters)
     assert (made.failover.reconnect_s, made.reads.apply_delay_s) == pytest.approx(
         (reconnect_s, apply_delay_s)

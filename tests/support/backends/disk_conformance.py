@@ -143,39 +143,39 @@ class Writer:
         await say(self._machine, "sleep 0.05")
 
 
-async def no_kind_of_flush_finishes_during_a_hold(machine: Machine) -> None:
+async def no_kind_of_flush_finishes_during_a_stall(machine: Machine) -> None:
     writer = await Writer(machine).start()
     for way in ("fsync", "fdatasync", "dsync", "direct-dsync", "msync", "aio-dsync", "aio-fdatasync"):
         for file in ("log", f"allocated-{way}", f"sparse-{way}"):  # only the first needs no journal
-            await machine.hold_flushes("k")
+            await machine.stall_flushes("k")
             begun_ns = time.monotonic_ns()
             await writer.begin(way, file)
             await writer.give_time()
-            assert time.monotonic_ns() - begun_ns <= (await machine.flushes_held("k")).for_ns
+            assert time.monotonic_ns() - begun_ns <= (await machine.flushes_stalled("k")).for_ns
             assert writer.lines.empty(), (way, file)
             assert await machine.release_flushes("k")
             assert await writer.answer() == "done", (way, file)
 
 
-async def writes_without_a_flush_pass_a_hold(machine: Machine) -> None:
+async def writes_without_a_flush_pass_a_stall(machine: Machine) -> None:
     await say(machine, NO_OWN_FLUSH)
     writer = await Writer(machine).start()
-    await machine.hold_flushes("k")
+    await machine.stall_flushes("k")
     for way in ("direct", "buffered"):
         await writer.begin(way)
         assert await writer.answer() == "done"
-    if not (await machine.flushes_held("k")).caveat:  # from now on, a flush waits
+    if not (await machine.flushes_stalled("k")).caveat:  # from now on, a flush waits
         for way in ("direct", "buffered"):
             await writer.begin(way)
             assert await writer.answer() == "done"
     await machine.release_flushes("k")
 
 
-async def the_last_of_two_holds_releases_the_flushes(machine: Machine) -> None:
+async def the_last_of_two_stalls_releases_the_flushes(machine: Machine) -> None:
     writer = await Writer(machine).start()
-    await machine.hold_flushes("one")
+    await machine.stall_flushes("one")
     await writer.begin("fsync")
-    await machine.hold_flushes("other")
+    await machine.stall_flushes("other")
     assert not await machine.release_flushes("one")
     await writer.give_time()
     assert writer.lines.empty()
@@ -184,23 +184,23 @@ async def the_last_of_two_holds_releases_the_flushes(machine: Machine) -> None:
     assert await writer.answer() == "done"
 
 
-async def other_faults_end_a_hold_and_its_evidence(machine: Machine) -> None:
+async def other_faults_end_a_stall_and_its_evidence(machine: Machine) -> None:
     async def fill() -> None:
         await machine.break_disk("full", DiskFault.FULL)
         await machine.mend_disk("full")
 
     for fault in (machine.kill, machine.pause, machine.probe_disk, fill, machine.wipe, machine.cut_power):
         writer = await Writer(machine).start()
-        await machine.hold_flushes("k")
+        await machine.stall_flushes("k")
         await writer.begin("fsync")
         await writer.give_time()
         await fault()
-        hold = await machine.flushes_held("k")
-        assert hold.for_ns > 0
+        stall = await machine.flushes_stalled("k")
+        assert stall.for_ns > 0
         await machine.restore_power()
         await machine.kill()
         await say(machine, write("c", block=0))
-        assert await machine.flushes_held("k") == hold
+        assert await machine.flushes_stalled("k") == stall
         assert await machine.release_flushes("k")
 
 
@@ -226,9 +226,9 @@ CHECKS: tuple[Callable[[Machine], Awaitable[None]], ...] = (
     a_full_disk_has_room_after_a_power_cut,
     one_flush_fails_and_the_file_system_lives_on,
     what_a_lying_disk_kept_is_durable_after_the_heal,
-    no_kind_of_flush_finishes_during_a_hold,
-    writes_without_a_flush_pass_a_hold,
-    the_last_of_two_holds_releases_the_flushes,
-    other_faults_end_a_hold_and_its_evidence,
+    no_kind_of_flush_finishes_during_a_stall,
+    writes_without_a_flush_pass_a_stall,
+    the_last_of_two_stalls_releases_the_flushes,
+    other_faults_end_a_stall_and_its_evidence,
     only_a_volatile_cache_loses_direct_writes,
 )

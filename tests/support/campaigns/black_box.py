@@ -33,7 +33,7 @@ from harness.randomness import Draws, derive
 from harness.run import lifecycle
 from harness.run.context import RunContext
 from harness.scenario.generated import scenarios, target
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import FaultStep, Scenario
 from nodes.reference.bugs import BUGS
 
@@ -44,23 +44,23 @@ def scenario(seed: int) -> Scenario:
     """Return the scenario of a seed. Even seeds run the correct store, and odd seeds take turns with the bugs.
 
     The search's own plans seldom lose a write of a synchronous mode. So most scenarios also get an accident.
-    All get a hold of flushes. Half of the runs of the correct store end with a power cut, if they have recovered.
+    All get a stall of flushes. Half of the runs of the correct store end with a power cut, if they have recovered.
     """
     draws = Draws(derive(seed, "blind"))
-    aim = target.planted(tuple(BUGS.values())[seed // 2 % len(BUGS)]) if seed % 2 else Aim()
-    if not aim.modes:
-        aim = replace(aim, modes=(draws.choice(tuple(Mode)),))
-    if draws.chance(0.3) and "give_up_after_ms" not in aim.settings:
-        aim = replace(aim, settings={"failover": "manual", **aim.settings})
-    drawn = scenarios.scenario(seed, replace(aim, span_s=SPAN_S, last_s=1.0))
+    fuzz_target = target.planted(tuple(BUGS.values())[seed // 2 % len(BUGS)]) if seed % 2 else FuzzTarget()
+    if not fuzz_target.modes:
+        fuzz_target = replace(fuzz_target, modes=(draws.choice(tuple(Mode)),))
+    if draws.chance(0.3) and "give_up_after_ms" not in fuzz_target.settings:
+        fuzz_target = replace(fuzz_target, settings={"failover": "manual", **fuzz_target.settings})
+    generated = scenarios.scenario(seed, replace(fuzz_target, span_s=SPAN_S, last_s=1.0))
     added = _accident(draws) if draws.chance(0.7) else ()
-    faults = tuple(sorted((*drawn.faults, *added, _hold(draws)), key=lambda step: step.at_s))
-    return replace(drawn, faults=faults, time_limit_s=SPAN_S, final_power_cut=seed % 4 == 0)
+    faults = tuple(sorted((*generated.faults, *added, _stall(draws)), key=lambda step: step.at_s))
+    return replace(generated, faults=faults, time_limit_s=SPAN_S, final_power_cut=seed % 4 == 0)
 
 
-def _hold(draws: Draws) -> FaultStep:
+def _stall(draws: Draws) -> FaultStep:
     target, at_s = draws.choice(("primary", "replica", "replicas", "all")), round(0.1 + 4 * draws.unit(), 3)
-    return FaultStep(fault="flush-hold", target=target, at_s=at_s, for_s=draws.choice((0.1, 0.3, 1.5)))
+    return FaultStep(fault="flush-stall", target=target, at_s=at_s, for_s=draws.choice((0.1, 0.3, 1.5)))
 
 
 def _accident(draws: Draws) -> list[FaultStep]:
@@ -83,13 +83,13 @@ def _accident(draws: Draws) -> list[FaultStep]:
     return steps
 
 
-def simulate(drawn: Scenario) -> RecordedRun:
+def simulate(generated: Scenario) -> RecordedRun:
     """Return the run of a scenario. The harness asks the simulated nodes as it asks real ones."""
 
     def unjudged(recording: Recording, live: bool) -> RunResult:
         recovered = recording.state is not None and recording.state.survivor and not recording.state.unsettled
         return run_analysis.unjudged(
-            recording.scenario, RunState(), Verdict.HOLDS if recovered else Verdict.INCONCLUSIVE
+            recording.scenario, RunState(), Verdict.PASSED if recovered else Verdict.INCONCLUSIVE
         )
 
     with (
@@ -97,7 +97,7 @@ def simulate(drawn: Scenario) -> RecordedRun:
         mock.patch.object(RunContext, "observed", True),
         mock.patch.object(lifecycle, "analyse", unjudged),
     ):
-        lifecycle.perform(Recording(folder, drawn))
+        lifecycle.perform(Recording(folder, generated))
         recording = Recording(folder)
         assert recording.state is not None, "the run has saved its state"
         return replace(
@@ -140,12 +140,12 @@ class Comparison(Struct, frozen=True, kw_only=True):
         return {how for *both, how in self.losses if both == [LossStatus.FORBIDDEN, LossStatus.PERMITTED]}
 
 
-def compare(drawn: Scenario) -> list[Comparison]:
+def compare(generated: Scenario) -> list[Comparison]:
     """Judge a run write by write: by the truth, and blind with and without names in the replies."""
-    run, seed = simulate(drawn), drawn.seed
-    # The truth must not rest on the evidence of holds, or it could never contradict that evidence.
+    run, seed = simulate(generated), generated.seed
+    # The truth must not rest on the evidence of stalls, or it could never contradict that evidence.
     plain = [
-        replace(each, injected=tuple(replace(p, hold=None) for p in each.injected)) for each in run.episodes
+        replace(each, injected=tuple(replace(p, stall=None) for p in each.injected)) for each in run.episodes
     ]
     facts = RunFacts(replace(run, statuses=(), episodes=plain))
     rows, copies = np.flatnonzero(facts.ledger.lost()).tolist(), count_copies(facts)
@@ -169,7 +169,7 @@ def compare(drawn: Scenario) -> list[Comparison]:
         if rows and named and not seed % 2:
             accusations.update(true.reason for true, _ in pairs if true.status is LossStatus.FORBIDDEN)
             checks = checking.judge_run(blind.run, (), ())
-            accusations.update(each.summary for each in checks if each.verdict is Verdict.VIOLATED)
+            accusations.update(each.summary for each in checks if each.verdict is Verdict.FAILED)
         compared.append(
             Comparison(
                 seed=seed,

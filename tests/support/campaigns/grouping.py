@@ -2,7 +2,7 @@
 
     python -m tests.support.campaigns.grouping FOLDER [BUG ...]
 
-The violated runs stay in FOLDER. A later call only judges them again, so a change of the keys is cheap to measure.
+The failed runs stay in FOLDER. A later call only judges them again, so a change of the keys is cheap to measure.
 """
 
 import shutil
@@ -26,15 +26,15 @@ from harness.verdict import Verdict
 
 RUNS = 10
 SEEDS = 100
-"""The search for a bug ends after `RUNS` violated runs, or after `SEEDS` seeds."""
+"""The search for a bug ends after `RUNS` failed runs, or after `SEEDS` seeds."""
 
 GOAL = 0.95
 
 Runs = Sequence[Sequence[RootCause]]
 
 
-def violated_runs(bug: str, folder: Path, runs: int = RUNS) -> Runs:
-    """Return the violated causes of each run in `folder`/`bug`. Search for such runs if that folder is missing."""
+def failed_runs(bug: str, folder: Path, runs: int = RUNS) -> Runs:
+    """Return the failed causes of each run in `folder`/`bug`. Search for such runs if that folder is missing."""
     if not (folder / bug).exists():
         search, unfinished = (
             Search(target.planted(target.of(bug)), first=1, limit=SEEDS),
@@ -48,13 +48,13 @@ def violated_runs(bug: str, folder: Path, runs: int = RUNS) -> Runs:
             summary = summarise(lifecycle.perform(recording := Recording(run, planned.scenario)), folder=None)
             entry = attempts.entry_of(planned, summary, run, 0.0)
             search.take(planned, replace(entry, features=simulation.features_of(recording)))
-            if summary.verdict is Verdict.VIOLATED:
+            if summary.verdict is Verdict.FAILED:
                 runs -= 1
             else:
                 shutil.rmtree(run)
         unfinished.rename(folder / bug)
     results = (analyse(Recording(run)) for run in sorted((folder / bug).iterdir()))
-    causes = ([each for each in result.causes if each.verdict is Verdict.VIOLATED] for result in results)
+    causes = ([each for each in result.causes if each.verdict is Verdict.FAILED] for result in results)
     return list(filter(None, causes))
 
 
@@ -67,7 +67,7 @@ def largest_group(runs: Runs) -> tuple[str, float]:
 
 def table(folder: Path, bugs: Sequence[str]) -> Iterator[str]:
     """Yield the lines of the table, with the bugs of one group next to each other."""
-    found = {bug: runs for bug in bugs if (runs := violated_runs(bug, folder))}
+    found = {bug: runs for bug in bugs if (runs := failed_runs(bug, folder))}
     groups = {bug: largest_group(runs) for bug, runs in found.items()}
     yield "| largest group | bug | findings in it | runs with no other cause |"
     yield "| --- | --- | ---: | ---: |"
@@ -76,7 +76,7 @@ def table(folder: Path, bugs: Sequence[str]) -> Iterator[str]:
         mark = "**" * (share < GOAL)
         yield f"| `{key}` | `{bug}` | {mark}{int(100 * share)} %{mark} | {alone} of {len(found[bug])} |"
     yield ""
-    for what, full in ((f"{RUNS} violated runs", True), ("fewer runs", False)):
+    for what, full in ((f"{RUNS} failed runs", True), ("fewer runs", False)):
         shares = [share for bug, (_, share) in groups.items() if (len(found[bug]) >= RUNS) is full]
         yield f"Of the {len(shares)} bugs with {what}, {sum(share >= GOAL for share in shares)} reach the goal."
     yield f"The largest groups have {len({key for key, _ in groups.values()})} different keys."

@@ -46,7 +46,7 @@ class ControlOutcome(CellResult, frozen=True, kw_only=True):
 
 
 class ControlsResult(BatchResult, frozen=True, kw_only=True):
-    """The result of a system's controls. It holds if each of their runs was caught."""
+    """The result of a system's controls. It passes if each of their runs was caught."""
 
     cells: tuple[ControlOutcome, ...]
 
@@ -91,7 +91,7 @@ class ControlRuns(ListedRuns[ProvokedRun]):
     def _outcome(self, name: str, runs: Sequence[JournalEntry]) -> ControlOutcome:
         control = self._controls[name]
         states = [(_state(control, run.summary), run.summary) for run in runs]
-        unmade = [(CellState.NOT_REACHED, None)] * (self._repeat - len(runs))
+        unmade = [(CellState.NOT_RUN, None)] * (self._repeat - len(runs))
         state, example = min((*states, *unmade), key=lambda each: each[0].rank())
         counts = Counter(each for each, _ in states)
         found = example and f"{_WORDS.get(state, 'not caught')}: {example.skipped or example.headline}"
@@ -139,11 +139,11 @@ def _plan_run(name: str, control: KnownBad, plan: Plan, changes: Sequence[Overri
 
 def _state(control: KnownBad, run: RunSummary) -> CellState:
     """Return PASSING if the control was caught, and FAILING for a tick. Another violation is neither."""
-    if run.lost if control.loses else run.verdict is Verdict.VIOLATED:
+    if run.lost if control.loses else run.verdict is Verdict.FAILED:
         return CellState.PASSING
     if run.skipped and run.applies:
         return CellState.SKIPPED
-    states = {Verdict.HOLDS: CellState.FAILING, Verdict.ERROR: CellState.ERROR}
+    states = {Verdict.PASSED: CellState.FAILING, Verdict.ERROR: CellState.ERROR}
     return states.get(run.verdict, CellState.INCONCLUSIVE)
 
 

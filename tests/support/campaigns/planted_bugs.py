@@ -27,7 +27,7 @@ from harness.fuzz.search import Search
 from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
 from harness.scenario import assembly, scenario
 from harness.scenario.generated import fault_steps, scenarios, target
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.text import plural
 from harness.verdict import Verdict
 from tests.support.campaigns import suite_command
@@ -89,7 +89,7 @@ class Hunt(CellResult, frozen=True, kw_only=True):
 class SelfTest(BatchResult, frozen=True, kw_only=True):
     """The result of a self-test, which had to find `needed` of the `bugs`.
 
-    The other cells are the canary and the correct store. `accused` of their runs were violated.
+    The other cells are the canary and the correct store. `accused` of their runs were failed.
     """
 
     machines: str
@@ -110,7 +110,7 @@ class SelfTestPlan(Struct, frozen=True, kw_only=True):
     on one checker. With `bugs_only`, the canary and the correct store do not run.
     """
 
-    aim: Aim
+    fuzz_target: FuzzTarget
     bugs: tuple[str, ...]
     time_s: float
     bug_seeds: int | None = None
@@ -125,8 +125,10 @@ class SelfTestPlan(Struct, frozen=True, kw_only=True):
 class _Seeds:
     """The search of one cell, and what ends it."""
 
-    def __init__(self, name: str, aim: Aim, first: int, seeds: int | None, time_s: float | None) -> None:
-        self.name, self.source = name, new_search(aim, first=first, limit=seeds)
+    def __init__(
+        self, name: str, fuzz_target: FuzzTarget, first: int, seeds: int | None, time_s: float | None
+    ) -> None:
+        self.name, self.source = name, new_search(fuzz_target, first=first, limit=seeds)
         self.running = self.runs = self.errors = 0
         self.found = False
         self.left_s = time_s or math.inf
@@ -141,20 +143,28 @@ class SelfTesting:
 
     def __init__(self, plan: SelfTestPlan) -> None:
         self._plan = plan
-        self._bugs = [target.of(name, plan.aim.system) for name in plan.bugs]
-        hunted = {bug.name: self._aim_at(bug) for bug in self._bugs if not missing_fault(bug, plan.aim)}
-        first = next(iter(hunted.values()), plan.aim)
+        self._bugs = [target.of(name, plan.fuzz_target.system) for name in plan.bugs]
+        hunted = {
+            bug.name: self._fuzz_target_for(bug)
+            for bug in self._bugs
+            if not missing_fault(bug, plan.fuzz_target)
+        }
+        first = next(iter(hunted.values()), plan.fuzz_target)
         canary = replace(
             first, settings={name: value for name, value in first.settings.items() if name != BUG}
         )
         searches = [
-            _Seeds(name, aim, plan.first, plan.bug_seeds, plan.time_s) for name, aim in hunted.items()
+            _Seeds(name, fuzz_target, plan.first, plan.bug_seeds, plan.time_s)
+            for name, fuzz_target in hunted.items()
         ]
         if not plan.bugs_only:
             searches.append(_Seeds(CANARY, canary, plan.first, plan.canary, plan.time_s))
-            searches.append(_Seeds(CORRECT, plan.aim, plan.first, plan.silence, None))
+            searches.append(_Seeds(CORRECT, plan.fuzz_target, plan.first, plan.silence, None))
         self._searches, self._left = {each.name: each for each in searches}, searches
-        self.scenarios = [scenarios.scenario(plan.first, aim) for aim in (*hunted.values(), plan.aim)]
+        self.scenarios = [
+            scenarios.scenario(plan.first, fuzz_target)
+            for fuzz_target in (*hunted.values(), plan.fuzz_target)
+        ]
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
         """Return the next run of the first search that is not over."""
@@ -178,14 +188,14 @@ class SelfTesting:
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Learn how a run ended. A violation that only blinded checkers see becomes inconclusive."""
         search, summary = self._searches[planned.cell], entry.summary
-        if summary.verdict is Verdict.VIOLATED and self._plan.blind and not self._checker(entry):
+        if summary.verdict is Verdict.FAILED and self._plan.blind and not self._checker(entry):
             entry = replace(entry, summary=replace(summary, verdict=Verdict.INCONCLUSIVE, causes=()))
         search.running -= 1
         search.left_s -= entry.seconds
         if planned.purpose is not Purpose.AUXILIARY:
             search.runs += 1
             search.errors += entry.summary.verdict is Verdict.ERROR
-            search.found |= entry.summary.verdict is Verdict.VIOLATED and planned.cell != CORRECT
+            search.found |= entry.summary.verdict is Verdict.FAILED and planned.cell != CORRECT
         return search.source.take(planned, entry)
 
     def conclude(self, batch: Batch) -> SelfTest:
@@ -197,7 +207,7 @@ class SelfTesting:
         needed = max(1, math.ceil(plan.share * wanted))
         found = sum(hunt.state is CellState.PASSING for hunt in hunts)
         accused = sum(
-            run.summary.verdict is Verdict.VIOLATED for name in (CANARY, CORRECT) for run in runs[name]
+            run.summary.verdict is Verdict.FAILED for name in (CANARY, CORRECT) for run in runs[name]
         )
         silence = f"{plural(accused, 'accusation')} in {plural(sum(each.runs for each in controls), 'run')}"
         result = conclusion.conclude_batch(batch, [*hunts, *controls])
@@ -217,7 +227,7 @@ class SelfTesting:
         )
         return SelfTest(
             **asdict(result),
-            machines=plan.aim.machines,
+            machines=plan.fuzz_target.machines,
             blind=plan.blind,
             needed=needed,
             found=found,
@@ -225,26 +235,26 @@ class SelfTesting:
             bugs=tuple(hunts),
         )
 
-    def _aim_at(self, bug: Bug) -> Aim:
-        aim, hints = self._plan.aim, target.planted(bug)
+    def _fuzz_target_for(self, bug: Bug) -> FuzzTarget:
+        fuzz_target, hints = self._plan.fuzz_target, target.planted(bug)
         return replace(
-            aim,
+            fuzz_target,
             modes=hints.modes,
             faults=hints.faults,
             nodes=hints.nodes,
-            settings={**hints.settings, **aim.settings},
+            settings={**hints.settings, **fuzz_target.settings},
             workload=hints.workload,
         )
 
     def _checker(self, run: JournalEntry) -> str | None:
-        violated = (each.checker for each in run.summary.checks if each.verdict is Verdict.VIOLATED)
-        return next((checker for checker in violated if checker not in self._plan.blind), None)
+        failed = (each.checker for each in run.summary.checks if each.verdict is Verdict.FAILED)
+        return next((checker for checker in failed if checker not in self._plan.blind), None)
 
     def _control(self, name: str, runs: Sequence[JournalEntry]) -> CellResult:
         cell = conclusion.conclude_cell(name, runs, group="controls")
-        if cell.state.verdict is Verdict.HOLDS and self._searches[name] in self._left:
+        if cell.state.verdict is Verdict.PASSED and self._searches[name] in self._left:
             return replace(
-                cell, state=CellState.NOT_REACHED, headline=f"cut short after {plural(len(runs), 'run')}"
+                cell, state=CellState.NOT_RUN, headline=f"cut short after {plural(len(runs), 'run')}"
             )
         return cell
 
@@ -252,15 +262,17 @@ class SelfTesting:
         cell = conclusion.conclude_cell(bug.name, runs, group="planted bugs")
         errors = sum(run.summary.verdict is Verdict.ERROR for run in runs)
         hunt = Hunt(**asdict(cell), seeds=len(runs), errors=errors)
-        if fault := missing_fault(bug, self._plan.aim):
+        if fault := missing_fault(bug, self._plan.fuzz_target):
             return replace(hunt, state=CellState.SKIPPED, headline=f"it needs {fault}", needs=fault)
         if cell.state is not CellState.PASSING:
             cut_short = self._searches[bug.name] in self._left or not runs
             return hunt if cut_short or errors == len(runs) else replace(hunt, state=CellState.FAILING)
         first = min(
-            (run for run in runs if run.summary.verdict is Verdict.VIOLATED), key=lambda run: run.summary.seed
+            (run for run in runs if run.summary.verdict is Verdict.FAILED), key=lambda run: run.summary.seed
         )
-        if assembly.is_simulator(self._plan.aim.machines):  # later seeds ran only because workers were free
+        if assembly.is_simulator(
+            self._plan.fuzz_target.machines
+        ):  # later seeds ran only because workers were free
             hunt = replace(hunt, seeds=first.summary.seed - self._plan.first + 1)
         saved = [each for each in batch.shortest if each.cell == bug.name]
         if shortest := min(saved, key=lambda each: each.size, default=None):
@@ -290,15 +302,17 @@ def command(*, batch: BatchOptions, names: tuple[str, ...], **given: Any) -> int
         raise UsageError(f"--system {system}: it has no planted bugs")
     for checker in given["blind"]:
         target.one_of(checker, plugins.installed("acked.checkers"), "--blind")
-    aim = target.aim(system=system, machines=batch.one_kind, changes=batch.changes)
+    fuzz_target = target.fuzz_target(system=system, machines=batch.one_kind, changes=batch.changes)
     # Many bugs prevent recovery, so these runs do not get the long waits that `acked fuzz` gives real servers.
     kept = {
-        name: value for name, value in aim.kept.items() if (name, value) not in target.REAL_PATIENCE.items()
+        name: value
+        for name, value in fuzz_target.kept.items()
+        if (name, value) not in target.REAL_PATIENCE.items()
     }
-    batches.check_kind(aim.machines, batch)
-    simulated = assembly.is_simulator(aim.machines)
+    batches.check_kind(fuzz_target.machines, batch)
+    simulated = assembly.is_simulator(fuzz_target.machines)
     plan = SelfTestPlan(
-        aim=availability.fit(replace(aim, kept=kept)),
+        fuzz_target=availability.fit(replace(fuzz_target, kept=kept)),
         bugs=bugs,
         canary=CANARY_SEEDS if simulated else REAL_CANARY_SEEDS,
         share=1.0 if simulated else REAL_SHARE,
@@ -308,22 +322,24 @@ def command(*, batch: BatchOptions, names: tuple[str, ...], **given: Any) -> int
     return batches.execute(SelfTesting(plan), batch, chosen)
 
 
-def missing_fault(bug: Bug, aim: Aim) -> str | None:
-    """Return the fault that the bug needs and the aim's machines lack, if there is one."""
+def missing_fault(bug: Bug, fuzz_target: FuzzTarget) -> str | None:
+    """Return the fault that the bug needs and the fuzz target's machines lack, if there is one."""
     fault = SPECIAL_FAULTS.get(bug.name)
     return (
-        None if assembly.is_simulator(aim.machines) or fault in fault_steps.possible(aim.lacking) else fault
+        None
+        if assembly.is_simulator(fuzz_target.machines) or fault in fault_steps.possible(fuzz_target.lacking)
+        else fault
     )
 
 
-def new_search(aim: Aim, *, first: int, limit: int | None) -> Search | Rehearsal:
+def new_search(fuzz_target: FuzzTarget, *, first: int, limit: int | None) -> Search | Rehearsal:
     """Return the search of one test case. Real machines get short runs, and rehearsals of the bugs."""
-    if assembly.is_simulator(aim.machines):
-        return Search(aim, first=first, limit=limit)
-    faults = tuple(name for name in aim.faults if name in fault_steps.possible(aim.lacking))
-    aim = replace(aim, faults=faults, span_s=SPAN_S, last_s=LAST_S, rate=RATE)
-    rehearsed = BUG in aim.settings and assembly.can_simulate(aim.system)
-    return (Rehearsal if rehearsed else Search)(aim, first=first, limit=limit)
+    if assembly.is_simulator(fuzz_target.machines):
+        return Search(fuzz_target, first=first, limit=limit)
+    faults = tuple(name for name in fuzz_target.faults if name in fault_steps.possible(fuzz_target.lacking))
+    fuzz_target = replace(fuzz_target, faults=faults, span_s=SPAN_S, last_s=LAST_S, rate=RATE)
+    rehearsed = BUG in fuzz_target.settings and assembly.can_simulate(fuzz_target.system)
+    return (Rehearsal if rehearsed else Search)(fuzz_target, first=first, limit=limit)
 
 
 def _deciding(hunts: Sequence[Hunt], needed: int) -> Sequence[Hunt]:

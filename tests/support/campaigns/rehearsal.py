@@ -3,9 +3,9 @@
 A real run takes seconds, and a simulated run a small fraction of that. So a simulated search runs alongside the
 real runs and supplies their scenarios:
 
-- A violated scenario is *rehearsed*: simulated a few more times with other seeds. Real machines have less exact
+- A failed scenario is *rehearsed*: simulated a few more times with other seeds. Real machines have less exact
   timing, so they would miss a violation that depends on one millisecond.
-- The scenarios that were violated most often run first on real machines, once for each violation.
+- The scenarios that were failed most often run first on real machines, once for each violation.
 - If the violations that some checkers report keep failing to recur on real machines, fewer of them get a real run.
   That leaves time for the violations that other checkers report.
 - An occasional scenario without a violation also runs, because real machines may show what simulation misses.
@@ -21,11 +21,11 @@ from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.fuzz.search import Search
 from harness.randomness import derive
 from harness.scenario import scenario
-from harness.scenario.generated.scenarios import Aim
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.verdict import Verdict
 
 REPEATS: Final = 4
-"""The number of rehearsals of a violated scenario."""
+"""The number of rehearsals of a failed scenario."""
 
 REAL_RUNS: Final = 3
 """The maximum number of real runs of one scenario."""
@@ -49,19 +49,19 @@ RECOVERY_S: Final = 10.0
 class Rehearsal:
     """A source of both simulated and real runs. Only the real ones count, at most `limit`.
 
-    `aim` names the real machines. A real run has the seed of the simulation that it comes from.
+    `fuzz_target` names the real machines. A real run has the seed of the simulation that it comes from.
     """
 
-    def __init__(self, aim: Aim, *, first: int, limit: int | None = None) -> None:
-        self._aim = aim
-        self._search = Search(replace(aim, machines=scenario.SIMULATOR, rate=RATE), first=first)
+    def __init__(self, fuzz_target: FuzzTarget, *, first: int, limit: int | None = None) -> None:
+        self._fuzz_target = fuzz_target
+        self._search = Search(replace(fuzz_target, machines=scenario.SIMULATOR, rate=RATE), first=first)
         self._left = limit
-        self._drawn = 0
+        self._generated = 0
         self._again: deque[PlannedRun] = deque()
         self._origins: dict[int, int] = {}
         """For the seed of each rehearsal, the seed that drew its scenario."""
         self._rehearsals: dict[int, list[PlannedRun | None]] = {}
-        """The finished rehearsals of each drawn seed. None stands for one without a violation."""
+        """The finished rehearsals of each generated seed. None stands for one without a violation."""
         self._kinds: dict[int, tuple[str, ...]] = {}
         """The checkers that reported a violation in each seed's simulation."""
         self._seen = Counter[tuple[str, ...]]()
@@ -85,21 +85,21 @@ class Rehearsal:
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Take the result of a run."""
-        seed, violated = planned.scenario.seed, entry.summary.verdict is Verdict.VIOLATED
+        seed, failed = planned.scenario.seed, entry.summary.verdict is Verdict.FAILED
         if planned.purpose is not Purpose.AUXILIARY:
-            if not violated and (kind := self._kinds.get(self._origins.get(seed, seed))):
+            if not failed and (kind := self._kinds.get(self._origins.get(seed, seed))):
                 self._misses[kind] += 1
         elif seed in self._origins:
-            self._take_rehearsal(self._origins[seed], planned if violated else None)
+            self._take_rehearsal(self._origins[seed], planned if failed else None)
         else:
             self._search.take(planned, entry)
-            self._drawn += 1
-            if violated:
+            self._generated += 1
+            if failed:
                 checks = entry.summary.checks
                 self._rehearse(
-                    planned, tuple(each.checker for each in checks if each.verdict is Verdict.VIOLATED)
+                    planned, tuple(each.checker for each in checks if each.verdict is Verdict.FAILED)
                 )
-            elif self._drawn % UNREHEARSED == 0:
+            elif self._generated % UNREHEARSED == 0:
                 self._enqueue(0, [planned])
         return replace(entry, features=())
 
@@ -119,18 +119,20 @@ class Rehearsal:
                 )
             )
 
-    def _take_rehearsal(self, seed: int, violated: PlannedRun | None) -> None:
-        self._rehearsals[seed].append(violated)
+    def _take_rehearsal(self, seed: int, failed: PlannedRun | None) -> None:
+        self._rehearsals[seed].append(failed)
         if len(self._rehearsals[seed]) > REPEATS:
             runs = [each for each in self._rehearsals.pop(seed) if each]
             self._enqueue(len(runs), runs[:REAL_RUNS])
 
-    def _enqueue(self, violated: int, simulated: list[PlannedRun]) -> None:
+    def _enqueue(self, failed: int, simulated: list[PlannedRun]) -> None:
         runs = []
         for each in simulated:
-            rate = each.scenario.rate * self._aim.rate / RATE
-            real = replace(each.scenario, machines=self._aim.machines, rate=rate, recovery_s=RECOVERY_S)
+            rate = each.scenario.rate * self._fuzz_target.rate / RATE
+            real = replace(
+                each.scenario, machines=self._fuzz_target.machines, rate=rate, recovery_s=RECOVERY_S
+            )
             runs.append(replace(each, name=f"real-seed-{real.seed}", scenario=real, purpose=Purpose.FUZZING))
-        self._waiting.append((violated, runs))
+        self._waiting.append((failed, runs))
         self._waiting.sort(key=lambda waiting: -waiting[0])
         del self._waiting[AHEAD:]

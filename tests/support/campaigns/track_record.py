@@ -123,7 +123,7 @@ class Calibration:
         for number in range(self._repeat):
             for case in self._cases:
                 if case.scenario and (seed := self._repetition(case, number)[1]) is not None:
-                    provoked = case.known.verdict is Verdict.VIOLATED
+                    provoked = case.known.verdict is Verdict.FAILED
                     yield (ProvokedRun if provoked else PlannedRun)(
                         name=f"{case.name}-s{seed}",
                         cell=case.name,
@@ -146,7 +146,7 @@ class Calibration:
     def _outcome(self, case: CalibrationCase) -> CaseOutcome:
         repetitions = [self._repetition(case, number) for number in range(self._repeat)]
         states = [
-            (_agreement(case, tries) if seed is None else CellState.NOT_REACHED, tries)
+            (_agreement(case, tries) if seed is None else CellState.NOT_RUN, tries)
             for tries, seed in repetitions
         ]
         state, worst = min(states, key=lambda each: each[0].rank())
@@ -231,17 +231,17 @@ def cases(
 
 def shown_by(known: KnownBehaviour, result: RunSummary) -> bool:
     """Return whether a run has the expected verdict, from the expected checker, with the expected loss."""
-    violated = {check.checker for check in result.checks if check.verdict is Verdict.VIOLATED}
+    failed = {check.checker for check in result.checks if check.verdict is Verdict.FAILED}
     return (
         result.verdict is known.verdict
-        and (known.checker is None or known.checker in violated)
+        and (known.checker is None or known.checker in failed)
         and (known.loses is None or (result.lost is not None and (result.lost > 0) == known.loses))
     )
 
 
 def contradicted_by(known: KnownBehaviour, result: RunSummary) -> bool:
     """Return whether a run shows harm that the case rules out. No further try can make up for that."""
-    accused = result.verdict is Verdict.VIOLATED and known.verdict is not Verdict.VIOLATED
+    accused = result.verdict is Verdict.FAILED and known.verdict is not Verdict.FAILED
     return accused or (known.loses is False and bool(result.lost))
 
 

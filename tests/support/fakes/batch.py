@@ -56,7 +56,7 @@ def planned(name: str, machines: str = "local", **fields: Any) -> PlannedRun:
     return PlannedRun(name=name, cell=name, scenario=scenario, **fields)
 
 
-def entry(name: str, verdict: Verdict = Verdict.HOLDS, **fields: Any) -> JournalEntry:
+def entry(name: str, verdict: Verdict = Verdict.PASSED, **fields: Any) -> JournalEntry:
     """Return the entry of a run that never took place. `fields` are those of its result."""
     summary = summarise(RunResult(name=name, verdict=verdict, mode="async", seed=1, **fields), folder=None)
     return JournalEntry(cell=name, started=NOW, seconds=6.12, summary=summary)

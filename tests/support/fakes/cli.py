@@ -60,7 +60,7 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
     def execute(recording: Recording, **_: object) -> RunResult:
         scenario, folder = recording.scenario, recording.folder
         ran.append((scenario, folder))
-        values = {"verdict": Verdict.HOLDS, "acknowledged": 812, **fields}
+        values = {"verdict": Verdict.PASSED, "acknowledged": 812, **fields}
         result = RunResult(name=scenario.name, mode=scenario.mode, seed=scenario.seed, **values)
         files.write_json(folder / "results.json", result)
         return result
@@ -70,10 +70,10 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
 
 
 def behave(monkeypatch: pytest.MonkeyPatch, behaviours: Mapping[str, str]) -> None:
-    """Let each run of a batch behave as said by name; those not named hold."""
+    """Let each run of a batch behave as said by name; those not named pass."""
 
     def command(scenario: Path, folder: Path) -> tuple[str, ...]:
-        behaviour = behaviours.get(folder.name.removesuffix("-again"), "holds")
+        behaviour = behaviours.get(folder.name.removesuffix("-again"), "passed")
         return sys.executable, str(batch.FAKE), behaviour, str(folder)
 
     monkeypatch.setattr(batches, "Attempts", functools.partial(Attempts, command=command))

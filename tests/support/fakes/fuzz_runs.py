@@ -20,7 +20,7 @@ from harness.run.interrupts import Interrupts
 from harness.verdict import Verdict
 
 LOST = {"keys": ("durability",)}
-FAILED = {"verdict": Verdict.ERROR, "error": "odd", "headline": "odd"}
+ERRORED = {"verdict": Verdict.ERROR, "error": "odd", "headline": "odd"}
 UNDECIDED = {"verdict": Verdict.INCONCLUSIVE}
 
 Rule = Callable[[PlannedRun], dict[str, Any]]
@@ -34,8 +34,8 @@ def outcome(
     features: tuple[str, ...] = (),
     **fields: Any,
 ) -> JournalEntry:
-    """Return a run of one second. It holds, unless it has the `keys` of violations or other `fields`."""
-    verdict = Verdict.VIOLATED if keys else Verdict.HOLDS
+    """Return a run of one second. It passes, unless it has the `keys` of violations or other `fields`."""
+    verdict = Verdict.FAILED if keys else Verdict.PASSED
     summary = replace(
         summarise(unjudged(planned.scenario), folder=None),
         system=planned.scenario.system,

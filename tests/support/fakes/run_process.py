@@ -40,7 +40,7 @@ def note(number: int, frame: object) -> None:
     with (FOLDER / "signals").open("a") as file:
         file.write(f"{signal.Signals(number).name}\n")
     if BEHAVIOUR.startswith("polite"):
-        write(Verdict.HOLDS)
+        write(Verdict.PASSED)
         os._exit(0)
     if BEHAVIOUR.startswith("cut-"):
         write(Verdict(BEHAVIOUR.removeprefix("cut-")), cut=True)
@@ -63,7 +63,7 @@ if BEHAVIOUR.startswith("starved"):
     (FOLDER / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b"\n")
 match BEHAVIOUR:
     case "starved-once" | "starved-crash" if FOLDER.name.endswith("-again"):
-        write(Verdict.HOLDS)
+        write(Verdict.PASSED)
     case "starved-once" | "starved-always" | "doubtful":
         write(Verdict.INCONCLUSIVE)
         sys.exit(2)
@@ -72,29 +72,29 @@ match BEHAVIOUR:
     case "starved-loss":
         write(Verdict.INCONCLUSIVE, forbidden=1)
         sys.exit(2)
-    case "starved-violated":
-        write(Verdict.VIOLATED)
+    case "starved-failed":
+        write(Verdict.FAILED)
         sys.exit(1)
-    case "holds":
-        write(Verdict.HOLDS)
-    case "slow-holds":
+    case "passed":
+        write(Verdict.PASSED)
+    case "slow-passed":
         time.sleep(0.3)
-        write(Verdict.HOLDS)
+        write(Verdict.PASSED)
     case "skipped":
         write(Verdict.INCONCLUSIVE, skipped="kill needs a machine")
         sys.exit(2)
-    case "violated":
-        write(Verdict.VIOLATED)
+    case "failed":
+        write(Verdict.FAILED)
         sys.exit(1)
-    case "violated-then-crash":
-        write(Verdict.VIOLATED)
+    case "failed-then-crash":
+        write(Verdict.FAILED)
         sys.exit(77)
     case "crash":
         raise RuntimeError("the worker fell over")
     case "killed":
         os.kill(os.getpid(), signal.SIGKILL)
     case "liar":
-        write(Verdict.HOLDS)
+        write(Verdict.PASSED)
         sys.exit(3)
     case "garbage":
         (FOLDER / "results.json").write_text('{"name": 1}')
@@ -105,7 +105,7 @@ match BEHAVIOUR:
     case _:
         signal.signal(signal.SIGTERM, note)
         if BEHAVIOUR.startswith("done"):
-            write(Verdict.HOLDS)
+            write(Verdict.PASSED)
         write_pid()
         while True:
             signal.pause()

@@ -133,7 +133,7 @@ class FakeClient:
 class StubSystem(System):
     """Has every required member, and no servers."""
 
-    modes, ports, timers = tuple(Mode), {}, ()
+    modes, ports, timeouts = tuple(Mode), {}, ()
 
     def __init__(self, config: SystemConfig | None = None) -> None:
         super().__init__(
@@ -283,7 +283,7 @@ class Survival(Checker):
                 read.update(operation.args[0])
         lost = sorted(element for element in acknowledged - seen if element[0] in read)
         known = read.issuperset(key for key, _ in acknowledged)
-        verdict = Verdict.VIOLATED if lost else Verdict.HOLDS if known else Verdict.INCONCLUSIVE
+        verdict = Verdict.FAILED if lost else Verdict.PASSED if known else Verdict.INCONCLUSIVE
         findings = tuple(Finding(verdict=verdict, title=f"lost {element}") for element in lost)
         figures = {"lost": len(lost), "forbidden": len(lost)}
         return CheckResult(
@@ -298,7 +298,7 @@ class Elections(Checker):
 
     def check(self, run: RecordedRun) -> CheckResult:
         verdict = (
-            Verdict.HOLDS if any(isinstance(event, Elected) for event in run.events) else Verdict.VIOLATED
+            Verdict.PASSED if any(isinstance(event, Elected) for event in run.events) else Verdict.FAILED
         )
         return CheckResult(checker="elections", verdict=verdict, summary="")
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from harness.api import Contract, NodeStatus, Reply, System, SystemConfig, Timer, Visibility
+from harness.api import Contract, NodeStatus, Reply, System, SystemConfig, Timeout, Visibility
 from nodes.systems.reference import ReferenceSystem
 
 
@@ -14,16 +14,16 @@ class Slow(ReferenceSystem):
         super().__init__(replace(config, settings={"lease_ms": 5000, "election_ms": 6000}))
 
 
-class ShortTimer(Slow):
+class ShortTimeout(Slow):
     def __init__(self, config: SystemConfig) -> None:
         super().__init__(config)
-        self.timers = (Timer("heartbeat", 0.5),)
+        self.timeouts = (Timeout("heartbeat", 0.5),)
 
 
-class NoTimer(ReferenceSystem):
+class NoTimeout(ReferenceSystem):
     def __init__(self, config: SystemConfig) -> None:
         super().__init__(config)
-        self.timers = ()
+        self.timeouts = ()
 
 
 class EagerStore(ReferenceSystem):

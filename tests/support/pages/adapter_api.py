@@ -13,7 +13,7 @@ import msgspec
 from harness import api, plugins
 
 USUAL = {
-    "The base class": "System SystemConfig Timer NodeStatus Role wait_for_roles",
+    "The base class": "System SystemConfig Timeout NodeStatus Role wait_for_roles",
     "The contract": "contract_for Contract CopyRules FailoverRules ReadRules Mode Failover Visibility",
     "Clients": "Client Reply OperationFailed DoesNotExist ClientProgram",
     "Machines": "Machine Process Completed Cluster OwnFiles UserFolders NamedProcesses",
@@ -26,14 +26,14 @@ USUAL = {
 
 SPECIAL = {
     "the setting `parameters`": "servers.ServerOptions servers.server_parameters servers.check_parameter "
-    "servers.describe_given servers.server_timer servers.timer_s",
-    "the setting `failover_after_s`": "servers.FailoverAfter servers.FAILOVER_AFTER_S servers.failover_timers",
+    "servers.describe_given servers.server_timeout servers.timeout_s",
+    "the setting `failover_after_s`": "servers.FailoverAfter servers.FAILOVER_AFTER_S servers.failover_timeouts",
     "the time-outs of `asking` and `until`": "servers.ANSWER_S servers.WAIT_S",
     "transactions": "COUNTER IsolationLevel",
     "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Copy Remedy Procedure",
     "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",
     "`origin` and `inspect`": "ServerOrigin Inspection",
-    "`failures` and `controls`": "OwnFailure Strike Control",
+    "`failures` and `controls`": "OwnFailure InjectionSpec Control",
     "`draw_setup` and `planted_bugs`": "Setup Wanted Draws derive Bug Edit Where",
     "tasks, and values that runs share": "cancel_and_wait sharing",
 }

@@ -24,7 +24,7 @@ def write(page: Path, printed: bytes) -> None:
         result = msgspec.json.decode(printed, type=SelfTest)
     except msgspec.DecodeError:
         sys.exit(f"the self-test gave no result, so {page} is left as it was")
-    if result.interrupted or result.gaps or any(cell.state is CellState.NOT_REACHED for cell in result.cells):
+    if result.interrupted or result.gaps or any(cell.state is CellState.NOT_RUN for cell in result.cells):
         sys.exit(f"the self-test did not finish, so {page} is left as it was")
     mark = f"make planted-bugs: {result.machines}"
     page.write_text(replace_part(page.read_text("utf-8"), mark, table(result)), "utf-8")

@@ -3,7 +3,7 @@
     python -m tests.support.pages.probe FOLDER [NAME...]
 
 Each row is one `acked verify --probe` in a folder of its own, so the same command goes on after an interrupt. A
-row without a verdict runs again. If a row is violated, a power cut must confirm that. A NAME is the beginning of
+row without a verdict runs again. If a row fails, a power cut must confirm that. A NAME is the beginning of
 the folders to run, such as `redis`.
 """
 
@@ -80,7 +80,7 @@ def verify(row: Row, failure: str, root: Path, *, run: bool) -> BatchResult | No
     folder = root / row.name / failure
     for path in folder.glob(f"*/{BATCH_FILE}"):
         result = msgspec.json.decode(path.read_bytes(), type=BatchResult)
-        if result.verdict in (Verdict.HOLDS, Verdict.VIOLATED):
+        if result.verdict in (Verdict.PASSED, Verdict.FAILED):
             return result
     if not run:
         return None
@@ -101,11 +101,11 @@ def cells(row: Row, root: Path, *, run: bool) -> tuple[str, ...]:
     if not result or not (probed := result.cells[0].example) or not (found := probed.measurement):
         return row.system, row.label, "", "", "", "not measured"
     outcome = "more than promised" if found.exceeds else "as promised"
-    if result.verdict is Verdict.VIOLATED:
+    if result.verdict is Verdict.FAILED:
         crash = verify(row, "all-lose-power", root, run=run)
         cut = crash.cells[0].example if crash else None
         lost = f"a power cut lost {cut.lost} of {cut.looked_for}" if cut and cut.lost else "not confirmed"
-        outcome = f"**violated**; {lost}"
+        outcome = f"**failed**; {lost}"
     waits = [each.behaviour.removeprefix("waits for ") for each in found.copies]
     version = re.search(r"\d+(\.\d+)+", probed.version) if row.system not in ("reference", "mirror") else None
     return row.system + (f" {version[0]}" if version else ""), row.label, *(*waits, "", "")[:3], outcome

@@ -28,7 +28,7 @@ def write(page: Path, printed: bytes) -> None:
         result = msgspec.json.decode(printed, type=TrackRecord)
     except msgspec.DecodeError:
         sys.exit(f"the calibration gave no result, so {page} is left as it was")
-    if result.interrupted or result.gaps or any(cell.state is CellState.NOT_REACHED for cell in result.cells):
+    if result.interrupted or result.gaps or any(cell.state is CellState.NOT_RUN for cell in result.cells):
         sys.exit(f"the calibration did not finish, so {page} is left as it was")
     table = "\n".join(_lines(result)) + "\n"
     page.write_text(replace_part(page.read_text("utf-8"), "make track-record", table), "utf-8")

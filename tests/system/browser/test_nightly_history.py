@@ -54,10 +54,10 @@ def test_the_page_leads_to_the_first_failing_run_without_javascript(visit, real)
     page = visit(real, java_script_enabled=False)
     expect(page.locator("#failing td a")).to_have_text(["good", "bad"])
     page.locator("#history").get_by_role("link", name="failed").click()
-    expect(page.locator(".verdict")).to_contain_text("VIOLATED")
+    expect(page.locator(".verdict")).to_contain_text("FAILED")
     page.go_back()
     page.locator("#history").get_by_role("link", name="passed").click()
-    expect(page.locator(".verdict")).to_contain_text("HOLDS")
+    expect(page.locator(".verdict")).to_contain_text("PASSED")
 
 
 @pytest.mark.parametrize("width", [360, 1280])

@@ -31,15 +31,15 @@ def acked(*arguments: object, cwd: Path | None = None) -> int:
 
 
 @pytest.fixture(scope="module")
-def violated(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("a violated run")
+def failed(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("a failed run")
     bug = "--set=settings.bug=promote-the-shortest-log"
     assert acked("run", SCENARIO, "--machines=sim", bug, "--set=workload.rate=80", "--folder", folder) == 1
     return folder / "report.html"
 
 
-def test_the_first_screen_shows_the_promise_the_finding_and_one_cause(visit: Visit, violated: Path) -> None:
-    page, result = visit(violated), json.loads(violated.with_name("results.json").read_text())
+def test_the_first_screen_shows_the_promise_the_finding_and_one_cause(visit: Visit, failed: Path) -> None:
+    page, result = visit(failed), json.loads(failed.with_name("results.json").read_text())
     finding = f"{result['lost']} of {result['acknowledged']} acknowledged writes were lost"
     expect(page.get_by_role("heading", name=f"{finding}, and semi_sync forbids it")).to_be_in_viewport()
     expect(page.locator(".verdict p")).to_contain_text("n3")
@@ -50,9 +50,9 @@ def test_the_first_screen_shows_the_promise_the_finding_and_one_cause(visit: Vis
 
 
 def test_the_keyboard_expands_the_findings_and_the_page_stays_accessible(
-    visit: Visit, audit: Callable, violated: Path
+    visit: Visit, audit: Callable, failed: Path
 ) -> None:
-    page = visit(violated)
+    page = visit(failed)
     for summary in page.locator(".cause .more > summary").all():
         summary.press("Enter")
     expect(page.locator(".finding").first).to_be_visible()
@@ -60,9 +60,9 @@ def test_the_keyboard_expands_the_findings_and_the_page_stays_accessible(
 
 
 def test_a_check_links_to_its_meaning_and_one_that_did_not_apply_has_no_tick(
-    visit: Visit, violated: Path
+    visit: Visit, failed: Path
 ) -> None:
-    page = visit(violated)
+    page = visit(failed)
     row = page.locator(".checks tr", has_text="staleness")
     expect(row.locator(".badge")).to_have_text(re.compile("^[^✔]*not judged$"))
     row.get_by_role("link").click()
@@ -72,13 +72,13 @@ def test_a_check_links_to_its_meaning_and_one_that_did_not_apply_has_no_tick(
 
 
 def test_every_link_of_the_run_page_resolves_and_every_command_works(
-    visit: Visit, violated: Path, tmp_path: Path
+    visit: Visit, failed: Path, tmp_path: Path
 ) -> None:
-    page = visit(violated)
+    page = visit(failed)
     targets = set(page.locator("a").evaluate_all("links => links.map(link => link.getAttribute('href'))"))
     assert targets >= {"history.jsonl", "scenario.yaml"}
     for target in targets:
-        assert page.locator(target).count() if target[0] == "#" else (violated.parent / target).is_file(), (
+        assert page.locator(target).count() if target[0] == "#" else (failed.parent / target).is_file(), (
             target
         )
     commands = [shlex.split(text)[1:] for text in page.locator("#reproduce ~ pre").all_inner_texts()]
@@ -87,8 +87,8 @@ def test_every_link_of_the_run_page_resolves_and_every_command_works(
 
 
 @pytest.mark.needs("pdftotext")
-def test_the_printed_run_page_is_complete_without_javascript(visit: Visit, violated: Path) -> None:
-    pdf = visit(violated, java_script_enabled=False, color_scheme="dark").pdf(format="A4")
+def test_the_printed_run_page_is_complete_without_javascript(visit: Visit, failed: Path) -> None:
+    pdf = visit(failed, java_script_enabled=False, color_scheme="dark").pdf(format="A4")
     text = " ".join(subprocess.check_output(["pdftotext", "-raw", "-", "-"], input=pdf).decode().split())
     for part in (
         "semi_sync forbids it", "Timeline", "the fault that matters", "the lost write",
@@ -97,8 +97,8 @@ def test_the_printed_run_page_is_complete_without_javascript(visit: Visit, viola
         assert part in text
 
 
-def test_the_run_page_escapes_hostile_text(visit: Visit, violated: Path, tmp_path: Path) -> None:
-    folder = shutil.copytree(violated.parent, tmp_path / "run")
+def test_the_run_page_escapes_hostile_text(visit: Visit, failed: Path, tmp_path: Path) -> None:
+    folder = shutil.copytree(failed.parent, tmp_path / "run")
     result = json.loads((folder / "results.json").read_text())
     result["version"] = result["episodes"][0]["fault"] = result["checks"][0]["summary"] = HOSTILE
     result["causes"][0] |= {"title": HOSTILE, "sentence": HOSTILE, "steps": [{"at_ns": 1, "text": HOSTILE}]}
@@ -122,7 +122,7 @@ def test_the_page_of_a_passing_cell_names_its_permitted_losses_and_links_to_the_
     case = SCENARIO.parents[2] / "nodes/systems/textbook/01-async-failover.yaml"
     assert acked("verify", case, "--machines=sim", "--results", tmp_path) == 0
     page = visit(next(tmp_path.glob("latest/cells/*/report.html")))
-    expect(page.locator(".verdict h2")).to_have_text(re.compile(r"HOLDS: \d+ of [\d,]+ .* lost.*permit"))
+    expect(page.locator(".verdict h2")).to_have_text(re.compile(r"PASSED: \d+ of [\d,]+ .* lost.*permit"))
     expect(page.locator("#certainty ~ ul").first).to_contain_text("did not apply")
     audit(page)
     page.get_by_role("link", name="all cells").click()

@@ -34,7 +34,7 @@ RED_PIXELS = """canvas => canvas.getContext("2d").getImageData(0, 0, canvas.widt
   .filter((red, i, all) => i % 4 == 0 && red > 190 && all[i + 1] < 60 && all[i + 3] > 200).length"""
 
 
-def violated(*arguments):
+def failed(*arguments):
     done = subprocess.run([sys.executable, "-m", "harness", *arguments], capture_output=True, check=False)
     assert done.returncode == 1, done
 
@@ -43,7 +43,7 @@ def violated(*arguments):
 def report(tmp_path_factory):
     folder = tmp_path_factory.mktemp("timeline")
     (folder / "scenario.yaml").write_text(SCENARIO)
-    violated("run", folder / "scenario.yaml", "--folder", folder / "run")
+    failed("run", folder / "scenario.yaml", "--folder", folder / "run")
     return folder / "run" / "report.html"
 
 
@@ -60,7 +60,7 @@ def live(visit):
 def write_page(folder, history, causes=(), episodes=()):
     """Write the page of a run with these operations."""
     page = run_page.RunPage(
-        result=RunResult(name="r", verdict=Verdict.HOLDS, mode="async", seed=0),
+        result=RunResult(name="r", verdict=Verdict.PASSED, mode="async", seed=0),
         scenario=None, info=None, contract=None, started_ns=None, commands=(),
         timeline=timeline_of(history, causes, episodes),
     )  # fmt: skip
@@ -218,7 +218,7 @@ def test_the_timeline_escapes_hostile_text(tmp_path, live):
         until_ns=2 * S,
         injected=(Proof(what="", shown=True),),
     )
-    lost = RootCause(verdict=Verdict.VIOLATED, checker="", key="", title="", lost="0")
+    lost = RootCause(verdict=Verdict.FAILED, checker="", key="", title="", lost="0")
     write_page(tmp_path, History.of([added]), [lost], [fault])
     page, shown = live(tmp_path / "page.html"), HOSTILE.replace("\u202e", "\\u202e")
     expect(page.locator(".tl-fault .tl-name")).to_have_text([shown])

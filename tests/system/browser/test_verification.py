@@ -58,7 +58,7 @@ def result(folder):
 def test_the_first_screen_has_the_counts_and_the_finding_even_without_script(folder, result, visit):
     page = visit(folder / "report.html", java_script_enabled=False)
     banner = page.locator(".verdict")
-    assert "VIOLATED: 0 of 2 runs kept their promise; 1 run broke its promise" in banner.inner_text()
+    assert "FAILED: 0 of 2 runs kept their promise; 1 run broke its promise" in banner.inner_text()
     assert page.get_by_text(result.cells[0].headline).first.bounding_box()["y"] < 600
     assert page.locator("#list tbody tr:visible").count() == 4
     assert page.locator("#filter").is_hidden()
@@ -72,7 +72,7 @@ def test_the_first_screen_has_the_counts_and_the_finding_even_without_script(fol
 def test_cells_are_filtered_by_verdict_and_text(folder, visit, audit):
     page = visit(folder / "report.html")
     shown = page.locator("#list tbody tr:visible td > a")
-    page.get_by_label("Verdict").select_option("holds")
+    page.get_by_label("Verdict").select_option("passed")
     expect(shown).to_have_text(["async-none", "sync-none"])
     page.get_by_label("Verdict").press("Tab")
     page.keyboard.type("LOST async")
@@ -120,7 +120,7 @@ def test_junit_and_markdown_report_the_finding(folder, result):
         assert lossy.headline in (place / "summary.md").read_text()
 
 
-def test_a_check_that_did_not_apply_never_holds(folder, result):
+def test_a_check_that_did_not_apply_never_passes(folder, result):
     (check,) = (each for each in result.cells[-1].example.checks if each.checker == "truncation")
     assert (check.verdict, check.applies) == (None, False)
     assert "truncation: not judged: no node" in (folder / "cells/sync-none/junit.xml").read_text()

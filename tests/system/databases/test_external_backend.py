@@ -93,7 +93,7 @@ ORDERLY = "pg_ctl -D a -m fast stop; sleep 1; pg_ctl -D b promote"
 
 @pytest.mark.parametrize(
     "mode,script,verdict",
-    [("sync", LOSSY, "violated"), ("async", LOSSY, "holds"), ("sync", ORDERLY, "holds")],
+    [("sync", LOSSY, "failed"), ("async", LOSSY, "passed"), ("sync", ORDERLY, "passed")],
     ids=["forbidden-loss", "permitted-loss", "no-loss"],
 )
 def test_a_failover_is_judged_and_measured(
@@ -111,7 +111,7 @@ def test_a_failover_is_judged_and_measured(
     "script,verdict,failovers",
     [
         ("pg_ctl -D a -l a.log -m fast restart", "inconclusive", 0),
-        ("pg_ctl -D b promote", "holds", 1),
+        ("pg_ctl -D b promote", "passed", 1),
     ],
     ids=["restart", "old-primary-lives"],
 )
@@ -159,7 +159,7 @@ def test_mariadb_counts_a_failover_only_when_the_server_id_changes(tmp_path: Pat
                 time.sleep(0.2)
             url = f"mariadb://root:s3cret@127.0.0.1:{port}/app"
             assert run(tmp_path, url, "sync", ["true"], 4)["verdict"] == "inconclusive"
-            assert run(tmp_path, url, "sync", [*client, "SET GLOBAL server_id = 9"], 4)["verdict"] == "holds"
+            assert run(tmp_path, url, "sync", [*client, "SET GLOBAL server_id = 9"], 4)["verdict"] == "passed"
         finally:
             server.kill()
 

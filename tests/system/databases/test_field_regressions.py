@@ -13,13 +13,13 @@ from tests.support.effort import sample
 pytestmark = pytest.mark.needs("redis-server", "power cuts", "PostgreSQL", "mariadbd")
 
 CASES = (
-    ("earlier-promotion", "durability", ("violated",)),
-    ("acknowledged-alone", "copies", ("violated",)),
-    ("standstill-under-a-primary", "liveness", ("violated",)),
-    ("isolated-standby-promoted", "durability", ("holds",)),
-    ("standby-shows-a-waiting-commit", "dirty-read", ("holds",)),
-    ("replicas-merely-behind", "liveness", ("holds", "inconclusive")),
-    ("power-cut-in-a-handshake", "liveness", ("holds",)),
+    ("earlier-promotion", "durability", ("failed",)),
+    ("acknowledged-alone", "copies", ("failed",)),
+    ("standstill-under-a-primary", "liveness", ("failed",)),
+    ("isolated-standby-promoted", "durability", ("passed",)),
+    ("standby-shows-a-waiting-commit", "dirty-read", ("passed",)),
+    ("replicas-merely-behind", "liveness", ("passed", "inconclusive")),
+    ("power-cut-in-a-handshake", "liveness", ("passed",)),
 )
 
 

@@ -35,15 +35,15 @@ def cell(folder: Path, mode: str, failure: str, **settings: object) -> dict[str,
         [
             ("sync", "all-lose-power", "postgresql", False),
             ("semi_sync_memory", "flush-pending", "sqlite", True),
-            ("async", "primary-cut-off", "sqlite", True),
-            ("async", "primary-cut-off", "postgresql", True),
+            ("async", "primary-isolated", "sqlite", True),
+            ("async", "primary-isolated", "postgresql", True),
         ],
-        [("async", "primary-cut-off", "postgresql", True)],
+        [("async", "primary-isolated", "postgresql", True)],
     ),
 )
 def test_each_mirror_mode_loses_only_the_writes_that_it_may_lose(
     tmp_path: Path, mode: str, failure: str, application: str, loses: bool
 ) -> None:
     run = cell(tmp_path, mode, failure, application=application)
-    assert (run["verdict"], run["lost"] > 0) == ("holds", loses), run
+    assert (run["verdict"], run["lost"] > 0) == ("passed", loses), run
     assert "integrity" in {check["checker"] for check in run["checks"]}

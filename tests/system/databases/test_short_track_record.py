@@ -42,7 +42,7 @@ def test_mysql_from_conda_forge_loses_writes_after_its_time_out_and_refuses_a_mi
         (tmp_path / "my.cnf").write_text("[mysqld]\nloose-of_a_plug_in = a\ndatdir = /made-up")
         verify = [sys.executable, "-m", "harness", "verify", "--system", "mysql", "--config", "my.cnf"]
         refused = subprocess.run(verify, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert (cell["example"]["verdict"], cell["row"]["version"]) == ("violated", "8.4.2")
+    assert (cell["example"]["verdict"], cell["row"]["version"]) == ("failed", "8.4.2")
     assert refused.stderr.startswith(
         "acked: my.cnf:3: the server refuses that: unknown variable 'datdir'. Acked ran mysql 8.4.2."
     )

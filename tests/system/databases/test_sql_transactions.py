@@ -35,5 +35,5 @@ faults:
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, check=False)
     result = json.loads(done.stdout)
     checks = {check["checker"]: check for check in result["checks"]}
-    assert result["verdict"] == "holds" and result["lost"] == result["permitted"] > 0, result
+    assert result["verdict"] == "passed" and result["lost"] == result["permitted"] > 0, result
     assert checks["transfers" if workload == "bank" else "transactions"]["applies"]

@@ -20,8 +20,8 @@ from harness.scenario.scenario import Scenario
 from tests.support.campaigns.track_record import Calibration, CalibrationCase, TrackRecord, cases
 from tests.support.pages import track_record
 
-HOLDS, INCONCLUSIVE, ERROR, VIOLATED = Verdict
-LOSS, SAFE = {"verdict": VIOLATED, "loses": True}, {"verdict": HOLDS, "loses": False}
+PASSED, INCONCLUSIVE, ERROR, FAILED = Verdict
+LOSS, SAFE = {"verdict": FAILED, "loses": True}, {"verdict": PASSED, "loses": False}
 CASE = "01-postgresql-async-failover"
 
 Results = Sequence[tuple[Verdict, int | None]]
@@ -56,21 +56,21 @@ def calibrate(results: Results, repeat: int = 1, **known: Any) -> TrackRecord:
 @pytest.mark.parametrize(
     "known,results,verdict",
     [
-        (LOSS, [(VIOLATED, 3)], HOLDS),
-        (LOSS, [(VIOLATED, 0)], VIOLATED),
-        (LOSS, [(HOLDS, 3)], VIOLATED),
+        (LOSS, [(FAILED, 3)], PASSED),
+        (LOSS, [(FAILED, 0)], FAILED),
+        (LOSS, [(PASSED, 3)], FAILED),
         (LOSS, [(ERROR, None)], ERROR),
-        ({**LOSS, "checker": "dirty-read"}, [(VIOLATED, 3)], VIOLATED),
-        ({**LOSS, "tries": 3}, [(HOLDS, 0), (VIOLATED, 1)], HOLDS),
-        ({**LOSS, "open": "tried"}, [(HOLDS, 0)], INCONCLUSIVE),
-        (SAFE, [(HOLDS, 0)], HOLDS),
-        (SAFE, [(HOLDS, None)], VIOLATED),
+        ({**LOSS, "checker": "dirty-read"}, [(FAILED, 3)], FAILED),
+        ({**LOSS, "tries": 3}, [(PASSED, 0), (FAILED, 1)], PASSED),
+        ({**LOSS, "open": "tried"}, [(PASSED, 0)], INCONCLUSIVE),
+        (SAFE, [(PASSED, 0)], PASSED),
+        (SAFE, [(PASSED, None)], FAILED),
         (SAFE, [(INCONCLUSIVE, 0)], INCONCLUSIVE),
-        ({**SAFE, "tries": 3}, [(VIOLATED, 0)], VIOLATED),
-        ({**SAFE, "tries": 3}, [(INCONCLUSIVE, 2)], VIOLATED),
+        ({**SAFE, "tries": 3}, [(FAILED, 0)], FAILED),
+        ({**SAFE, "tries": 3}, [(INCONCLUSIVE, 2)], FAILED),
     ],
 )
-def test_a_calibration_holds_only_if_the_runs_agree_with_the_documented_outcome(
+def test_a_calibration_passes_only_if_the_runs_agree_with_the_documented_outcome(
     known: dict[str, Any], results: Results, verdict: Verdict
 ) -> None:
     assert calibrate(results, **known).verdict is verdict
@@ -84,29 +84,29 @@ def test_a_skipped_run_agrees_with_nothing() -> None:
 
 def test_a_case_with_an_unfinished_repetition_does_not_pass() -> None:
     suite = suite_of(2, **SAFE)
-    result = suite.conclude(answer_requests(suite, [(HOLDS, 0)]))
-    assert (result.verdict, result.cells[0].state) == (INCONCLUSIVE, CellState.NOT_REACHED)
+    result = suite.conclude(answer_requests(suite, [(PASSED, 0)]))
+    assert (result.verdict, result.cells[0].state) == (INCONCLUSIVE, CellState.NOT_RUN)
 
 
 def test_a_resumed_calibration_counts_recorded_runs_that_it_did_not_request_again() -> None:
-    batch = answer_requests(suite_of(2, **SAFE), [(HOLDS, 0), (VIOLATED, 1)])
-    assert suite_of(2, **SAFE).conclude(replace(batch, runs=batch.runs[1:])).verdict is VIOLATED
+    batch = answer_requests(suite_of(2, **SAFE), [(PASSED, 0), (FAILED, 1)])
+    assert suite_of(2, **SAFE).conclude(replace(batch, runs=batch.runs[1:])).verdict is FAILED
 
 
 def test_the_time_to_find_includes_failed_tries(tmp_path: Path) -> None:
-    missed, found = (HOLDS, 0), (VIOLATED, 7)
+    missed, found = (PASSED, 0), (FAILED, 7)
     result = calibrate([found, missed, found, missed, missed, found], 3, tries=3, **LOSS)
     (tmp_path / "page.md").write_text("before\n<!-- make track-record -->\nstale\n<!-- end -->\nafter\n")
     track_record.write(tmp_path / "page.md", msgspec.json.encode(result))
     page = (tmp_path / "page.md").read_text()
-    assert r"| 1\|\<b> | contract | violated | 7 of 0 | 3 of 3 | 20 (15 to 25) |" in page
+    assert r"| 1\|\<b> | contract | failed | 7 of 0 | 3 of 3 | 20 (15 to 25) |" in page
     assert f"/{CASE}.yaml): " in page
     assert page.startswith("before\n") and page.endswith("after\n") and "stale" not in page
 
 
 def test_only_a_complete_result_replaces_the_page(tmp_path: Path) -> None:
     unfinished = suite_of(**SAFE).conclude(answer_requests(suite_of(**SAFE), []))
-    for printed in (unfinished, replace(calibrate([(HOLDS, 0)], **SAFE), interrupted=True), {"error": "x"}):
+    for printed in (unfinished, replace(calibrate([(PASSED, 0)], **SAFE), interrupted=True), {"error": "x"}):
         with pytest.raises(SystemExit, match="left as it was"):
             track_record.write(tmp_path / "page.md", msgspec.json.encode(printed))
     assert not (tmp_path / "page.md").exists()

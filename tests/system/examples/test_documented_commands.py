@@ -86,7 +86,7 @@ def test_a_reader_who_follows_the_page_gets_what_it_says(page: str, tmp_path: Pa
         elif language == "python":
             replace_methods(tmp_path / "mine/system.py", block)
         elif language == "text" and output is not None:
-            (verdict,) = re.findall(r"^(?:HOLDS|VIOLATED): .*", block, re.MULTILINE)
+            (verdict,) = re.findall(r"^(?:PASSED|FAILED): .*", block, re.MULTILINE)
             assert re.sub(r"[\d.,]+", "", verdict) in re.sub(r"[\d.,]+", "", output)
 
 

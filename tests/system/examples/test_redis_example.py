@@ -28,7 +28,7 @@ def run(*options: str, env: dict[str, str] | None = None) -> dict[str, Any]:
 
 
 def check_that_the_loss_is_shown(result: dict[str, Any]) -> None:
-    assert result["verdict"] == "holds"
+    assert result["verdict"] == "passed"
     assert result["lost"] == result["permitted"] > 0
     assert result["rpo"]["operations"] == result["lost"]
     recorded = json.loads((Path(result["folder"]) / "results.json").read_text())
@@ -73,8 +73,8 @@ def test_a_verification_without_a_failover_does_not_certify_it(tmp_path: Path) -
     verify = [sys.executable, "-m", "harness", "verify", "--system", system, "--mode", "async", "--json"]
     verify += ["--expect-no-loss", "--results", str(tmp_path)]
     verdicts = {}
-    for failure in ("none", "primary-cut-off"):
+    for failure in ("none", "primary-isolated"):
         done = subprocess.run([*verify, "--failure", failure], capture_output=True, timeout=300, check=False)
         told = json.loads(done.stdout)
         verdicts[failure] = told["verdict"], [cell["example"]["failovers"] for cell in told["cells"]]
-    assert verdicts == {"none": ("inconclusive", [0]), "primary-cut-off": ("violated", [1])}
+    assert verdicts == {"none": ("inconclusive", [0]), "primary-isolated": ("failed", [1])}

@@ -126,7 +126,7 @@ async def writes(local: LocalCluster) -> None:
     assert lines.seen == [b"tries"], "a stranger has written"
     assert done.code == 0, done
     result = json.loads(done.out)
-    assert (result["verdict"], result["warnings"]) == ("holds", [])
+    assert (result["verdict"], result["warnings"]) == ("passed", [])
 
 
 @pytest.mark.parametrize("ip", sample([4, 6], [4]))

@@ -34,7 +34,7 @@ async def main_job(local: LocalCluster) -> None:
     )
     assert done.code == 0, done
     result = json.loads(done.out)
-    assert result["verdict"] == "holds", result
+    assert result["verdict"] == "passed", result
     assert result["acknowledged"] > result["lost"] == 0
     assert not result["warnings"], result["warnings"]
     episodes = [json.loads(line) for line in (lab.folder / "run/episodes.jsonl").read_text().splitlines()]
@@ -73,7 +73,7 @@ async def side_by_side(local: LocalCluster) -> None:
     result = json.loads(done.out)
     cells = [cell["example"] for cell in result["cells"]]
     assert [(cell["title"], cell["machines"], cell["verdict"]) for cell in cells] == [
-        ("anywhere", kind, "holds") for kind in kinds
+        ("anywhere", kind, "passed") for kind in kinds
     ]
     assert len({cell["seed"] for cell in cells}) == 1
     assert all(cell["acknowledged"] > 50 for cell in cells)
@@ -110,7 +110,7 @@ async def with_an_operator(local: LocalCluster) -> None:
     assert done.code == 0, done
     result = json.loads(done.out)
     cells = [cell["example"] for cell in result["cells"]]
-    assert [(cell["machines"], cell["verdict"]) for cell in cells] == [(kind, "holds") for kind in kinds]
+    assert [(cell["machines"], cell["verdict"]) for cell in cells] == [(kind, "passed") for kind in kinds]
     for kind in kinds:
         run = Path(result["folder"]) / "cells" / f"two-disks-{kind}"
         rescue = json.loads((run / "results.json").read_text())["episodes"][-1]

@@ -53,7 +53,7 @@ class Plots {
       ok: this.colour("tl-ok"),
       lost: pattern("tl-lost", "page", 0.6, "M0 0L6 6M6 0L0 6"),
       info: pattern("unknown-light", "tl-info", 1.6, "M-3 3L3 -3M0 6L6 0M3 9L9 3"),
-      fail: pattern("failed-light", "tl-fail", 1, "M0 .5H6M0 3.5H6"),
+      fail: pattern("neutral-light", "tl-fail", 1, "M0 .5H6M0 3.5H6"),
     };
   }
 

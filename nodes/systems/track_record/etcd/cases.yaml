@@ -3,7 +3,7 @@
   fault: all members are killed again and again under load
   documented: A member can store its applied index before the entry itself, and skips the entry after a crash.
   source: https://github.com/etcd-io/etcd/issues/13766
-  verdict: violated
+  verdict: failed
   checker: convergence
   tries: 5
 
@@ -13,7 +13,7 @@
   documented: A retried read request reuses its id, so an old answer to a heartbeat lets a former leader serve
     a stale read.
   source: https://github.com/etcd-io/etcd/issues/20418
-  verdict: violated
+  verdict: failed
   loses: false
   checker: linearizable
   tries: 10
@@ -24,7 +24,7 @@
   fault: recurring kills and partitions of the leader, pauses of a follower, and power cuts of all members
   documented: Completed operations are durable, and reads are linearizable.
   source: https://etcd.io/docs/v3.4/learning/api_guarantees/
-  verdict: holds
+  verdict: passed
   loses: false
   soak: true
 
@@ -33,7 +33,7 @@
   fault: all members are killed again and again under load
   documented: The defect of row 19 came with 3.5.0.
   source: https://github.com/etcd-io/etcd/issues/13766
-  verdict: holds
+  verdict: passed
   loses: false
 
 21c-etcd-lost-disk:
@@ -41,5 +41,5 @@
   fault: the leader loses its disk and joins as a new member
   documented: Completed operations are durable.
   source: https://etcd.io/docs/v3.4/learning/api_guarantees/
-  verdict: holds
+  verdict: passed
   loses: false

@@ -3,7 +3,7 @@
   fault: all servers are killed at once
   documented: Committed transactions are lost when the nodes crash in quick succession.
   source: https://jepsen.io/blog/2026-03-16-mariadb-galera-cluster-12.1.2
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 6  # nothing is lost if one node has just written its log
 
@@ -12,7 +12,7 @@
   fault: all servers are killed at once
   documented: The writer flushes its log at each commit.
   source: https://mariadb.com/kb/en/innodb-system-variables/#innodb_flush_log_at_trx_commit
-  verdict: holds
+  verdict: passed
   loses: false
 
 31a-galera-peers-stopped:
@@ -20,7 +20,7 @@
   fault: two of three nodes shut down, one after the other; the writer loses its disk
   documented: Nodes that leave gracefully no longer count for the quorum.
   source: https://galeracluster.com/library/documentation/weighted-quorum.html
-  verdict: violated
+  verdict: failed
   loses: true
   ci: true
 
@@ -29,5 +29,5 @@
   fault: two of three nodes fail, one after the other; the writer loses its disk
   documented: A node without a majority of the last members takes no writes.
   source: https://galeracluster.com/library/documentation/weighted-quorum.html
-  verdict: holds
+  verdict: passed
   loses: false

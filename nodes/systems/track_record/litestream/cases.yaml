@@ -4,7 +4,7 @@
   documented: When SQLite reuses its WAL after a checkpoint, 0.5.6 sees no change and stops replicating without
     an error.
   source: https://github.com/benbjohnson/litestream/issues/1083
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 3
 
@@ -13,5 +13,5 @@
   fault: the disk is lost 8 s after the last write; the database is restored
   documented: 0.5.5 does not have the defect.
   source: https://github.com/benbjohnson/litestream/issues/1083
-  verdict: holds
+  verdict: passed
   loses: false

@@ -3,7 +3,7 @@
   fault: the primary is cut off and killed; the most advanced replica is promoted
   documented: After the time-out the primary goes on with asynchronous replication.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
-  verdict: violated
+  verdict: failed
   loses: true
   ci: true
 
@@ -12,7 +12,7 @@
   fault: the primary is cut off and killed; the most advanced replica is promoted
   documented: A failover loses the transactions that had not reached a replica.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
-  verdict: violated
+  verdict: failed
   loses: true
 
 11a-mariadb-after-commit:
@@ -20,7 +20,7 @@
   fault: the primary is cut off and killed; the most advanced replica is promoted
   documented: With AFTER_COMMIT other clients can read a transaction before a replica has it.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
-  verdict: violated
+  verdict: failed
   loses: false
   checker: dirty-read
 
@@ -29,7 +29,7 @@
   fault: the primary is cut off and killed; the most advanced replica is promoted
   documented: With AFTER_SYNC no client sees a transaction before a replica has it.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
-  verdict: holds
+  verdict: passed
   loses: false
 
 12a-mariadb-relay-log-unflushed:
@@ -37,7 +37,7 @@
   fault: the primary and its lagging replica lose power; the replica is promoted
   documented: A replica acknowledges before it flushes its relay log, unless sync_relay_log is 1.
   source: https://github.com/mariadb-corporation/mariadb-docs/pull/844
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 3
 
@@ -46,7 +46,7 @@
   fault: the primary and its lagging replica lose power; the replica is promoted
   documented: With sync_relay_log=1 a replica flushes each event before it acknowledges.
   source: https://github.com/mariadb-corporation/mariadb-docs/pull/844
-  verdict: holds
+  verdict: passed
   loses: false
 
 13a-mariadb-relay-log-applied:
@@ -54,7 +54,7 @@
   fault: the primary dies; its lagging replica applies the relay log and is promoted
   documented: An acknowledged transaction is in a replica's relay log.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
-  verdict: holds
+  verdict: passed
   loses: false
   ci: true
 
@@ -63,7 +63,7 @@
   fault: the primary dies; its lagging replica restarts and is promoted
   documented: A replica that uses GTIDs deletes its relay log when it restarts.
   source: https://github.com/mariadb-corporation/mariadb-docs/pull/844
-  verdict: violated
+  verdict: failed
   loses: true
   ci: true
 
@@ -72,7 +72,7 @@
   fault: kills, partitions, power cuts, pauses and lost disks, one after the other
   documented: An acknowledged transaction is in a replica's relay log.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
-  verdict: holds
+  verdict: passed
   loses: false
   soak: true
 
@@ -82,7 +82,7 @@
   documented: With sync_binlog=1 a crash takes no committed transaction from the binary log. The primary goes on
     after the error, and recovers with a shorter log than its replica has. Replication stops, and so do writes.
   source: https://mariadb.com/kb/en/replication-and-binary-log-system-variables/#sync_binlog
-  verdict: violated
+  verdict: failed
   checker: liveness
   tries: 3
   new: true
@@ -94,7 +94,7 @@
   documented: A replica reconnects after slave_net_timeout. But two threads of the primary then wait for each other.
     Replication stops, and so do writes.
   source: https://mariadb.com/kb/en/replication-and-binary-log-system-variables/#slave_net_timeout
-  verdict: violated
+  verdict: failed
   checker: liveness
   tries: 3
   new: true

@@ -3,7 +3,7 @@
   fault: the primary is cut off and killed; the most advanced replica is promoted
   documented: After the time-out the source reverts to asynchronous replication.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-semisync.html
-  verdict: violated
+  verdict: failed
   loses: true
 
 11c-mysql-after-commit:
@@ -11,7 +11,7 @@
   fault: the primary is cut off and killed; the most advanced replica is promoted
   documented: With AFTER_COMMIT other clients can see a transaction before a replica has acknowledged it.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-source.html
-  verdict: violated
+  verdict: failed
   loses: false
   checker: dirty-read
 
@@ -20,7 +20,7 @@
   fault: the primary is cut off and killed; the most advanced replica is promoted
   documented: With AFTER_SYNC all clients see a transaction only after a replica has acknowledged it.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-source.html
-  verdict: holds
+  verdict: passed
   loses: false
 
 11e-mysql-restart-exposes-commits:
@@ -28,7 +28,7 @@
   fault: the primary restarts while commits wait, then a failover
   documented: A primary that restarts commits the transactions that no replica has acknowledged. It must be discarded.
   source: https://bugs.mysql.com/bug.php?id=99370
-  verdict: violated
+  verdict: failed
   loses: false
   checker: dirty-read
   tries: 3
@@ -38,7 +38,7 @@
   fault: the primary and its lagging replica lose power; the replica is promoted
   documented: A replica flushes its relay log only after every sync_relay_log events.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 3
 
@@ -47,7 +47,7 @@
   fault: the primary and its lagging replica lose power; the replica is promoted
   documented: With sync_relay_log=1 a replica flushes each event.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html
-  verdict: holds
+  verdict: passed
   loses: false
 
 13d-mysql-relay-log-kept:
@@ -55,7 +55,7 @@
   fault: the primary dies; its lagging replica restarts and is promoted
   documented: An acknowledged transaction is in a replica's relay log.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-semisync.html
-  verdict: holds
+  verdict: passed
   loses: false
 
 13e-mysql-relay-log-recovery:
@@ -63,7 +63,7 @@
   fault: the primary dies; its lagging replica restarts and is promoted
   documented: With relay_log_recovery a replica begins a new relay log when it starts, and fetches the rest from the source.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html
-  verdict: violated
+  verdict: failed
   loses: true
 
 13g-mysql-lost-acknowledgement:
@@ -72,7 +72,7 @@
   documented: If its acknowledgement is lost, a commit still waits after the replica has reconnected. The
     acknowledgement of a later commit releases it.
   source: https://bugs.mysql.com/bug.php?id=104015
-  verdict: violated
+  verdict: failed
   checker: liveness
 
 25a-mysql-repeatable-read:
@@ -80,7 +80,7 @@
   fault: none
   documented: Repeatable read allows G2-item, G-single and lost updates, and violates internal consistency.
   source: https://jepsen.io/analyses/mysql-8.0.34
-  verdict: violated
+  verdict: failed
   loses: false
   checker: transactions
 
@@ -89,5 +89,5 @@
   fault: none
   documented: Jepsen found no anomaly at serializable on a single server.
   source: https://jepsen.io/analyses/mysql-8.0.34
-  verdict: holds
+  verdict: passed
   loses: false

@@ -3,7 +3,7 @@
   fault: all servers lose power
   documented: JetStream acknowledges at once, but flushes only every two minutes.
   source: https://jepsen.io/analyses/nats-2.12.1
-  verdict: violated
+  verdict: failed
   loses: true
 
 17b-nats-one-power-cut-and-a-split:
@@ -12,7 +12,7 @@
   documented: One crash of an operating system can lose acknowledged messages and leave the replicas different
     for good.
   source: https://jepsen.io/analyses/nats-2.12.1
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 3
 
@@ -21,7 +21,7 @@
   fault: one bit flips in a message block of one follower, which later leads
   documented: A single damaged bit on a minority of the servers can lose many acknowledged messages.
   source: https://github.com/nats-io/nats-server/issues/7549
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 3
 
@@ -32,7 +32,7 @@
   documented: The damaged server deletes the stream as an orphan, and the cluster can no longer serve it, although
     an undamaged server keeps its files.
   source: https://github.com/nats-io/nats-server/issues/7556
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 3
 
@@ -42,7 +42,7 @@
   documented: Membership changes with partitions and kills can lose acknowledged messages. A minority can remove
     servers (pull request 7561).
   source: https://github.com/nats-io/nats-server/issues/7545
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 5
 
@@ -51,7 +51,7 @@
   fault: all servers lose power
   documented: Published for 2.12.1. The default is the same in 2.15.1.
   source: https://jepsen.io/analyses/nats-2.12.1
-  verdict: violated
+  verdict: failed
   loses: true
 
 17g-nats-newest-one-power-cut-and-a-split:
@@ -59,7 +59,7 @@
   fault: one follower lags, the other follower loses power, and the leader is cut off
   documented: Published for 2.12.1. We know of no report for 2.15.1, where the replicas also stay different.
   source: https://jepsen.io/analyses/nats-2.12.1
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 3
   new: true
@@ -70,7 +70,7 @@
   documented: Published for 2.12.1. We know of no report for 2.15.1, which also serves the stream without the
     messages.
   source: https://github.com/nats-io/nats-server/issues/7549
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 3
   new: true
@@ -80,7 +80,7 @@
   fault: one bit flips in the metadata snapshot of one server; an operator later empties its disk
   documented: The server now refuses to start with a damaged snapshot, so it deletes nothing.
   source: https://github.com/nats-io/nats-server/pull/7566
-  verdict: holds
+  verdict: passed
   loses: false
   tries: 2
 
@@ -89,7 +89,7 @@
   fault: during a partition an operator asks the minority to remove the three other servers; the minority restarts
   documented: Published for 2.12.1. A minority of 2.15.1 confirms none of the removals.
   source: https://github.com/nats-io/nats-server/issues/7545
-  verdict: holds
+  verdict: passed
   loses: false
   tries: 3
 
@@ -98,7 +98,7 @@
   fault: the server loses power
   documented: JetStream acknowledges at once, but flushes only every two minutes.
   source: https://jepsen.io/analyses/nats-2.12.1
-  verdict: violated
+  verdict: failed
   loses: true
 
 18a-nats-always-power-cut:
@@ -107,7 +107,7 @@
   documented: With this setting a server flushes each message before it acknowledges. That does not help against
     17c, 17d and 17e.
   source: https://jepsen.io/analyses/nats-2.12.1
-  verdict: holds
+  verdict: passed
   loses: false
 
 18b-nats-always-one-power-cut-and-a-split:
@@ -115,7 +115,7 @@
   fault: one follower lags, the other follower loses power, and the leader is cut off
   documented: With this setting a server flushes each message before it acknowledges.
   source: https://jepsen.io/analyses/nats-2.12.1
-  verdict: holds
+  verdict: passed
   loses: false
   tries: 2
 
@@ -124,7 +124,7 @@
   fault: the server loses power
   documented: With this setting a server flushes each message before it acknowledges.
   source: https://jepsen.io/analyses/nats-2.12.1
-  verdict: holds
+  verdict: passed
   loses: false
 
 18d-nats-always-soak:
@@ -132,7 +132,7 @@
   fault: recurring partitions, pauses and kills of the leader, and power cuts of all servers
   documented: With this setting a server flushes each message before it acknowledges.
   source: https://jepsen.io/analyses/nats-2.12.1
-  verdict: holds
+  verdict: passed
   loses: false
   soak: true
 
@@ -141,7 +141,7 @@
   fault: recurring partitions, pauses and kills of the leader, and power cuts of all servers
   documented: With this setting a server flushes each message before it acknowledges.
   source: https://jepsen.io/analyses/nats-2.12.1
-  verdict: holds
+  verdict: passed
   loses: false
   soak: true
 
@@ -150,7 +150,7 @@
   fault: none
   documented: A batched direct get deadlocks with a concurrent write, and the replica stops for good.
   source: https://github.com/nats-io/nats-server/pull/7458
-  verdict: violated
+  verdict: failed
   checker: liveness
   tries: 5
 
@@ -159,5 +159,5 @@
   fault: none
   documented: The deadlock of case 18f is fixed.
   source: https://github.com/nats-io/nats-server/pull/7458
-  verdict: holds
+  verdict: passed
   loses: false

@@ -3,7 +3,7 @@
   fault: the primary is cut off and killed; the most advanced replica is promoted
   documented: A failover loses the commits that had not reached the standby.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION
-  verdict: violated
+  verdict: failed
   loses: true
   ci: true
 
@@ -13,7 +13,7 @@
   documented: A cancelled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
     primary.
   source: https://github.com/postgres/postgres/blob/REL_15_STABLE/src/backend/replication/syncrep.c
-  verdict: violated
+  verdict: failed
   loses: true
   ci: true
 
@@ -23,7 +23,7 @@
   documented: A cancelled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
     primary.
   source: https://github.com/postgres/postgres/blob/REL_15_STABLE/src/backend/replication/syncrep.c
-  verdict: violated
+  verdict: failed
   loses: true
 
 02c-postgresql-cancelled-wait-honoured:
@@ -32,7 +32,7 @@
   documented: A cancelled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
     primary.
   source: https://github.com/postgres/postgres/blob/REL_15_STABLE/src/backend/replication/syncrep.c
-  verdict: holds
+  verdict: passed
   loses: true
 
 02d-postgresql-driver-timeout-honoured:
@@ -41,7 +41,7 @@
   documented: A cancelled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
     primary.
   source: https://github.com/postgres/postgres/blob/REL_15_STABLE/src/backend/replication/syncrep.c
-  verdict: holds
+  verdict: passed
   loses: true
 
 02e-postgresql-standby-names-emptied:
@@ -49,7 +49,7 @@
   fault: an operator empties synchronous_standby_names, then a failover
   documented: Without synchronous standbys in the list, waiting commits and later ones succeed with one copy.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION-HA
-  verdict: violated
+  verdict: failed
   loses: true
 
 03-postgresql-restart-exposes-commits:
@@ -57,7 +57,7 @@
   fault: the primary restarts while commits wait, then a failover
   documented: After a restart, commits that were waiting count as committed, although no standby may have them.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION-HA
-  verdict: violated
+  verdict: failed
   loses: false
   checker: dirty-read
 
@@ -66,7 +66,7 @@
   fault: one standby lags; the primary dies; the least advanced standby is promoted
   documented: A commit waits for any one standby, so only the most advanced standby is sure to have every commit.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION-MULTIPLE-STANDBYS
-  verdict: violated
+  verdict: failed
   loses: true
 
 04b-postgresql-right-standby:
@@ -74,7 +74,7 @@
   fault: one standby lags; the primary dies; the most advanced standby is promoted
   documented: A commit waits for any one standby, so only the most advanced standby is sure to have every commit.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION-MULTIPLE-STANDBYS
-  verdict: holds
+  verdict: passed
   loses: false
 
 05a-postgresql-remote-write:
@@ -82,7 +82,7 @@
   fault: the standby loses power just before a flush, then the primary; the standby is promoted
   documented: A commit survives a crash of the standby's server, but not of its operating system.
   source: https://www.postgresql.org/docs/15/runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 10
 
@@ -91,7 +91,7 @@
   fault: the standby loses power just before a flush, then the primary; the standby is promoted
   documented: A commit waits until the standby has flushed it.
   source: https://www.postgresql.org/docs/15/runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT
-  verdict: holds
+  verdict: passed
   loses: false
 
 06a-postgresql-fsync-off:
@@ -99,7 +99,7 @@
   fault: a power cut
   documented: Without fsync, a power cut can lose commits and corrupt the database.
   source: https://www.postgresql.org/docs/15/runtime-config-wal.html#GUC-FSYNC
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 3
 
@@ -108,7 +108,7 @@
   fault: a power cut
   documented: With fsync, the server recovers every commit after a power cut.
   source: https://www.postgresql.org/docs/15/runtime-config-wal.html#GUC-FSYNC
-  verdict: holds
+  verdict: passed
   loses: false
 
 07a-postgresql-sync-failover:
@@ -116,7 +116,7 @@
   fault: the primary is cut off and killed; the most advanced replica is promoted
   documented: A commit returns only when it is on the disks of the primary and of a standby.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION
-  verdict: holds
+  verdict: passed
   loses: false
   ci: true
 
@@ -125,7 +125,7 @@
   fault: kills, partitions, power cuts, pauses and lost disks, one after the other
   documented: A commit returns only when it is on the disks of the primary and of a standby.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION
-  verdict: holds
+  verdict: passed
   loses: false
   soak: true
 
@@ -134,7 +134,7 @@
   fault: the primary is cut off, steps down and is killed; Patroni fails over
   documented: A failover in asynchronous mode can lose commits.
   source: https://patroni.readthedocs.io/en/latest/replication_modes.html
-  verdict: violated
+  verdict: failed
   loses: true
 
 08b-postgresql-patroni-sync:
@@ -142,7 +142,7 @@
   fault: the primary is cut off, steps down and is killed; Patroni fails over
   documented: In synchronous mode Patroni promotes only a standby that has every acknowledged commit.
   source: https://patroni.readthedocs.io/en/latest/replication_modes.html
-  verdict: holds
+  verdict: passed
   loses: false
 
 08c-postgresql-patroni-not-strict:
@@ -150,7 +150,7 @@
   fault: no standby is left; the primary loses its disk; an operator fails over
   documented: When no standby is left, the primary accepts writes without replicating them.
   source: https://patroni.readthedocs.io/en/latest/replication_modes.html
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 3
 
@@ -159,7 +159,7 @@
   fault: no standby is left; the primary loses its disk; an operator fails over
   documented: In strict mode writes block until a synchronous standby is back.
   source: https://patroni.readthedocs.io/en/latest/replication_modes.html
-  verdict: holds
+  verdict: passed
   loses: false
 
 08e-postgresql-patroni-soak:
@@ -167,7 +167,7 @@
   fault: partitions, kills, power cuts and pauses, one after the other
   documented: In synchronous mode Patroni promotes only a standby that has every acknowledged commit.
   source: https://patroni.readthedocs.io/en/latest/replication_modes.html
-  verdict: holds
+  verdict: passed
   loses: false
   soak: true
 
@@ -176,7 +176,7 @@
   fault: the primary is cut off, steps down and is killed; Patroni fails over
   documented: A restart exposes waiting commits, and Patroni demotes a primary by restarting it as a standby.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION-HA
-  verdict: violated
+  verdict: failed
   loses: false
   checker: dirty-read
 
@@ -186,7 +186,7 @@
   documented: A stalled leader can overwrite its successor's leader key in etcd. Debian 12's Patroni predates the
     fix.
   source: https://github.com/patroni/patroni/pull/2689
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 10
 
@@ -195,7 +195,7 @@
   fault: the primary is cut off until after the failover
   documented: An old leader can overwrite its successor's leader key in etcd. Debian 12's Patroni predates the fix.
   source: https://github.com/patroni/patroni/pull/2689
-  verdict: violated
+  verdict: failed
   tries: 10
   checker: linearizable
 
@@ -204,7 +204,7 @@
   fault: the primary stops; its successor and the standby die; the old primary returns first
   documented: By default an election ignores timelines, so a node of an older timeline can become the leader.
   source: https://patroni.readthedocs.io/en/latest/replication_modes.html#asynchronous-mode-durability
-  verdict: violated
+  verdict: failed
   loses: true
 
 08j-postgresql-patroni-check-timeline:
@@ -212,7 +212,7 @@
   fault: the primary stops; its successor and the standby die; the old primary returns first
   documented: With check_timeline, only a node with the timeline of the last primary can become the leader.
   source: https://patroni.readthedocs.io/en/latest/replication_modes.html#asynchronous-mode-durability
-  verdict: holds
+  verdict: passed
   loses: false
 
 09-postgresql-hidden-commit:
@@ -221,7 +221,7 @@
   documented: With remote_apply an acknowledged commit is visible on the synchronous standbys. The clone hides it
     until the next commit.
   source: https://www.postgresql.org/docs/15/runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT
-  verdict: violated
+  verdict: failed
   loses: false
   checker: staleness
   new: true
@@ -232,7 +232,7 @@
   documented: 12.3 allows G2-item. It can miss a conflict with the transaction that inserted a row, once a third
     one has updated that row.
   source: https://jepsen.io/analyses/postgresql-12.3
-  verdict: violated
+  verdict: failed
   loses: false
   checker: transactions
   tries: 5
@@ -242,5 +242,5 @@
   fault: none
   documented: The releases of August 2020 and all later ones have the fix.
   source: https://jepsen.io/analyses/postgresql-12.3
-  verdict: holds
+  verdict: passed
   loses: false

@@ -3,7 +3,7 @@
   fault: the primary is cut off and dies; an operator promotes the most advanced replica
   documented: Replication is asynchronous, so a failover can lose acknowledged writes.
   source: https://redis.io/docs/latest/operate/oss_and_stack/management/replication/
-  verdict: violated
+  verdict: failed
   loses: true
   ci: true
 
@@ -12,7 +12,7 @@
   fault: the primary is cut off from the other nodes, but not from its clients
   documented: Clients keep writing to the old primary, which discards these writes when it rejoins as a replica.
   source: https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/
-  verdict: violated
+  verdict: failed
   loses: true
 
 14c-redis-min-replicas:
@@ -20,7 +20,7 @@
   fault: the primary is cut off from the other nodes, but not from its clients
   documented: These parameters limit the time in which writes are lost, but do not prevent the loss.
   source: https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/
-  verdict: violated
+  verdict: failed
   loses: true
 
 14f-redis-sentinel-soak:
@@ -28,7 +28,7 @@
   fault: recurring kills, partitions, pauses and power cuts of the primary, and kills of a Sentinel
   documented: A failover may lose writes, but all nodes follow one primary in the end.
   source: https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/
-  verdict: holds
+  verdict: passed
   soak: true
 
 14g-redis-sentinel-switchover:
@@ -36,7 +36,7 @@
   fault: nothing fails; an operator orders SENTINEL FAILOVER
   documented: Sentinel acts as if the primary were unreachable, so that primary goes on taking writes.
   source: https://github.com/redis/redis/issues/13118
-  verdict: violated
+  verdict: failed
   loses: true
 
 14h-redis-switchover:
@@ -44,7 +44,7 @@
   fault: nothing fails; an operator orders FAILOVER
   documented: The primary pauses writes, and steps down once the replica has them all.
   source: https://redis.io/docs/latest/commands/failover/
-  verdict: holds
+  verdict: passed
   loses: false
 
 15a-redis-wait-ignored:
@@ -52,7 +52,7 @@
   fault: the primary is cut off and dies; an operator promotes the most advanced replica
   documented: WAIT also returns after its time-out, and only the count shows that no replica has the write.
   source: https://redis.io/docs/latest/commands/wait/
-  verdict: violated
+  verdict: failed
   loses: true
 
 15b-redis-wait-honoured:
@@ -60,7 +60,7 @@
   fault: the primary is cut off and dies; an operator promotes the most advanced replica
   documented: The count from WAIT says how many replicas have received the write.
   source: https://redis.io/docs/latest/commands/wait/
-  verdict: holds
+  verdict: passed
   loses: false
 
 15c-redis-wait-soak:
@@ -68,7 +68,7 @@
   fault: recurring kills, partitions, pauses, power cuts and disk losses of the primary
   documented: The count from WAIT says how many replicas have received the write.
   source: https://redis.io/docs/latest/commands/wait/
-  verdict: holds
+  verdict: passed
   loses: false
   soak: true
 
@@ -77,7 +77,7 @@
   fault: the primary is killed and restarts at once
   documented: The primary restarts empty, and its replicas copy the empty data set.
   source: https://redis.io/docs/latest/operate/oss_and_stack/management/replication/
-  verdict: violated
+  verdict: failed
   loses: true
 
 16b-redis-empty-restart-under-sentinel:
@@ -85,7 +85,7 @@
   fault: the primary is killed and restarts at once
   documented: The primary can restart empty before Sentinel notices that it was down.
   source: https://redis.io/docs/latest/operate/oss_and_stack/management/replication/
-  verdict: violated
+  verdict: failed
   loses: true
 
 16c-redis-restart-with-aof:
@@ -93,5 +93,5 @@
   fault: the primary is killed and restarts at once
   documented: With persistence the primary restarts with its data.
   source: https://redis.io/docs/latest/operate/oss_and_stack/management/replication/
-  verdict: holds
+  verdict: passed
   loses: false

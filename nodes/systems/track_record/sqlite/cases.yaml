@@ -4,7 +4,7 @@
   documented: A commit removes its journal, and FULL does not flush that removal. The journal returns, and undoes the
     last commit.
   source: https://www.sqlite.org/pragma.html#pragma_synchronous
-  verdict: violated
+  verdict: failed
   loses: true
 
 24b-sqlite-rollback-journal-extra:
@@ -12,5 +12,5 @@
   fault: the power is cut between two commits
   documented: EXTRA also flushes the folder after it has removed the journal.
   source: https://www.sqlite.org/pragma.html#pragma_synchronous
-  verdict: holds
+  verdict: passed
   loses: false

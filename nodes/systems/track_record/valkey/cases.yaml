@@ -3,7 +3,7 @@
   fault: the primary is cut off and dies; an operator promotes the most advanced replica
   documented: Replication is asynchronous, so a failover can lose acknowledged writes.
   source: https://valkey.io/topics/replication/
-  verdict: violated
+  verdict: failed
   loses: true
 
 14e-valkey-sentinel-partition:
@@ -11,7 +11,7 @@
   fault: the primary is cut off from the other nodes, but not from its clients
   documented: Clients keep writing to the old primary, which discards these writes when it rejoins as a replica.
   source: https://valkey.io/topics/sentinel/
-  verdict: violated
+  verdict: failed
   loses: true
 
 15d-valkey-wait-soak:
@@ -19,6 +19,6 @@
   fault: recurring kills, partitions, pauses, power cuts and disk losses of the primary
   documented: The count from WAIT says how many replicas have received the write.
   source: https://valkey.io/commands/wait/
-  verdict: holds
+  verdict: passed
   loses: false
   soak: true

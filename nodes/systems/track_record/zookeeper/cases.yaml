@@ -4,7 +4,7 @@
   documented: A follower stores the new epoch before the transactions, so it can win an election without them
     (ZOOKEEPER-4643 and 4785).
   source: https://github.com/apache/zookeeper/pull/2028
-  verdict: violated
+  verdict: failed
   loses: true
   tries: 3
 
@@ -14,7 +14,7 @@
   documented: A follower acknowledges a new leader before its log is on disk, so a committed transaction that
     clients have read can vanish (ZOOKEEPER-4646).
   source: https://github.com/apache/zookeeper/pull/1993
-  verdict: violated
+  verdict: failed
   checker: dirty-read
   tries: 5
 
@@ -23,6 +23,6 @@
   fault: recurring kills, partitions, pauses and power cuts of the leader, one at a time
   documented: An update that succeeded survives the failure of a server.
   source: https://zookeeper.apache.org/doc/r3.8.0/zookeeperProgrammers.html
-  verdict: holds
+  verdict: passed
   loses: false
   soak: true

@@ -52,7 +52,7 @@ faults:
     force: true
   target: most-advanced
   at_s: 2.484
-- flush-hold: {}
+- flush-stall: {}
   target: replicas
   at_s: 2.642
   for_s: 1.5
@@ -72,4 +72,4 @@ faults:
   target: slowest
   at_s: 3.576
   for_s: 0.05
-drawn: true
+generated: true

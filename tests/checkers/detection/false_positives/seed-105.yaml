@@ -67,4 +67,4 @@ faults:
   target: primary
   at_s: 2.744
   for_s: 0.3
-drawn: true
+generated: true

@@ -43,4 +43,4 @@ faults:
     force: true
   target: most-advanced
   at_s: 2.812
-drawn: true
+generated: true

@@ -71,4 +71,4 @@ faults:
   target: slowest
   at_s: 4.802
   for_s: 0.3
-drawn: true
+generated: true

@@ -72,4 +72,4 @@ faults:
   target: holder
   at_s: 4.927
   for_s: 0.3
-drawn: true
+generated: true

@@ -66,4 +66,4 @@ faults:
   target: $f1
   at_s: 4.983
   for_s: 0.8
-drawn: true
+generated: true

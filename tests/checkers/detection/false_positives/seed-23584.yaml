@@ -73,4 +73,4 @@ faults:
   target: replicas
   at_s: 2.008
   for_s: 3.0
-drawn: true
+generated: true

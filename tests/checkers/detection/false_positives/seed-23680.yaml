@@ -83,4 +83,4 @@ faults:
   target: replica
   at_s: 4.916
   for_s: 0.5
-drawn: true
+generated: true

@@ -64,4 +64,4 @@ faults:
   target: replica
   at_s: 2.488
   for_s: 1.927
-drawn: true
+generated: true

@@ -50,4 +50,4 @@ faults:
     force: true
   target: most-advanced
   at_s: 2.722
-drawn: true
+generated: true

@@ -57,4 +57,4 @@ faults:
   target: majority
   at_s: 4.138
   for_s: 0.3
-drawn: true
+generated: true

@@ -66,4 +66,4 @@ faults:
   target: slowest
   at_s: 4.707
   for_s: 0.3
-drawn: true
+generated: true

@@ -65,23 +65,23 @@ def test_check_rewrites_the_reports_preserves_the_records_and_exits_with_the_ver
         (folder / name).unlink()
     code, out, err = acked("check", str(folder))
     assert (code, err) == (1, "")
-    assert out.startswith("VIOLATED: ") and out.endswith(f": {folder}/report.html\n")
+    assert out.startswith("FAILED: ") and out.endswith(f": {folder}/report.html\n")
     assert "warning" not in out
-    assert all("violated" in (folder / name).read_text().lower() for name in REPORTS)
+    assert all("failed" in (folder / name).read_text().lower() for name in REPORTS)
     assert records(folder) == before
-    assert json.loads(acked("check", str(folder), "--json")[1])["verdict"] == "violated"
+    assert json.loads(acked("check", str(folder), "--json")[1])["verdict"] == "failed"
 
 
 def test_a_result_that_differs_from_the_recorded_one_is_reported_everywhere(acked, run):
     recorded = json.loads((run / "results.json").read_text())
-    next(each for each in recorded["checks"] if each["checker"] == "copies")["verdict"] = "holds"
-    (run / "results.json").write_text(json.dumps(recorded | {"verdict": "holds"}))
+    next(each for each in recorded["checks"] if each["checker"] == "copies")["verdict"] = "passed"
+    (run / "results.json").write_text(json.dumps(recorded | {"verdict": "passed"}))
     before = records(run)
     code, out, _ = acked("check", str(run))
     assert code == 1
     for text in (out, *((run / name).read_text() for name in REPORTS)):
-        assert "differs from results.json (changed checks: copies), which says holds: " in text
-    assert "<title>violated: " in (run / "report.html").read_text()
+        assert "differs from results.json (changed checks: copies), which says passed: " in text
+    assert "<title>failed: " in (run / "report.html").read_text()
     assert records(run) == before
 
 
@@ -144,7 +144,7 @@ def test_a_read_only_directory_gets_its_verdict_and_a_warning(acked, request, mo
 
 def test_a_batch_that_passed_is_an_error_if_its_report_cannot_be_written(acked, batch):
     recorded = json.loads((batch / "batch.json").read_text())
-    (batch / "batch.json").write_text(json.dumps(recorded | {"verdict": "holds"}))
+    (batch / "batch.json").write_text(json.dumps(recorded | {"verdict": "passed"}))
     assert acked("check", str(batch))[0] == 0
     (batch / "report.html").unlink()
     (batch / "report.html").mkdir()

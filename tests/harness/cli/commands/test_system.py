@@ -33,7 +33,7 @@ def folder(tmp_path: Path) -> Path:
 def test_the_new_adapter_passes_its_check_and_its_scenario_finds_the_loss(folder: Path) -> None:
     assert not_ok(folder) == (0, {})
     result = json.loads(acked(folder, "run", "my-db/failover.yaml", "--json").stdout)
-    assert result["verdict"] == "violated"
+    assert result["verdict"] == "failed"
     assert result["forbidden"] == result["lost"] > 0
 
 
@@ -148,7 +148,7 @@ def test_a_yaml_file_in_place_of_the_adapter_finds_the_same_loss(folder: Path) -
     system = {
         "modes": ["async"],
         "ports": {"server": 7000},
-        "timers": {},
+        "timeouts": {},
         "contract": {"failover": "manual"},
         "requests": ["promote"],
         "client": [sys.executable, "-uc", CLIENT],

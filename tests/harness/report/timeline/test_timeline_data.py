@@ -143,7 +143,7 @@ def test_hundreds_of_faults_fit_into_a_few_rows():
 
 
 def test_the_still_picture_counts_every_operation_and_draws_lost_ones_apart():
-    cause = RootCause(verdict=Verdict.VIOLATED, checker="", key="", title="", lost="0-99")
+    cause = RootCause(verdict=Verdict.FAILED, checker="", key="", title="", lost="0-99")
     timeline = timeline_of(history_of(400), [cause])
     assert [count for _, count in timeline.outcomes.values()] == [150, 50, 100, 100]
     full = float(timeline.rates.labels[-1]) * timeline.axis.end_ns / S

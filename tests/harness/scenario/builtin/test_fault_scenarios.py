@@ -38,7 +38,7 @@ def cell(mode: str, failure: str, nodes: int = 3, **settings: Any) -> Scenario:
 
 def simulate(folder: Path, scenario: Scenario) -> RunResult:
     result = lifecycle.perform(Recording(folder, scenario))
-    assert result.verdict is Verdict.HOLDS, result.headline
+    assert result.verdict is Verdict.PASSED, result.headline
     return result
 
 
@@ -53,8 +53,8 @@ def stories(result: RunResult) -> str:
 
 
 LOSING = {
-    ("async", "primary-lost"): FAILOVERS,
-    ("async", "primary-cut-off"): FAILOVERS,
+    ("async", "primary-destroyed"): FAILOVERS,
+    ("async", "primary-isolated"): FAILOVERS,
     ("async", "replicas-down"): FAILOVERS,
     ("async", "flush-pending"): FAILOVERS,
     ("async", "logs-diverge"): FAILOVERS,
@@ -69,21 +69,21 @@ SWEEP = [
     if not FAILURES[failure].ruled_out(contract_for(mode, node_names(nodes), failover=Failover(failover)))
 ]
 KEPT = [
-    ("async", "primary-lost", "automatic", 3),
+    ("async", "primary-destroyed", "automatic", 3),
     ("async", "logs-diverge", "manual", 3),
-    ("semi_sync_memory", "primary-lost", "automatic", 3),
+    ("semi_sync_memory", "primary-destroyed", "automatic", 3),
     ("semi_sync", "primary-paused", "manual", 3),
     ("async", "replicas-down", "automatic", 3),
     ("semi_sync_memory", "flush-pending", "automatic", 3),
     ("semi_sync_memory", "flush-pending", "manual", 3),
-    ("semi_sync_memory", "primary-cut-off", "manual", 3),
-    ("sync", "primary-cut-off", "automatic", 3),
+    ("semi_sync_memory", "primary-isolated", "manual", 3),
+    ("sync", "primary-isolated", "automatic", 3),
     ("quorum", "disk-fills", "automatic", 3),
 ]
 
 
 @pytest.mark.parametrize(("mode", "failure", "failover", "nodes"), sample(SWEEP, KEPT))
-def test_every_cell_holds_and_only_the_weak_modes_lose_writes(
+def test_every_cell_passes_and_only_the_weak_modes_lose_writes(
     tmp_path: Path, mode: str, failure: str, failover: str, nodes: int
 ) -> None:
     result = simulate(tmp_path, cell(mode, failure, nodes, failover=failover))
@@ -98,7 +98,7 @@ def test_every_cell_holds_and_only_the_weak_modes_lose_writes(
 def test_async_loses_unreplicated_writes_and_the_operator_is_not_blamed(
     tmp_path: Path, failover: str
 ) -> None:
-    result = simulate(tmp_path, cell("async", "primary-cut-off", failover=failover))
+    result = simulate(tmp_path, cell("async", "primary-isolated", failover=failover))
     assert result.failovers == 1 and result.lost == result.permitted > 0
     assert "clause " in stories(result) and "operator_promoted_non_holder" not in stories(result)
 
@@ -124,8 +124,8 @@ def test_a_short_failure_strikes_its_targets_before_it_heals(
 @pytest.mark.parametrize(
     ("failure", "before"),
     [
-        ("primary-lost", [("partition", 1)]),
-        ("primary-cut-off", [("partition", 1)]),
+        ("primary-destroyed", [("partition", 1)]),
+        ("primary-isolated", [("partition", 1)]),
         ("replicas-down", [("kill", 2)]),
         ("replica-lags", [("partition", 1)]),
         ("flush-pending", [("partition", 1), ("slow-disk", 1), ("power-cut", 1)]),
@@ -212,12 +212,12 @@ def test_sync_acknowledges_writes_while_its_flushes_are_slow(tmp_path: Path) -> 
 def test_the_contract_decides_which_failures_apply(
     mode: str, cluster: dict[str, Any], ruled_out: str
 ) -> None:
-    names = ("primary-lost", "primary-cut-off", "replica-lags", "primary-paused", "logs-diverge")
+    names = ("primary-destroyed", "primary-isolated", "replica-lags", "primary-paused", "logs-diverge")
     assert [name for name in names if cell(mode, name, **cluster).does_not_apply] == ruled_out.split()
 
 
-@pytest.mark.parametrize("failure", ["primary-cut-off", "replicas-down"])
-def test_a_real_database_without_a_timer_is_tried_for_forty_seconds(failure: str) -> None:
+@pytest.mark.parametrize("failure", ["primary-isolated", "replicas-down"])
+def test_a_real_database_without_a_timeout_is_tried_for_forty_seconds(failure: str) -> None:
     cluster = Scenario(name="x", system="postgresql", mode=Mode.SEMI_SYNC, time_limit_s=4)
     faults = matrix.scenario(cluster, MatrixColumn(failure), seed=1).faults
     (loss,) = (step for step in faults if step.bind == "lost")
@@ -258,7 +258,7 @@ def test_a_paused_primary_wakes_only_after_its_successor_has_acknowledged_a_writ
 
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_the_operator_waits_while_a_replica_with_a_disk_does_not_answer(tmp_path: Path, fault: str) -> None:
-    scenario = cell("quorum", "primary-lost", failover="manual")
+    scenario = cell("quorum", "primary-destroyed", failover="manual")
     *loss, promotion = scenario.faults
     away = FaultStep(fault=fault, target="n3", at_s=promotion.at_s - 0.1, for_s=0.2)
     faults = (*loss, away, replace(promotion, wait_s=2))
@@ -281,9 +281,9 @@ def test_an_operator_loses_writes_only_by_promoting_the_replica_that_lags(
     assert ("clause operator_promoted_non_holder" in stories(result)) is careless
 
 
-@pytest.mark.parametrize("failure", ["primary-cut-off", "replicas-down"])
+@pytest.mark.parametrize("failure", ["primary-isolated", "replicas-down"])
 @pytest.mark.parametrize("after_ms", size([90_000], [5000, 90_000]))
-def test_a_failure_outlasts_the_timer_after_which_the_primary_goes_on_alone(
+def test_a_failure_outlasts_the_timeout_after_which_the_primary_goes_on_alone(
     tmp_path: Path, failure: str, after_ms: int
 ) -> None:
     scenario = cell("semi_sync", failure, failover="manual", degrade_after_ms=after_ms)
@@ -293,11 +293,11 @@ def test_a_failure_outlasts_the_timer_after_which_the_primary_goes_on_alone(
 
 def test_a_divergent_log_that_is_kept_is_found(tmp_path: Path) -> None:
     scenario = replace(cell("async", "logs-diverge", bug="divergent-suffix-kept"), rate=200)
-    assert lifecycle.perform(Recording(tmp_path, scenario)).verdict is Verdict.VIOLATED
+    assert lifecycle.perform(Recording(tmp_path, scenario)).verdict is Verdict.FAILED
 
 
 def test_a_promotion_during_the_recovery_counts_as_a_failover(tmp_path: Path) -> None:
-    scenario = cell("quorum", "primary-lost", failover="manual")
+    scenario = cell("quorum", "primary-destroyed", failover="manual")
     result = simulate(tmp_path, replace(scenario, faults=scenario.faults[:-1], recovery_s=2))
     assert result.episodes[-1].compared and result.failovers == 1
 
@@ -313,7 +313,11 @@ def test_every_failure_needs_clients_that_write_at_its_first_fault_and_under_it(
 
 @pytest.mark.parametrize(
     ("failure", "detail"),
-    [("primary-lost", "shape: primary-isolated"), ("replicas-down", ""), ("flush-pending", "delay: 300 ms")],
+    [
+        ("primary-destroyed", "shape: primary-isolated"),
+        ("replicas-down", ""),
+        ("flush-pending", "delay: 300 ms"),
+    ],
 )
 def test_a_fault_is_described_in_plain_words(tmp_path: Path, failure: str, detail: str) -> None:
     assert steps(simulate(tmp_path, cell("async", failure)))[0].detail == detail

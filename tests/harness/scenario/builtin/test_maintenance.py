@@ -29,7 +29,7 @@ def cell(failure: str, mode: str = "quorum", nodes: int = 3, **settings: Any) ->
     return matrix.scenario(cluster, MatrixColumn(failure), seed=1)
 
 
-def simulate(folder: Path, scenario: Scenario, verdict: Verdict = Verdict.HOLDS) -> RunResult:
+def simulate(folder: Path, scenario: Scenario, verdict: Verdict = Verdict.PASSED) -> RunResult:
     result = lifecycle.perform(Recording(folder, scenario))
     assert result.verdict is verdict, result.headline
     return replace(result, episodes=sorted(result.episodes, key=lambda each: each.id))

@@ -37,8 +37,8 @@ def cells(**plan: Any) -> dict[str, VerifyRun]:
     return {run.name: run for run in Verification(Plan(**plan)).runs}
 
 
-def not_offered(suite: Verification) -> tuple[str, ...]:
-    return {each.title: each.lines for each in suite.conclude(batch()).sections}["Not offered"]
+def not_applicable(suite: Verification) -> tuple[str, ...]:
+    return {each.title: each.lines for each in suite.conclude(batch()).sections}["Not applicable"]
 
 
 def test_by_default_every_mode_meets_every_failure_and_no_textbook_case_runs() -> None:
@@ -57,7 +57,7 @@ def test_the_same_seed_gives_the_same_cells_and_another_gives_others() -> None:
 
 
 def test_the_cells_of_a_column_share_their_seed() -> None:
-    found = cells(failures=("primary-lost", "none"), faults=("kill:all",)).values()
+    found = cells(failures=("primary-destroyed", "none"), faults=("kill:all",)).values()
     assert (
         len({(run.fault, run.scenario.seed) for run in found})
         == len({run.scenario.seed for run in found})
@@ -92,7 +92,7 @@ def test_full_adds_every_variant_of_the_usual_faults_and_the_cases_of_its_modes(
 @pytest.mark.parametrize(
     ("plan", "expected"),
     [
-        ({"modes": ASYNC, "failures": ("primary-lost", "none")}, "async-primary-lost async-none"),
+        ({"modes": ASYNC, "failures": ("primary-destroyed", "none")}, "async-primary-destroyed async-none"),
         ({"modes": ASYNC, "failures": ("none",), "full": True}, "async-none"),
         (
             {"modes": SYNC, "faults": ("pause:holder", "pause")},
@@ -156,9 +156,14 @@ def test_a_user_scenario_runs_alone_and_unchanged() -> None:
 
 
 def test_each_cell_is_the_same_on_each_kind_of_machines() -> None:
-    found = cells(scenarios=(OWN,), failures=("primary-lost",), modes=SYNC, machines=("sim", "local"))
-    assert list(found) == ["mine-sim", "mine-local", "sync-primary-lost-sim", "sync-primary-lost-local"]
-    for title in ("mine", "sync-primary-lost"):
+    found = cells(scenarios=(OWN,), failures=("primary-destroyed",), modes=SYNC, machines=("sim", "local"))
+    assert list(found) == [
+        "mine-sim",
+        "mine-local",
+        "sync-primary-destroyed-sim",
+        "sync-primary-destroyed-local",
+    ]
+    for title in ("mine", "sync-primary-destroyed"):
         one, other = found[f"{title}-sim"], found[f"{title}-local"]
         assert one.title == other.title
         assert (one.scenario.machines, other.scenario.machines) == ("sim", "local")
@@ -172,20 +177,21 @@ def test_each_cell_is_the_same_on_each_kind_of_machines() -> None:
             Mode.ASYNC,
             1,
             "automatic",
-            "primary-lost primary-cut-off replicas-down replica-lags flush-pending primary-paused logs-diverge"
+            "primary-destroyed primary-isolated replicas-down replica-lags flush-pending "
+            "primary-paused logs-diverge"
             " switchover replicas-stopped stale-node-returns replica-rebuilt",
         ),
         (Mode.ASYNC, 2, "manual", "replica-lags"),
         (Mode.SYNC, 3, "witness", "replica-lags"),
     ],
 )
-def test_a_failure_that_needs_more_nodes_with_data_is_not_offered_and_is_no_skip(
+def test_a_failure_that_needs_more_nodes_with_data_is_not_applicable_and_is_no_skip(
     mode: Mode, nodes: int, failover: str, lacking: str
 ) -> None:
     suite = Verification(
         Plan(modes=(mode,), nodes=nodes), [overrides.of_option("x", "settings.failover", failover)]
     )
-    assert [line.partition(": it takes ")[0] for line in not_offered(suite)] == lacking.split()
+    assert [line.partition(": it takes ")[0] for line in not_applicable(suite)] == lacking.split()
     assert {run.fault for run in suite.runs if not run.skipped} == set(usual(FAILURES)).difference(
         lacking.split()
     )
@@ -210,7 +216,7 @@ def test_a_system_is_offered_only_its_own_modes_and_cases() -> None:
     suite = Verification(Plan(system="etcd", full=True))
     assert {(run.scenario.mode, run.skipped) for run in suite.runs} == {(Mode.QUORUM, None)}
     assert all(run.fault for run in suite.runs), "the textbook is the store's"
-    assert {line.partition(":")[0] for line in not_offered(suite)} == set(Mode) - {Mode.QUORUM}
+    assert {line.partition(":")[0] for line in not_applicable(suite)} == set(Mode) - {Mode.QUORUM}
 
 
 def test_a_named_mode_that_the_system_lacks_is_skipped_with_the_reason() -> None:

@@ -1,4 +1,4 @@
-"""Which timers a failure waits for, which are shortened, and which count as never."""
+"""Which timeouts a failure waits for, which are shortened, and which count as never."""
 
 from typing import Any
 
@@ -43,10 +43,10 @@ def cluster(system: str, mode: Mode = Mode.SEMI_SYNC, **settings: Any) -> Scenar
         (cluster("patroni", patroni={"ttl": 300}), 20, "patroni.ttl is 300 s"),
     ],
 )
-def test_the_primary_is_cut_off_for_longer_than_the_longest_timer_that_counts(
+def test_the_primary_is_cut_off_for_longer_than_the_longest_timeout_that_counts(
     given: Scenario, longest_s: float, message: str | None
 ) -> None:
-    scenario = matrix.scenario(given, MatrixColumn("primary-cut-off"), seed=1)
+    scenario = matrix.scenario(given, MatrixColumn("primary-isolated"), seed=1)
     _, cut, loss, *_ = scenario.faults
     assert timeouts.longest_s(scenario) == longest_s
     assert longest_s < loss.at_s - cut.at_s < 2 * longest_s + 2
@@ -54,8 +54,8 @@ def test_the_primary_is_cut_off_for_longer_than_the_longest_timer_that_counts(
     assert message in text if message else not text
 
 
-def test_a_timer_is_shortened_only_in_the_failures_and_the_report_says_so() -> None:
-    plan = Plan(modes=(Mode.SEMI_SYNC, Mode.SYNC), failures=("primary-lost",), faults=("kill:all",))
+def test_a_timeout_is_shortened_only_in_the_failures_and_the_report_says_so() -> None:
+    plan = Plan(modes=(Mode.SEMI_SYNC, Mode.SYNC), failures=("primary-destroyed",), faults=("kill:all",))
     suite = Verification(plan, [overrides.of_option("x", "settings.degrade_after_ms", 90_000)])
     assert [run.scenario.settings["degrade_after_ms"] for run in suite.runs] == [20_000, 90_000] * 2
     assert {each.title: each.lines for each in suite.conclude(batch()).sections}["What Acked chose"] == (

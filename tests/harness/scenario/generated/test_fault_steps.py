@@ -16,9 +16,9 @@ from harness.history.record.recording import Recording
 from harness.randomness import Draws
 from harness.run import lifecycle
 from harness.scenario import scenario_file
-from harness.scenario.assembly import in_search
+from harness.scenario.assembly import in_fuzzing
 from harness.scenario.generated import fault_steps, target
-from harness.scenario.generated.scenarios import Aim, scenario
+from harness.scenario.generated.scenarios import FuzzTarget, scenario
 from harness.scenario.scenario import Condition, Scenario
 from harness.verdict import Verdict
 
@@ -31,12 +31,12 @@ NOT_VARIED = {
     ("power-cut", "volatile_cache"): "simulated disks have no direct writes",
 }
 
-CRASHES = Aim(modes=(Mode.QUORUM,), nodes=3, faults=("kill",), settings={"failover": "automatic"})
+CRASHES = FuzzTarget(modes=(Mode.QUORUM,), nodes=3, faults=("kill",), settings={"failover": "automatic"})
 
 
-def draw_chains(aim: Aim, seeds: int = 200) -> list[Scenario]:
-    drawn = (scenario(seed, aim) for seed in range(seeds))
-    return [each for each in drawn if any(step.longest_wait_s for step in each.faults)]
+def draw_chains(fuzz_target: FuzzTarget, seeds: int = 200) -> list[Scenario]:
+    generated = (scenario(seed, fuzz_target) for seed in range(seeds))
+    return [each for each in generated if any(step.longest_wait_s for step in each.faults)]
 
 
 def successions() -> list[Scenario]:
@@ -46,11 +46,11 @@ def successions() -> list[Scenario]:
     ]
 
 
-def test_every_option_of_every_drawn_fault_is_varied() -> None:
+def test_every_option_of_every_generated_fault_is_varied() -> None:
     fixed = set()
-    for kind, drawn in in_search().items():
+    for kind, spec in in_fuzzing().items():
         plugins.load(Fault, kind)(survey := OptionSurvey())
-        options = [drawn.strike(Draws(seed), 3).options for seed in range(200)]
+        options = [spec.injection(Draws(seed), 3).options for seed in range(200)]
         for name, field in survey.fields.items():
             values = {each[name] for each in options if name in each}
             if len(values | ({False} if field.default is False else set())) < 2:
@@ -59,24 +59,26 @@ def test_every_option_of_every_drawn_fault_is_varied() -> None:
 
 
 @pytest.mark.parametrize(("system", "offered"), [("reference", True), ("zookeeper", False)])
-def test_a_switchover_is_drawn_during_other_faults_if_the_system_has_one(system: str, offered: bool) -> None:
-    aim = Aim(system=system, modes=(Mode.QUORUM,), faults=("stop", "switchover"))
-    pairs = [pair for seed in range(30) for pair in itertools.pairwise(scenario(seed, aim).faults)]
+def test_a_switchover_is_generated_during_other_faults_if_the_system_has_one(
+    system: str, offered: bool
+) -> None:
+    fuzz_target = FuzzTarget(system=system, modes=(Mode.QUORUM,), faults=("stop", "switchover"))
+    pairs = [pair for seed in range(30) for pair in itertools.pairwise(scenario(seed, fuzz_target).faults)]
     during = {(a.fault, b.fault) for a, b in pairs if b.at_s < fault_steps.ends_at_s(a)}
     assert during and (("stop", "switchover") in during) is offered
 
 
-def test_a_disk_is_drawn_full_and_nearly_full() -> None:
-    steps = (step for seed in range(20) for step in scenario(seed, Aim(faults=("disk-full",))).faults)
+def test_a_disk_is_generated_full_and_nearly_full() -> None:
+    steps = (step for seed in range(20) for step in scenario(seed, FuzzTarget(faults=("disk-full",))).faults)
     assert {step.options["free_kb"] > 0 for step in steps if step.fault == "disk-full"} == {False, True}
 
 
 def test_some_scenarios_keep_their_clients() -> None:
-    assert 25 < sum(scenario(seed, Aim()).keep_clients for seed in range(100)) < 55
+    assert 25 < sum(scenario(seed, FuzzTarget()).keep_clients for seed in range(100)) < 55
 
 
 def test_some_plans_are_chains_and_these_wait_for_every_condition() -> None:
-    plans = [each.faults for each in draw_chains(Aim())]
+    plans = [each.faults for each in draw_chains(FuzzTarget())]
     assert 30 < len(plans) < 80
     assert {step.when or step.until for plan in plans for step in plan} == {None, *Condition} - {
         Condition.REPLICAS_RECOVERED,
@@ -85,13 +87,13 @@ def test_some_plans_are_chains_and_these_wait_for_every_condition() -> None:
     assert any((step.target, step.when) == ("holder", "acknowledged") for plan in plans for step in plan)
 
 
-def test_no_chain_is_drawn_from_faults_that_take_no_node_away() -> None:
-    assert draw_chains(Aim(faults=("reset", "slow-disk"))) == []
+def test_no_chain_is_generated_from_faults_that_take_no_node_away() -> None:
+    assert draw_chains(FuzzTarget(faults=("reset", "slow-disk"))) == []
 
 
 def test_a_chain_promotes_the_most_advanced_replica_only_after_a_primary_crash() -> None:
-    aim, kills = target.aim(system="redis"), ("kill", "stop", "power-cut", "disk-loss")
-    plans = [each.faults for each in draw_chains(aim)]
+    fuzz_target, kills = target.fuzz_target(system="redis"), ("kill", "stop", "power-cut", "disk-loss")
+    plans = [each.faults for each in draw_chains(fuzz_target)]
     assert any(sum(step.fault == "promote" for step in plan) > 1 for plan in plans)
     for plan in plans:
         crashes = [step.at_s for step in plan if step.fault in kills and "primary" in (step.target or "")]
@@ -102,9 +104,9 @@ def test_a_chain_promotes_the_most_advanced_replica_only_after_a_primary_crash()
 
 @pytest.mark.slow
 def test_in_some_chain_the_former_primary_leads_again(tmp_path: Path) -> None:
-    def leads_again(drawn: Scenario) -> bool:
-        (folder := tmp_path / drawn.name).mkdir()
-        lifecycle.perform(recording := Recording(folder, drawn))
+    def leads_again(generated: Scenario) -> bool:
+        (folder := tmp_path / generated.name).mkdir()
+        lifecycle.perform(recording := Recording(folder, generated))
         elected = (event.node for event in recording.reports.events if isinstance(event, Elected))
         primaries = [node for node, _ in itertools.groupby(elected)]
         return len(primaries) > 3 and primaries[0] == primaries[2]
@@ -114,12 +116,12 @@ def test_in_some_chain_the_former_primary_leads_again(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_chain_is_written_out_with_its_real_times_and_keeps_its_clients(tmp_path: Path) -> None:
-    drawn = replace(successions()[0], keep_clients=True)
+    generated = replace(successions()[0], keep_clients=True)
     (first := tmp_path / "first").mkdir()
-    lifecycle.perform(Recording(first, drawn))
-    by_name, by_role = as_script(drawn, first)
+    lifecycle.perform(Recording(first, generated))
+    by_name, by_role = as_script(generated, first)
     assert by_role.keep_clients and by_name.keep_clients
     assert scenario_file.parse(scenario_file.dump(by_name), "written out") == by_name
     assert [step.longest_wait_s for step in by_name.faults] == [0, 0, 0]
-    assert lifecycle.perform(recording := Recording(tmp_path, by_name)).verdict is Verdict.HOLDS
+    assert lifecycle.perform(recording := Recording(tmp_path, by_name)).verdict is Verdict.PASSED
     assert sum(isinstance(event, Elected) for event in recording.reports.events) > 2

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from harness.api.contract import Mode
 from harness.scenario import assembly, scenario_file
 from harness.scenario.generated import fault_plans, fault_steps
-from harness.scenario.generated import scenarios as drawn_scenarios
+from harness.scenario.generated import scenarios as generated_scenarios
 from harness.scenario.scenario import FaultStep, Scenario
 from nodes.reference.settings import MS, NodeSettings
 from tests.support.effort import size
@@ -26,30 +26,30 @@ def timed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_the_same_seed_gives_the_same_scenario():
     for seed in (0, 7, 12345):
-        assert drawn_scenarios.scenario(seed, drawn_scenarios.Aim()) == drawn_scenarios.scenario(
-            seed, drawn_scenarios.Aim()
-        )
-    assert drawn_scenarios.scenario(1, drawn_scenarios.Aim()) != drawn_scenarios.scenario(
-        2, drawn_scenarios.Aim()
+        assert generated_scenarios.scenario(
+            seed, generated_scenarios.FuzzTarget()
+        ) == generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget())
+    assert generated_scenarios.scenario(1, generated_scenarios.FuzzTarget()) != generated_scenarios.scenario(
+        2, generated_scenarios.FuzzTarget()
     )
 
 
-def test_every_drawn_scenario_round_trips_through_yaml():
+def test_every_generated_scenario_round_trips_through_yaml():
     for seed in SEEDS:
-        scenario = drawn_scenarios.scenario(seed, drawn_scenarios.Aim())
+        scenario = generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget())
         assert scenario_file.parse(scenario_file.dump(scenario), f"seed {seed}") == scenario
 
 
 def test_there_are_enough_nodes_for_the_confirmations_that_are_wanted():
-    aim = drawn_scenarios.Aim(modes=(Mode.SEMI_SYNC,), settings={"k": 2})
-    assert {drawn_scenarios.scenario(seed, aim).nodes for seed in SEEDS} == {3, 4, 5}
+    fuzz_target = generated_scenarios.FuzzTarget(modes=(Mode.SEMI_SYNC,), settings={"k": 2})
+    assert {generated_scenarios.scenario(seed, fuzz_target).nodes for seed in SEEDS} == {3, 4, 5}
 
 
 def test_mutated_scenarios_are_valid_and_differ_in_their_faults():
     changed = 0
     for seed in SEEDS:
-        parent = drawn_scenarios.scenario(seed, drawn_scenarios.Aim())
-        child = drawn_scenarios.mutated(parent, seed + 1000, drawn_scenarios.Aim())
+        parent = generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget())
+        child = generated_scenarios.mutated(parent, seed + 1000, generated_scenarios.FuzzTarget())
         assert scenario_file.parse(scenario_file.dump(child), f"seed {seed}") == child
         assert (child.mode, child.settings, child.nodes) == (parent.mode, parent.settings, parent.nodes)
         changed += child.faults != parent.faults
@@ -57,7 +57,7 @@ def test_mutated_scenarios_are_valid_and_differ_in_their_faults():
 
 
 def test_seeds_differ_in_mode_and_in_the_kinds_of_faults():
-    scenarios = [drawn_scenarios.scenario(seed, drawn_scenarios.Aim()) for seed in SEEDS]
+    scenarios = [generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()) for seed in SEEDS]
     assert {scenario.mode for scenario in scenarios} == set(Mode)
     kinds = {step.fault for scenario in scenarios for step in scenario.faults}
     assert kinds == set(fault_steps.usual()), "each kind comes up, and none that contracts do not speak of"
@@ -69,44 +69,48 @@ def test_some_crashes_are_aimed_at_steps_of_an_acknowledgement():
     points = {
         step.options["at"]
         for seed in range(1000)
-        for step in drawn_scenarios.scenario(seed, drawn_scenarios.Aim()).faults
+        for step in generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).faults
         if "at" in step.options
     }
     assert points == {"write", "flush", "flushed", "send", "reply", "any"}
 
 
-def timers_s(**settings):
-    system = assembly.system(Scenario(name="timers", mode=Mode.SYNC, settings=settings))
-    return [timer.seconds for timer in system.timers]
+def timeouts_s(**settings):
+    system = assembly.system(Scenario(name="timeouts", mode=Mode.SYNC, settings=settings))
+    return [timeout.seconds for timeout in system.timeouts]
 
 
 def steps():
-    return [step for seed in SEEDS for step in drawn_scenarios.scenario(seed, drawn_scenarios.Aim()).faults]
+    return [
+        step
+        for seed in SEEDS
+        for step in generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).faults
+    ]
 
 
 @pytest.mark.usefixtures("timed")
-def test_some_faults_follow_a_timer_of_the_store_and_some_last_as_long_as_one():
-    aim = drawn_scenarios.Aim(settings={"lease_ms": 1000, "election_ms": 1100})
-    plans = [drawn_scenarios.scenario(seed, aim).faults for seed in SEEDS]
+def test_some_faults_follow_a_timeout_of_the_store_and_some_last_as_long_as_one():
+    fuzz_target = generated_scenarios.FuzzTarget(settings={"lease_ms": 1000, "election_ms": 1100})
+    plans = [generated_scenarios.scenario(seed, fuzz_target).faults for seed in SEEDS]
     close = [abs(1.05 - (b.at_s - a.at_s)) < 0.12 for faults in plans for a, b in pairwise(faults)]
     assert 0.1 < sum(close) / len(close) < 0.4
     lasting = [abs(1.05 - step.for_s) < 0.12 for faults in plans for step in faults]
     assert 0.1 < sum(lasting) / len(lasting) < 0.4
-    assert timers_s(lease_ms=100, election_ms=200, degrade_after_ms=300, heartbeat_ms=20) == pytest.approx(
+    assert timeouts_s(lease_ms=100, election_ms=200, degrade_after_ms=300, heartbeat_ms=20) == pytest.approx(
         (0.1, 0.2, 0.3, 0.3)
     )
 
 
 @pytest.mark.usefixtures("timed")
 def test_some_faults_begin_while_the_one_before_lasts():
-    plans = [drawn_scenarios.scenario(seed, drawn_scenarios.Aim()).faults for seed in SEEDS]
+    plans = [generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).faults for seed in SEEDS]
     within = [b.at_s < a.at_s + a.for_s for faults in plans for a, b in pairwise(faults)]
     assert 0.3 < sum(within) / len(within) < 0.7
 
 
 @pytest.mark.usefixtures("timed")
 def test_some_faults_that_overlap_end_together():
-    plans = [drawn_scenarios.scenario(seed, drawn_scenarios.Aim()).faults for seed in SEEDS]
+    plans = [generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).faults for seed in SEEDS]
     overlapping = [(a, b) for faults in plans for a, b in pairwise(faults) if b.at_s + 0.1 < a.at_s + a.for_s]
     together = [abs(a.at_s + a.for_s - b.at_s - b.for_s) < 0.07 for a, b in overlapping]
     assert 0.2 < sum(together) / len(together) < 0.5
@@ -114,11 +118,11 @@ def test_some_faults_that_overlap_end_together():
 
 @pytest.mark.usefixtures("timed")
 def test_some_plans_crash_a_partitioned_node_briefly_while_clients_are_quiet():
-    aim = drawn_scenarios.Aim(faults=("partition", "kill"))
+    fuzz_target = generated_scenarios.FuzzTarget(faults=("partition", "kill"))
     quiet = [
         one
         for seed in range(600)
-        if (one := drawn_scenarios.scenario(seed, aim)).quiet_s > 1 and one.nodes > 2
+        if (one := generated_scenarios.scenario(seed, fuzz_target)).quiet_s > 1 and one.nodes > 2
     ]
     tempted = [one for one in quiet if one.faults[0].at_s == round(one.quiet_s + fault_steps.NEAR_S, 3)]
     assert 0.3 < len(tempted) / len(quiet) < 0.6
@@ -129,13 +133,16 @@ def test_some_plans_crash_a_partitioned_node_briefly_while_clients_are_quiet():
         assert crash.for_s < 0.6
 
 
-def draw(count=100, **aim):
-    return [drawn_scenarios.scenario(seed, drawn_scenarios.Aim(**aim)) for seed in range(count)]
+def draw(count=100, **fuzz_target):
+    return [
+        generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget(**fuzz_target))
+        for seed in range(count)
+    ]
 
 
 def test_all_simulated_runs_and_some_real_ones_end_with_a_power_cut():
-    def cuts(**aim):
-        return {each.final_power_cut for each in draw(20, **aim)}
+    def cuts(**fuzz_target):
+        return {each.final_power_cut for each in draw(20, **fuzz_target)}
 
     assert cuts() == cuts(faults=("pause",)) == {True}
     assert cuts(machines="local") == {False, True}
@@ -145,9 +152,9 @@ def test_all_simulated_runs_and_some_real_ones_end_with_a_power_cut():
 
 
 def test_most_plans_have_several_kinds_of_fault_and_a_few_are_long():
-    drawn = draw(200)
-    assert sum(len({step.fault for step in each.faults}) > 1 for each in drawn) > 160
-    long = [each for each in drawn if each.time_limit_s > drawn_scenarios.SPAN_S]
+    generated = draw(200)
+    assert sum(len({step.fault for step in each.faults}) > 1 for each in generated) > 160
+    long = [each for each in generated if each.time_limit_s > generated_scenarios.SPAN_S]
     assert 3 < len(long) < 20
     assert min(len(each.faults) for each in long) > 8
 
@@ -160,42 +167,46 @@ def test_a_slow_disk_meets_patient_clients_more_often_than_a_kill_does():
 
 
 def test_some_scenarios_have_entries_that_are_longer_than_a_sector():
-    options = [drawn_scenarios.scenario(seed, drawn_scenarios.Aim()).workload_options for seed in SEEDS]
+    options = [
+        generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).workload_options
+        for seed in SEEDS
+    ]
     long = [each["key_bytes"] for each in options if "key_bytes" in each]
     assert 0.2 < len(long) / len(SEEDS) < 0.5
     assert max(long) > 512
 
 
 def test_some_clients_have_quiet_periods_and_some_hardly_work():
-    scenarios = [drawn_scenarios.scenario(seed, drawn_scenarios.Aim()) for seed in SEEDS]
+    scenarios = [generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()) for seed in SEEDS]
     quiet = [scenario for scenario in scenarios if scenario.quiet_s]
     assert 0.2 < len(quiet) / len(SEEDS) < 0.4
-    assert all(scenario.rate > drawn_scenarios.RATE for scenario in quiet), "they do as much in less time"
-    assert any(scenario.rate * drawn_scenarios.SPAN_S < 50 for scenario in scenarios)
+    assert all(scenario.rate > generated_scenarios.RATE for scenario in quiet), "they do as much in less time"
+    assert any(scenario.rate * generated_scenarios.SPAN_S < 50 for scenario in scenarios)
 
 
-def test_each_capacity_setting_of_the_store_is_sometimes_drawn():
-    """Each is drawn independently, so that none hides another."""
+def test_each_capacity_setting_of_the_store_is_sometimes_generated():
+    """Each is generated independently, so that none hides another."""
     few = {"batch_bytes", "window_bytes", "part_bytes", "snapshot_rows", "backlog_kb", "sessions"}
-    drawn = [
-        few.intersection(drawn_scenarios.scenario(seed, drawn_scenarios.Aim()).settings) for seed in SEEDS
+    generated = [
+        few.intersection(generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).settings)
+        for seed in SEEDS
     ]
     for name in few:
-        assert 0.15 < sum(name in names for names in drawn) / len(SEEDS) < 0.35
-    assert any(not names for names in drawn)
+        assert 0.15 < sum(name in names for names in generated) / len(SEEDS) < 0.35
+    assert any(not names for names in generated)
 
 
 @pytest.mark.usefixtures("timed")
 def test_some_faults_begin_when_the_one_before_has_just_ended():
-    plans = [drawn_scenarios.scenario(seed, drawn_scenarios.Aim()).faults for seed in SEEDS]
+    plans = [generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).faults for seed in SEEDS]
     after = [0 <= b.at_s - a.at_s - a.for_s < 0.3 for faults in plans for a, b in pairwise(faults)]
     assert 0.15 < sum(after) / len(after) < 0.5
 
 
-def test_the_timers_are_those_of_the_store():
-    timers = {field.name: field.default for field in fields(NodeSettings)}
-    lease_s, election_s, _ = timers_s()
-    assert (timers["lease_ns"], timers["election_ns"]) == (lease_s * 1000 * MS, election_s * 1000 * MS)
+def test_the_timeouts_are_those_of_the_store():
+    timeouts = {field.name: field.default for field in fields(NodeSettings)}
+    lease_s, election_s, _ = timeouts_s()
+    assert (timeouts["lease_ns"], timeouts["election_ns"]) == (lease_s * 1000 * MS, election_s * 1000 * MS)
 
 
 def test_some_clog_faults_have_the_swizzle_option():
@@ -208,7 +219,7 @@ def test_some_faults_reuse_the_targets_of_an_earlier_fault():
     again = 0
     for seed in SEEDS:
         known = set()
-        for step in drawn_scenarios.scenario(seed, drawn_scenarios.Aim()).faults:
+        for step in generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).faults:
             if step.target and step.target.startswith("$"):
                 again += 1
                 assert step.target[1:] in known
@@ -227,15 +238,15 @@ def test_a_reference_to_a_removed_or_later_fault_targets_the_primary():
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_drawn_scenario_respects_its_aim(seed):
-    aim = drawn_scenarios.Aim(
+def test_a_generated_scenario_respects_its_fuzz_target(seed):
+    fuzz_target = generated_scenarios.FuzzTarget(
         modes=(Mode.SYNC,),
         faults=("kill", "bit-rot"),
         nodes=4,
         settings={"degrade_after_ms": 300},
         workload="mixed",
     )
-    scenario = drawn_scenarios.scenario(seed, aim)
+    scenario = generated_scenarios.scenario(seed, fuzz_target)
     assert (scenario.mode, scenario.nodes, scenario.workload) == (Mode.SYNC, 4, "mixed")
     assert scenario.settings["degrade_after_ms"] == 300
     assert {step.fault for step in scenario.faults} <= {"kill", "bit-rot"}

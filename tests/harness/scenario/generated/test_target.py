@@ -1,25 +1,27 @@
-"""How the options of a search become its aim."""
+"""How the options of a search become its fuzz target."""
 
 import pytest
 
 from harness.api.contract import Mode
 from harness.errors import UsageError
-from harness.scenario.assembly import in_search
+from harness.scenario.assembly import in_fuzzing
 from harness.scenario.generated import target
-from harness.scenario.generated.scenarios import Aim, scenario
+from harness.scenario.generated.scenarios import FuzzTarget, scenario
 from nodes.reference.bugs import BUGS
 
 
-def test_an_aim_without_options_is_the_default_aim() -> None:
-    assert target.aim() == Aim()
+def test_a_fuzz_target_without_options_is_the_default_fuzz_target() -> None:
+    assert target.fuzz_target() == FuzzTarget()
 
 
-def test_explicit_options_override_the_aim_of_a_planted_bug() -> None:
-    fits = target.aim(bug="count-one-replica-twice")
+def test_explicit_options_override_the_fuzz_target_of_a_planted_bug() -> None:
+    fits = target.fuzz_target(bug="count-one-replica-twice")
     assert fits == target.planted(BUGS["count-one-replica-twice"])
     assert fits.settings["bug"] == "count-one-replica-twice"
-    aim = target.aim(bug="count-one-replica-twice", modes=("sync",), faults=("kill",), nodes=4)
-    assert (aim.modes, aim.faults, aim.nodes) == ((Mode.SYNC,), ("kill",), 4)
+    fuzz_target = target.fuzz_target(
+        bug="count-one-replica-twice", modes=("sync",), faults=("kill",), nodes=4
+    )
+    assert (fuzz_target.modes, fuzz_target.faults, fuzz_target.nodes) == ((Mode.SYNC,), ("kill",), 4)
 
 
 @pytest.mark.parametrize(
@@ -35,7 +37,7 @@ def test_explicit_options_override_the_aim_of_a_planted_bug() -> None:
 )
 def test_an_unknown_name_is_refused_with_a_suggestion(named: dict[str, object], message: str) -> None:
     with pytest.raises(UsageError, match=message):
-        target.aim(**named)  # type: ignore[arg-type]
+        target.fuzz_target(**named)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("bug", BUGS.values(), ids=lambda bug: bug.name)
@@ -43,9 +45,9 @@ def test_there_is_a_scenario_for_every_planted_bug(bug: object) -> None:
     from harness.api.planning import Bug
 
     assert isinstance(bug, Bug)
-    aim = target.planted(bug)
-    assert set(aim.faults) <= set(in_search())
+    fuzz_target = target.planted(bug)
+    assert set(fuzz_target.faults) <= set(in_fuzzing())
     for seed in range(5):
-        drawn = scenario(seed, aim)
-        assert drawn.settings["bug"] == bug.name
-        assert not bug.where.modes or drawn.mode in bug.where.modes
+        generated = scenario(seed, fuzz_target)
+        assert generated.settings["bug"] == bug.name
+        assert not bug.where.modes or generated.mode in bug.where.modes

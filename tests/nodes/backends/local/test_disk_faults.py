@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from faults.base import able
-from faults.disk import DiskFull, DiskLoss, FlushError, FlushHold, LyingFlush, SlowDisk
+from faults.disk import DiskFull, DiskLoss, FlushError, FlushStall, LyingFlush, SlowDisk
 from faults.power import PowerCut
 from faults.process import Kill
 from harness.api import DiskFault, FaultyDisk, Killable, Machine, NodeError, NodeStatus, Role
@@ -215,7 +215,7 @@ async def crashes(cluster: LocalCluster) -> None:
         (DiskFull, {}),
         (SlowDisk, {"delay_ms": 50}),
         (LyingFlush, {}),
-        (FlushHold, {}),
+        (FlushStall, {}),
     )
     orders = list(itertools.product(kinds, (PowerCut, DiskLoss, Kill), (1, -1)))
     for (kind, options), crash, order in size(orders[::5], orders):
@@ -294,7 +294,7 @@ faults:
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "verdict"),
-    [("settings.bug=fsync-error-swallowed", "violated"), ("seed=1", "holds"), ("system=postgresql", "holds")],
+    [("settings.bug=fsync-error-swallowed", "failed"), ("seed=1", "passed"), ("system=postgresql", "passed")],
 )
 def test_only_a_server_that_swallows_a_flush_error_is_accused(
     tmp_path: Path, change: str, verdict: str

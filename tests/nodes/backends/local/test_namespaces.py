@@ -79,8 +79,8 @@ async def main():
         await asyncio.sleep(0.01)  # until a thread of the harness itself waits for the slow disk
     held = cluster.machines["n5"]
     await held.start("writer", ["sh", "-c", WRITE, "{MARK}"])
-    await held.hold_flushes("k")
-    await held.flushes_held("k")
+    await held.stall_flushes("k")
+    await held.flushes_stalled("k")
     print("up", flush=True)
     await probe
 asyncio.run(main())

@@ -41,7 +41,7 @@ def test_without_a_cluster_the_error_says_how_to_make_one(
 def test_down_without_a_cluster_says_so_and_succeeds(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert command_line.main(["cluster", "down", "--vagrant"]) == ExitCode.HOLDS
+    assert command_line.main(["cluster", "down", "--vagrant"]) == ExitCode.PASSED
     assert "no cluster" in capsys.readouterr().out
 
 
@@ -106,19 +106,23 @@ def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_client
     assert {each.operation_timeout_s for each in plan("vagrant").values()} == {1, 10}, (
         "the probe waits longer"
     )
-    assert plan("vagrant")["primary-lost"].settings == {"lease_ms": 4800, "election_ms": 6400}
-    assert plan("vagrant", "--set", "settings.lease_ms=500")["primary-lost"].settings == {"lease_ms": 500}
-    assert plan("local")["primary-lost"].settings == {}
+    assert plan("vagrant")["primary-destroyed"].settings == {"lease_ms": 4800, "election_ms": 6400}
+    assert plan("vagrant", "--set", "settings.lease_ms=500")["primary-destroyed"].settings == {
+        "lease_ms": 500
+    }
+    assert plan("local")["primary-destroyed"].settings == {}
     postgresql = ("--system", "postgresql", "--config", str(file))
     cells = plan("vagrant", *postgresql)
-    assert cells["flush-pending"].operation_timeout_s == cells["primary-lost"].operation_timeout_s == 5
+    assert cells["flush-pending"].operation_timeout_s == cells["primary-destroyed"].operation_timeout_s == 5
     assert not any("modes" in line or "Without KVM" in line for line in calls[-1][2].outline)
     (pause,) = plan("vagrant", *postgresql, "--fault", "pause:primary")["pause"].faults
     assert pause.for_s is not None and pause.for_s > 5
     assert (
-        plan("vagrant", *postgresql, "--set", "operation_timeout_s=2")["primary-lost"].operation_timeout_s
+        plan("vagrant", *postgresql, "--set", "operation_timeout_s=2")[
+            "primary-destroyed"
+        ].operation_timeout_s
         == 2
     )
     cells = plan("ssh vagrant", *postgresql)
-    assert cells["primary-lost"].operation_timeout_s == 5
+    assert cells["primary-destroyed"].operation_timeout_s == 5
     assert "flush-pending" not in cells, "the disks of hosts can't fail"

@@ -100,9 +100,9 @@ def test_a_write_cache_keeps_its_flushed_writes_before_the_hypervisor_cuts_the_p
     asyncio.run(outage())
 
 
-def test_an_upload_ends_a_hold_because_it_would_wait_for_its_flush(machine: VagrantMachine) -> None:
+def test_an_upload_ends_a_stall_because_it_would_wait_for_its_flush(machine: VagrantMachine) -> None:
     async def upload() -> None:
-        await machine.hold_flushes("hold")
+        await machine.stall_flushes("hold")
         machine.host.put_upload.side_effect = lambda *_: machine.service.release_flushes.assert_awaited()
         await machine.put(Path(__file__), "/d/file")
         machine.host.put_upload.assert_awaited()

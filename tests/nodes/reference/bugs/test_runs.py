@@ -75,7 +75,7 @@ def test_the_store_works_with_each_bug_while_nothing_happens(bug: Bug, tmp_path:
     assert result.acknowledged > 50
     assert result.deaths == ()
     if bug.name not in SHOWN_WITHOUT_FAULTS:
-        assert result.verdict is Verdict.HOLDS, [check.summary for check in result.checks]
+        assert result.verdict is Verdict.PASSED, [check.summary for check in result.checks]
     assert result.system == f"reference with the planted bug {bug.name}"
 
 
@@ -85,18 +85,18 @@ def test_every_bug_listed_as_shown_without_faults_exists() -> None:
 
 def test_nodes_run_the_planted_code(tmp_path: Path) -> None:
     result = run(tmp_path, BUGS["half-is-a-quorum"])
-    assert {check.checker for check in result.checks if check.verdict is Verdict.VIOLATED} == {"copies"}
+    assert {check.checker for check in result.checks if check.verdict is Verdict.FAILED} == {"copies"}
 
 
 def test_clients_run_the_planted_code(tmp_path: Path) -> None:
     bug = BUGS["client-takes-a-timeout-for-a-failure"]
     stall = FaultStep(fault="pause", target="primary", at_s=1.1, for_s=1.2)
     result = run(tmp_path, bug, span_s=3.0, faults=(stall,))
-    violated = {check.checker: check for check in result.checks if check.verdict is Verdict.VIOLATED}
-    assert set(violated) <= {"durability", "linearizable"}
-    title = violated["durability"].findings[0].title
+    failed = {check.checker: check for check in result.checks if check.verdict is Verdict.FAILED}
+    assert set(failed) <= {"durability", "linearizable"}
+    title = failed["durability"].findings[0].title
     assert "was refused, but is in the final state" in title
-    assert title in violated["durability"].summary
+    assert title in failed["durability"].summary
 
 
 def test_every_page_of_a_run_names_the_planted_bug(tmp_path: Path) -> None:
@@ -132,6 +132,6 @@ def test_a_run_that_names_no_bug_is_one_of_the_store_itself(
     monkeypatch.setattr(reference_store, "load", noting)
     monkeypatch.setattr(planting, "source_tree", lambda bug: pytest.fail("a bug was planted"))
     result = run(tmp_path)
-    assert result.verdict is Verdict.HOLDS
+    assert result.verdict is Verdict.PASSED
     assert result.system == "reference"
     assert loaded == {OWN_CODE}

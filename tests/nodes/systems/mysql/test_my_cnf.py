@@ -119,9 +119,9 @@ def test_the_refusal_of_an_option_that_is_named_like_a_secret_keeps_its_line_and
 @pytest.mark.parametrize(
     ("kind", "text", "mode", "failure", "blamed"),
     [
-        (MySQLSystem, "", "async", "primary-cut-off", ["rpl_semi_sync_source_enabled"]),
-        (MySQLSystem, SEMI_SYNC, "semi_sync_memory", "primary-cut-off", ["rpl_semi_sync_source_timeout"]),
-        (MySQLSystem, OLD_WORDS, "semi_sync_memory", "primary-cut-off", ["rpl_semi_sync_master_timeout"]),
+        (MySQLSystem, "", "async", "primary-isolated", ["rpl_semi_sync_source_enabled"]),
+        (MySQLSystem, SEMI_SYNC, "semi_sync_memory", "primary-isolated", ["rpl_semi_sync_source_timeout"]),
+        (MySQLSystem, OLD_WORDS, "semi_sync_memory", "primary-isolated", ["rpl_semi_sync_master_timeout"]),
         (MySQLSystem, SEMI_SYNC, "semi_sync_memory", "late-replicas-lose-power", ["sync_relay_log"]),
         (MySQLSystem, DURABLE, "semi_sync", "late-replicas-lose-power", []),
         (
@@ -142,7 +142,7 @@ def test_the_settings_choose_the_mode_and_the_blame(kind, text, mode, failure, b
 
 
 @pytest.mark.parametrize(("ms", "blamed"), [(50, ["rpl_semi_sync_source_timeout"]), (10_000, [])])
-def test_the_probe_blames_a_time_out_that_may_end_within_a_hold(ms, blamed):
+def test_the_probe_blames_a_time_out_that_may_end_within_a_stall(ms, blamed):
     made = system(f"{SEMI_SYNC}rpl_semi_sync_source_timeout = {ms}")
     assert [risk.setting for risk in made.risks() if risk.skips] == blamed
 

@@ -45,7 +45,7 @@ class RedisSystem(System):
 
     name = "redis"
     modes = (Mode.ASYNC,)
-    timers = ()  # without Sentinel and min-replicas-to-write, no time-out changes who acknowledges or leads
+    timeouts = ()  # without Sentinel and min-replicas-to-write, no time-out changes who acknowledges or leads
 
     def __init__(self, config: SystemConfig) -> None:
         super().__init__(config)

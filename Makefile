@@ -96,7 +96,7 @@ track-record: install
 grouping: install-test
 	@$(RUN) tests.support.campaigns.grouping runs/grouping $(ARGS)
 
-# Searches for the planted bugs, and writes their table into docs/explanation/planted-bugs.md: ARGS="--machines local".
+# Searches for the planted bugs, and writes their table into docs/explanation/planted-bugs.md: ARGS="--backend local".
 planted-bugs: install
 	set -o pipefail; $(RUN) tests.support.campaigns.planted_bugs --json $(ARGS) | $(RUN) tests.support.pages.planted_bugs docs/explanation/planted-bugs.md
 
@@ -128,7 +128,7 @@ constraints:
 	@PYTHON=$${PYTHON:-/usr/bin/python3.11} .ci/host constraints
 
 vm: install
-	@.ci/vm $(RUN) harness verify --machines vagrant $(ARGS)
+	@.ci/vm $(RUN) harness verify --backend vagrant $(ARGS)
 
 clean:
 	rm -rf $(VENV) .cache build dist *.egg-info .mypy_cache .pytest_cache .ruff_cache .hypothesis

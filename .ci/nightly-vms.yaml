@@ -5,8 +5,8 @@ budget: 270m
 run_limit: 15m
 keep: {size: 300M}
 matrix:
-  - failures: all
-    machines: [vagrant]
+  - scenarios: matrix
+    backend: [vagrant]
     seeds: {fixed: [], new: 1}
   - faults:
       - partition
@@ -24,10 +24,10 @@ matrix:
       - bit-rot
       - clock-drift
       - clock-jump
-    machines: [vagrant]
+    backend: [vagrant]
     set: {time_limit_s: 12}
     rotate: true
   - faults: [disk-full] # the store meets a full disk only when it needs a new file for its log
-    machines: [vagrant]
+    backend: [vagrant]
     set: {time_limit_s: 12, settings.segment_kb: 16}
     rotate: true

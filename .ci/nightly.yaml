@@ -5,14 +5,14 @@ budget: 60m
 jobs: 2
 keep: {size: 300M}
 matrix:
-  - {failures: all, machines: [local], seeds: {fixed: [], new: 1}}
-  - {scenarios: [textbook], machines: [local], share: 3}
-  - {scenarios: [textbook], machines: [sim], seeds: {fixed: [1, 2, 3], new: 20}}
-  - {generated: all, machines: [local], seeds: {fixed: []}, share: 10}
-  - failures: all
+  - {scenarios: matrix, backend: [local], seeds: {fixed: [], new: 1}}
+  - {scenarios: [textbook], backend: [local], share: 3}
+  - {scenarios: [textbook], backend: [sim], seeds: {fixed: [1, 2, 3], new: 20}}
+  - {generated: all, backend: [local], seeds: {fixed: []}, share: 10}
+  - scenarios: matrix
     exclude: ["replica-lags.*"]
     systems: [mirror]
     modes: [async, semi_sync_memory, sync]
-    machines: [local]
+    backend: [local]
     seeds: {fixed: [], new: 1}
-  - {generated: all, systems: [mirror], machines: [local], seeds: {fixed: []}, share: 10}
+  - {generated: all, systems: [mirror], backend: [local], seeds: {fixed: []}, share: 10}

@@ -27,7 +27,7 @@ from harness.installation import pip_command
 from harness.text import suggest
 
 GROUPS = {
-    "acked.backends": "kind of machines",
+    "acked.backends": "backend",
     "acked.systems": "system",
     "acked.faults": "fault",
     "acked.workloads": "workload",
@@ -36,7 +36,7 @@ GROUPS = {
 """The entry-point groups, and what messages call a member of each."""
 
 BUILTINS = {
-    "cases": "nodes.systems",
+    "known_issues": "nodes.systems",
     "client": "nodes.reference.commands:main",
     "cluster-commands": "nodes.backends.vagrant.commands:COMMANDS",
     "expectations": "checkers.expectations.table:EXPECTATIONS",

@@ -1,1 +1,1 @@
-"""Machines of every kind, and the systems that run on them."""
+"""The backends, and the systems that run on them."""

@@ -8,7 +8,7 @@ import click
 from harness import plugins
 from harness.cli.command_line import cli
 from harness.scenario import scenario_file
-from harness.scenario.builtin.fault_scenarios import FAILURES
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.scenario import ROLES, Condition
 from tests.support.pages import reference
 
@@ -95,7 +95,7 @@ def test_the_written_tables_name_everything_that_the_code_has() -> None:
     expected = {
         "checkers.md": plugins.installed("acked.checkers"),
         "faults.md": plugins.installed("acked.faults"),
-        "matrix.md": FAILURES,
+        "matrix.md": FAULT_SCENARIOS,
         "scenarios.md": (*plugins.import_builtin("expectations"), *ROLES, *Condition),
         "systems.md": plugins.installed("acked.systems"),
     }

@@ -85,7 +85,7 @@ def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
     scenario = Scenario(
         name="short",
         mode=Mode.ASYNC,
-        machines="sim",
+        backend="sim",
         clients=2,
         rate=20,
         time_limit_s=1.5,

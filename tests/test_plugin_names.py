@@ -1,4 +1,4 @@
-"""`harness` knows no system and no kind of machines by name. It asks them what they can do."""
+"""`harness` knows no system and no backend by name. It asks them what they can do."""
 
 import ast
 import re

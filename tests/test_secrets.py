@@ -44,7 +44,7 @@ SCENARIO = """
 name: s
 system: ./mine.py:Talkative
 mode: async
-machines: sim
+backend: sim
 settings: {parameters: {masterauth: m4ster-w0rd, ssl_passphrase_command: echo open-sesame, masteruser: innocent}}
 time_limit_s: 0.3
 workload: {rate: 60}

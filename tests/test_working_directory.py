@@ -21,7 +21,7 @@ ACKED = Path(sys.executable).with_name("acked")
 OURS = ("harness", "nodes", "checkers", "faults")
 
 SCENARIO = """
-{name: s, mode: async, machines: sim, time_limit_s: 0.3, workload: {rate: 30}, settings: {bug: BUG},
+{name: s, mode: async, backend: sim, time_limit_s: 0.3, workload: {rate: 30}, settings: {bug: BUG},
  faults: [{power-cut: {}, target: all, at_s: 0.2, for_s: 0.05}]}
 """.replace("BUG", "ack-before-local-flush")
 
@@ -35,14 +35,14 @@ LINES = {
     "run runs/latest --shrink": 1,
     "check runs/latest": 1,
     "fuzz --seeds 1 --jobs 1 --mode async": 0,
-    "verify --machines sim --mode async --fault kill:primary --time-limit 1": 0,
+    "verify --backend sim --mode async --fault kill:primary --time-limit 1": 0,
     "nightly plan.yaml --night 1": 1,
     "nightly plan.yaml --night 2": 1,
     "system new mine": 0,
     "list schemas run": 0,
     **dict.fromkeys(("list checkers", "list faults", "list modes"), 0),
     **dict.fromkeys(("system client", "cluster ssh", "system install none 1"), 64),
-    "list cases none": 64,
+    "list scenarios none": 64,
 }
 """Commands with their exit codes. They start workers, cells and a shrinker.
 

@@ -1,4 +1,4 @@
-# The same on every kind of machines: a primary that is killed, then a primary that is cut off.
+# The same on every backend: a primary that is killed, then a primary that is cut off.
 name: side-by-side
 mode: quorum
 time_limit_s: 15

@@ -197,7 +197,7 @@ jobs:
           persist-credentials: false
       - run: .ci/host test-system && make install-databases
       - name: Catch each control three times
-        run: .venv/bin/python -m tests.support.campaigns.known_bad --machines local --system ${{ matrix.system }} --repeat 3
+        run: .venv/bin/python -m tests.support.campaigns.known_bad --backend local --system ${{ matrix.system }} --repeat 3
       - uses: actions/upload-artifact@v7
         if: always()
         with:

@@ -4,9 +4,9 @@ budget: 1h
 run_limit: 15m
 keep: {size: 300M}
 matrix:
-  - failures: all
+  - scenarios: matrix
     systems: [reference]
     modes: [async, semi_sync, sync]
-    machines: [vagrant]
+    backend: [vagrant]
     set: {time_limit_s: 12}
     rotate: true

@@ -5,4 +5,4 @@ keep: {size: 500M}
 matrix:
   - scenarios: [01-async-failover, 06-semi-sync-finds-the-holder]
     systems: [reference]
-    machines: [sim, local]
+    backend: [sim, local]

@@ -82,7 +82,7 @@ def unjudged(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult
         mode=scenario.mode,
         seed=scenario.seed,
         promise=scenario.promise,
-        machines=scenario.machines,
+        backend=scenario.backend,
         faults=preconditions.tally(scenario.faults if state.skipped else (), ()),
         skipped=state.skipped,
         applies=not scenario.does_not_apply,
@@ -132,7 +132,7 @@ def for_checkers(recording: Recording, state: RunState, limits: Limits) -> Recor
         stalled_primary=state.stalled_primary,
         inspections=state.inspections,
         deaths=state.deaths,
-        strangers=not assembly.is_simulator(scenario.machines),
+        strangers=not assembly.is_simulator(scenario.backend),
         sealed=state.sealed,
         shortest_timeout_s=shortest_timeout_s(recording.system),
         impossible={

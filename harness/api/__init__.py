@@ -8,7 +8,7 @@ limit and pace a generator are in `generators`, and the helpers for real servers
 """
 
 from harness.api import generator, servers, sharing
-from harness.api.backend import Host, Hosts, MachineKind
+from harness.api.backend import Backend, Host, Hosts
 from harness.api.capabilities import (
     ClockReading,
     Clocks,
@@ -128,7 +128,7 @@ from harness.api.planning import (
     Edit,
     FuzzSpec,
     InjectionSpec,
-    OwnFailure,
+    OwnFaultScenario,
     Setup,
     Variant,
     Wanted,

@@ -1,4 +1,4 @@
-"""The base class of the kinds of machines, such as `local` and `ssh`.
+"""The base class of the backends, such as `local` and `ssh`.
 
 The user's own hosts, and how to log in to them.
 
@@ -60,7 +60,7 @@ class Hosts(Struct, frozen=True, kw_only=True):
     patience_s: float = 60.0
 
 
-class MachineKind(Plugin):
+class Backend(Plugin):
     """Makes the cluster of each run. Acked calls the class without arguments."""
 
     entry_point_group = "acked.backends"
@@ -108,8 +108,8 @@ class MachineKind(Plugin):
         """Return the loop on which the seed determines the whole run. Only a simulator has this."""
         raise NotImplementedError
 
-    def on_hosts(self, hosts: Hosts) -> "MachineKind":
-        """Bind a kind that runs on the user's hosts to them. A cluster of n nodes uses the first n hosts."""
+    def on_hosts(self, hosts: Hosts) -> "Backend":
+        """Bind a backend that runs on the user's hosts to them. A cluster of n nodes uses the first n hosts."""
         raise NotImplementedError
 
     async def clean_up(self) -> Mapping[str, str]:

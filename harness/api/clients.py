@@ -121,7 +121,7 @@ class ClientProgram:
         except OSError as error:
             raise MissingError(f"the client program {self._argv[0]} can't be started: {error}") from error
         except NotImplementedError as error:  # the simulator's event loop
-            raise UsageError(f"a simulation can't run {self._argv[0]}: use machines: local") from error
+            raise UsageError(f"a simulation can't run {self._argv[0]}: use backend: local") from error
 
 
 class ProgramClient:

@@ -141,23 +141,24 @@ class Deployment(Struct, frozen=True):
 class Risk(Struct, frozen=True, kw_only=True):
     """A way in which a configuration can lose writes. `effect` is a sentence, and `source` a link that backs it.
 
-    Acked blames the `setting` if one of the `failures` loses writes or has too few copies. It quotes the first
-    line of a server's log that matches the pattern `log`. That line also blames the setting for any other
-    violation, unless it is `routine`. A risk that no run has shown is listed under "Not tested", with the `case`
-    of `acked run` that shows it. A risk with a `log` and no `failures` is named only where its line appears.
-    Acked also blames the setting if the probe finds that a promised copy is missing which the setting `skips`.
+    Acked blames the `setting` if one of the `fault_scenarios` loses writes or has too few copies. It quotes the
+    first line of a server's log that matches the pattern `log`. That line also blames the setting for any other
+    violation, unless it is `routine`. A risk that no run has shown is listed under "Not tested", with the
+    `known_issue` of `acked run` that shows it. A risk with a `log` and no `fault_scenarios` is named only where
+    its line appears. Acked also blames the setting if the probe finds that a promised copy is missing which the
+    setting `skips`.
 
     `remedy` is empty if no setting helps. Acked adds the remedies of the risks that appear once it is in place.
     """
 
     effect: str
     setting: str = ""
-    failures: tuple[str, ...] = ()
+    fault_scenarios: tuple[str, ...] = ()
     skips: tuple[Copy, ...] = ()
     log: str = ""
     routine: bool = False
     remedy: Remedy = {}
-    case: str = ""
+    known_issue: str = ""
     source: str = ""
 
 

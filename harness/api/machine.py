@@ -1,6 +1,6 @@
 """The interface of machines and clusters.
 
-Every kind of machines implements `Machine` and `Cluster`. Each optional ability is a separate protocol, which
+Every backend implements `Machine` and `Cluster`. Each optional ability is a separate protocol, which
 callers test with `isinstance`. `Cluster.missing` explains why an ability is unavailable.
 """
 
@@ -101,7 +101,7 @@ LOG_CUT = "--- acked: this log is not complete"
 
 
 class ClusterConfig(Struct, frozen=True, kw_only=True):
-    """The input from which a kind of machines builds a cluster.
+    """The input from which a backend builds a cluster.
 
     Process output goes to `folder/logs/<machine>/`, and the machines' working files go to `folder/machines/`. A
     log that reaches `log_limit_mb` ends with a LOG_CUT line. The same limit applies to each `Machine.get`.
@@ -247,13 +247,13 @@ class UserFolders(Protocol):
 
 
 class Elsewhere(Struct, frozen=True):
-    """`why` these machines lack an ability, and the `kinds` of machines that have it."""
+    """`why` these machines lack an ability, and the `backends` that have it."""
 
     why: str
-    kinds: Sequence[str]
+    backends: Sequence[str]
 
     def __str__(self) -> str:
-        return f"{self.why}: use machines: {' or '.join(self.kinds)}" if self.kinds else self.why
+        return f"{self.why}: use backend: {' or '.join(self.backends)}" if self.backends else self.why
 
 
 class Cluster(Protocol):
@@ -263,11 +263,11 @@ class Cluster(Protocol):
     """Why other hosts can connect, whose writes would look like invented data. Valid after `up`."""
 
     patience_s: float = 0.0
-    """The `MachineKind.patience_s` of these machines."""
+    """The `Backend.patience_s` of these machines."""
 
     @property
-    def kind(self) -> str:
-        """Return the kind's name: `local`, `sim`, `ssh`, `vagrant`."""
+    def backend(self) -> str:
+        """Return the name of the backend: `local`, `sim`, `ssh`, `vagrant`."""
 
     @property
     def machines(self) -> Mapping[str, Machine]:

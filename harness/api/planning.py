@@ -1,4 +1,4 @@
-"""How `acked fuzz` and `acked verify` use a fault, a system and a kind of machines.
+"""How `acked fuzz` and `acked verify` use a fault, a system and a backend.
 
 Both class attributes of a fault are optional. Its `needs` alone decide on which machines a search draws it.
 
@@ -116,7 +116,7 @@ class Column(Struct, frozen=True, kw_only=True):
     """The fault has the option `seed`, and each cell draws a value for it."""
 
 
-class OwnFailure(Struct, frozen=True, kw_only=True):
+class OwnFaultScenario(Struct, frozen=True, kw_only=True):
     """A failure in which the primary is lost: `what` happens, and it `asks` a question.
 
     `before` and `after` are faults by name. The first begin while the clients still write, and last until the
@@ -130,17 +130,17 @@ class OwnFailure(Struct, frozen=True, kw_only=True):
 
 
 class Control(Struct, frozen=True):
-    """A mode that must lose acknowledged writes in the fault scenario `failure`, whatever its settings.
+    """A mode that must lose acknowledged writes in the fault scenario `fault_scenario`, whatever its settings.
 
     If it loses none, the fault had too little effect, and no other mode passes that scenario.
     """
 
-    failure: str
+    fault_scenario: str
     mode: Mode
 
 
 class DefaultMatrix(Struct, frozen=True, kw_only=True):
-    """What `acked verify` runs unless the user chooses. Empty `failures` or `modes` mean all of them.
+    """What `acked verify` runs unless the user chooses. Empty `fault_scenarios` or `modes` mean all of them.
 
     `why` tells the user why some are left out. If that only `saves_time`, a user's configuration meets them all.
     `server_timeout_s` is the least time-out that a real database's clients need there. Where a fault takes
@@ -148,7 +148,7 @@ class DefaultMatrix(Struct, frozen=True, kw_only=True):
     `rate`.
     """
 
-    failures: tuple[str, ...] = ()
+    fault_scenarios: tuple[str, ...] = ()
     time_limit_s: float | None = None
     modes: tuple[Mode, ...] = ()
     why: str = ""

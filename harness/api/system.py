@@ -22,7 +22,7 @@ from harness.api.events import NodeEvent
 from harness.api.injection import Effect
 from harness.api.machine import DISK_MB, Cluster, Machine
 from harness.api.options import Options
-from harness.api.planning import Bug, Control, OwnFailure, Setup, Wanted
+from harness.api.planning import Bug, Control, OwnFaultScenario, Setup, Wanted
 from harness.errors import NodeError, OperationFailed, SettingError, UsageError
 from harness.plugins import Plugin
 from harness.randomness import Draws
@@ -359,13 +359,13 @@ class System(Plugin):
 
     # For verify and fuzz, on the class
 
-    failures: Mapping[str, OwnFailure] = {}
-    """More failures for the matrix, by name. A built-in failure keeps its name."""
+    fault_scenarios: Mapping[str, OwnFaultScenario] = {}
+    """More fault scenarios for the matrix, by name. A built-in one keeps its name."""
 
     controls: Sequence[Control] = ()
     """The modes that must lose writes in a fault scenario of the matrix before any other mode can pass it."""
 
-    cases: Path | None = None
+    examples: Path | None = None
     """A folder of scenario files, which `acked verify --full` runs."""
 
     planted_bugs: Mapping[str, Bug] = {}

@@ -72,7 +72,7 @@ class Attempts:
         """Make a run in `folder`. After `left_s` it is interrupted, and after its own limit it is an error."""
         scenario, began_s, features, digest = planned.scenario, time.monotonic(), tuple[str, ...](), ""
         limit_s = planned.limit_s or _limit_s(scenario)
-        simulated, hung = assembly.is_simulator(scenario.machines), False
+        simulated, hung = assembly.is_simulator(scenario.backend), False
         try:
             if why := scenario.does_not_apply or planned.skipped:
                 summary = summarise(unjudged(scenario, skipped=why), folder=None)
@@ -139,7 +139,7 @@ class Attempts:
     ) -> tuple[RunResult, bool]:
         """Return the result of an `acked run`, and whether the run hung."""
         _save_scenario(scenario, scenario_file_of(folder))
-        hosts = self._hosts if assembly.runs_on_hosts(scenario.machines) else ()
+        hosts = self._hosts if assembly.runs_on_hosts(scenario.backend) else ()
         job = workers.Job(
             argv=(*self._command(scenario_file_of(folder), files.claim(folder)), *hosts),
             stdout=folder.with_name(f"{folder.name}.stdout"),
@@ -168,7 +168,7 @@ def entry_of(planned: PlannedRun, summary: RunSummary, folder: Path, seconds: fl
             summary,
             name=planned.name,
             title=planned.cell,
-            machines=planned.scenario.machines,
+            backend=planned.scenario.backend,
             folder=f"{CELLS}/{folder.name}" if folder.is_dir() else None,
         ),
     )

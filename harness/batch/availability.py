@@ -2,10 +2,10 @@
 
 `acked doctor` shows the same checks, so the two agree.
 
-Finds out on which kinds of machines a fault or a scenario works on this host, by asking the machines.
+Finds out on which backends a fault or a scenario works on this host, by asking the machines.
 
-Each kind is tried in a child process, because `enter` may move a process into other namespaces for good. Nothing
-contacts the user's hosts or virtual machines.
+Each backend is tried in a child process, because `enter` may move a process into other namespaces for good.
+Nothing contacts the user's hosts or virtual machines.
 
 Adapts a search to its machines, which are simulated or run real processes.
 """
@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from harness import files, plugins
 from harness.api import Ability, Cluster, ClusterConfig
-from harness.api.backend import Host, Hosts, MachineKind
+from harness.api.backend import Backend, Host, Hosts
 from harness.api.machine import require
 from harness.api.system import set_up
 from harness.errors import AckedError, UsageError
@@ -41,14 +41,14 @@ from harness.scenario.scenario import MOST_NODES, Scenario
 LEAST_FREE_BYTES = 16 << 20
 
 
-def require_host(machines: Iterable[str], results: Path) -> None:
-    """Raise an AckedError with the remedy, unless these kinds of machines can run here and save in `results`."""
-    for name in dict.fromkeys(machines):
-        kind = plugins.make(MachineKind, name)
-        kind.refuse_folder(results)
-        if plugins.implements(kind, MachineKind.probe_host):
+def require_host(backends: Iterable[str], results: Path) -> None:
+    """Raise an AckedError with the remedy, unless these backends can run here and save in `results`."""
+    for name in dict.fromkeys(backends):
+        backend = plugins.make(Backend, name)
+        backend.refuse_folder(results)
+        if plugins.implements(backend, Backend.probe_host):
             with trial_folder(results) as folder:
-                require(kind.probe_host(folder))
+                require(backend.probe_host(folder))
 
 
 def trial_folder(results: Path) -> Scratch:
@@ -68,36 +68,38 @@ Subject = Scenario | tuple[Ability, ...]
 """A scenario, or the abilities of machines that a fault needs."""
 
 
-class MachineSupport(Struct, frozen=True):
-    """Whether something works on one kind of machines. None means that only a run can tell."""
+class BackendSupport(Struct, frozen=True):
+    """Whether something works on one backend. None means that only a run can tell."""
 
     works: bool | None
     why: str = ""
 
 
-def by_machines(subjects: Mapping[str, Subject]) -> dict[str, dict[str, MachineSupport]]:
-    """Return the availability of each subject on each installed kind of machines, and start no machines."""
-    found = {kind: on_kind(kind, subjects, start=False) for kind in plugins.installed("acked.backends")}
-    return {name: {kind: found[kind][name] for kind in found} for name in subjects}
+def by_backend(subjects: Mapping[str, Subject]) -> dict[str, dict[str, BackendSupport]]:
+    """Return the availability of each subject on each installed backend, and start no machines."""
+    found = {
+        backend: on_backend(backend, subjects, start=False) for backend in plugins.installed("acked.backends")
+    }
+    return {name: {backend: found[backend][name] for backend in found} for name in subjects}
 
 
-def on_kind(
-    kind: str, subjects: Mapping[str, Subject], *, start: bool = True
-) -> Mapping[str, MachineSupport]:
-    """Return the availability of each subject on one kind of machines. Call this before any thread starts.
+def on_backend(
+    backend: str, subjects: Mapping[str, Subject], *, start: bool = True
+) -> Mapping[str, BackendSupport]:
+    """Return the availability of each subject on one backend. Call this before any thread starts.
 
     With `start`, machines of this host come up for a moment, and the system looks for its programs on them.
     """
     context = multiprocessing.get_context("fork")
     here, there = context.Pipe(duplex=False)
     with Scratch() as folder, here:
-        child = context.Process(target=_answer, args=(kind, subjects, folder, start, there))
+        child = context.Process(target=_answer, args=(backend, subjects, folder, start, there))
         with there:
             child.start()
         try:
-            answers: Mapping[str, MachineSupport] = here.recv()
+            answers: Mapping[str, BackendSupport] = here.recv()
         except EOFError:
-            return dict.fromkeys(subjects, MachineSupport(None, "the process that tried these machines died"))
+            return dict.fromkeys(subjects, BackendSupport(None, "the process that tried these machines died"))
         finally:
             child.kill()
             child.join()
@@ -109,14 +111,14 @@ def _answer(
 ) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent ends this process
     try:
-        with plugins.blame(f"the machines {name}"):
+        with plugins.blame(f"the backend {name}"):
             trial = _MachineTrial(name, folder, start=start)
-            trial.kind.enter()
-            own_loop = plugins.implements(trial.kind, MachineKind.new_event_loop)
-            with asyncio.Runner(loop_factory=trial.kind.new_event_loop if own_loop else None) as runner:
+            trial.backend.enter()
+            own_loop = plugins.implements(trial.backend, Backend.new_event_loop)
+            with asyncio.Runner(loop_factory=trial.backend.new_event_loop if own_loop else None) as runner:
                 answers = {each: runner.run(trial.judge(subject)) for each, subject in subjects.items()}
     except AckedError as error:
-        answers = dict.fromkeys(subjects, MachineSupport(False, " ".join(str(error).split())))
+        answers = dict.fromkeys(subjects, BackendSupport(False, " ".join(str(error).split())))
     parent.send(answers)
 
 
@@ -129,27 +131,27 @@ def _find_missing_servers(scenario: Scenario | None) -> str:
 
 
 class _MachineTrial:
-    """Tries subjects on one kind of machines, and starts the machines only once for each build of a system."""
+    """Tries subjects on one backend, and starts the machines only once for each build of a system."""
 
     def __init__(self, name: str, folder: Path, *, start: bool) -> None:
-        kind = plugins.make(MachineKind, name)
+        backend = plugins.make(Backend, name)
         unnamed = Hosts(hosts=(Host(host="127.0.0.1"),) * MOST_NODES)
-        self.kind = kind.on_hosts(unnamed) if plugins.implements(kind, MachineKind.on_hosts) else kind
+        self.backend = backend.on_hosts(unnamed) if plugins.implements(backend, Backend.on_hosts) else backend
         self._remote, self._folder, self._may_start = assembly.is_exclusive(name), folder, start
         self._clusters: dict[int, Cluster] = {}
         self._refusals: dict[object, str | None] = {}
 
-    async def judge(self, subject: Subject) -> MachineSupport:
+    async def judge(self, subject: Subject) -> BackendSupport:
         """Return whether these machines can run a scenario, or have the abilities."""
         scenario = subject if isinstance(subject, Scenario) else None
         build = scenario and (scenario.system, *map(scenario.settings.get, ("version", "build")))
-        if scenario and assembly.is_endpoints(scenario.machines):  # its set-up would write to the database
-            return MachineSupport(None, "the case needs a database of your own")
-        no_programs = self.kind.no_shell or plugins.implements(self.kind, MachineKind.new_event_loop)
+        if scenario and assembly.is_endpoints(scenario.backend):  # its set-up would write to the database
+            return BackendSupport(None, "the scenario needs a database of your own")
+        no_programs = self.backend.no_shell or plugins.implements(self.backend, Backend.new_event_loop)
         if scenario and no_programs and not assembly.can_simulate(scenario.system):
-            return MachineSupport(False, f"{scenario.system} needs machines that run real programs")
-        if scenario and self.kind.no_shell:
-            return MachineSupport(False, self.kind.no_shell)
+            return BackendSupport(False, f"{scenario.system} needs machines that run real programs")
+        if scenario and self.backend.no_shell:
+            return BackendSupport(False, self.backend.no_shell)
         if not self._remote and build not in self._refusals:
             self._refusals[build] = (
                 await self._start(scenario) if self._may_start else _find_missing_servers(scenario)
@@ -159,10 +161,10 @@ class _MachineTrial:
         except AckedError as error:
             why = str(error)
         if why:
-            return MachineSupport(False, why)
+            return BackendSupport(False, why)
         if self._remote:
-            return MachineSupport(None, "depends on what the hosts permit; a run finds that out")
-        return MachineSupport(True)
+            return BackendSupport(None, "depends on what the hosts permit; a run finds that out")
+        return BackendSupport(True)
 
     def _lacking(self, subject: Subject) -> str | None:
         nodes = subject.nodes if isinstance(subject, Scenario) else 1
@@ -196,7 +198,7 @@ class _MachineTrial:
         return None
 
     def _cluster(self, nodes: int) -> Cluster:
-        return self.kind.cluster(ClusterConfig(names=assembly.node_names(nodes), folder=self._folder))
+        return self.backend.cluster(ClusterConfig(names=assembly.node_names(nodes), folder=self._folder))
 
 
 def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
@@ -204,24 +206,24 @@ def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
 
     Raises UsageError if the machines do not work, lack the system's programs, or can't do a fault that is `named`.
     """
-    kind = fuzz_target.machines
-    if assembly.is_simulator(kind):
+    backend = fuzz_target.backend
+    if assembly.is_simulator(backend):
         return fuzz_target
-    if assembly.runs_on_hosts(kind):
-        raise UsageError(f"--machines {kind}: a search does not run on your hosts")
+    if assembly.runs_on_hosts(backend):
+        raise UsageError(f"--backend {backend}: a search does not run on your hosts")
     needed = (each for fault in in_fuzzing() for each in fault_steps.needs(fault).values())
     subjects = {
         each.__name__: (each,) for each in (*capabilities.BUILT_IN, *needed) if isinstance(each, type)
     }
     sample = replace(scenarios.scenario(0, fuzz_target), faults=())
-    answers = on_kind(kind, {"": sample, **subjects})
+    answers = on_backend(backend, {"": sample, **subjects})
     if answers[""].works is False:
-        raise UsageError(f"on {kind} machines: {answers[''].why}")
+        raise UsageError(f"on the backend {backend}: {answers[''].why}")
     fuzz_target = replace(
         fuzz_target, lacking=tuple(sorted(name for name in subjects if answers[name].works is False))
     )
     if impossible := [name for name in named if name not in fault_steps.possible(fuzz_target.lacking)]:
-        raise UsageError(f"--fault {impossible[0]}: {kind} machines can't do that here")
+        raise UsageError(f"--fault {impossible[0]}: {backend} machines can't do that here")
     return replace(
         fuzz_target,
         faults=tuple(

@@ -128,7 +128,7 @@ def read(folder: Path) -> Batch:
         damaged=tuple(damaged),
     )
     return known_bad.heed(
-        batch, {cell.name: (cell.scenario, cell.system, cell.machines) for cell in record.cells}
+        batch, {cell.name: (cell.scenario, cell.system, cell.backend) for cell in record.cells}
     )
 
 

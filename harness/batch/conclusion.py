@@ -38,7 +38,7 @@ from harness.history.record.result import RootCause, gravest_title
 from harness.history.record.run_directory import CELLS
 from harness.history.record.summary import RunSummary
 from harness.report import confidence, overview
-from harness.scenario.builtin.fault_scenarios import NO_FAILURES
+from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS
 from harness.scenario.builtin.probe import PROBE
 from harness.text import brief, clock, plural
 from harness.verdict import Verdict, merge
@@ -150,12 +150,12 @@ def describe_shortest(shortest: Shortest, folder: Path, home: str = "") -> Count
     )
 
 
-def nothing_asked(failures: Mapping[str, str | None], cells: Sequence[CellResult]) -> list[str]:
-    """Return a gap if none of the cells' `failures` applies, or if only probes ran and could measure nothing."""
-    if all(failures.get(cell.name) == PROBE for cell in cells):
+def nothing_asked(fault_scenarios: Mapping[str, str | None], cells: Sequence[CellResult]) -> list[str]:
+    """Return a gap if none of the cells' `fault_scenarios` applies, or if only probes ran and measured nothing."""
+    if all(fault_scenarios.get(cell.name) == PROBE for cell in cells):
         states = {copy.state for each in measurements(cells) for copy in each.copies}
         return ["these machines let the probe stall no copy"] if states == {"impossible"} else []
-    asked = {cell.state for cell in cells if failures.get(cell.name) not in (None, *NO_FAILURES)}
+    asked = {cell.state for cell in cells if fault_scenarios.get(cell.name) not in (None, *WITHOUT_FAULTS)}
     return ["no failure applies"] if asked == {CellState.INAPPLICABLE} else []
 
 
@@ -190,7 +190,7 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
     builds = defaultdict(set)
     for run in batch.runs:
         if server := run.summary.server:
-            builds[f"{server.program} on {run.summary.machines} machines"].add(server.sha256)
+            builds[f"{server.program} on {run.summary.backend} machines"].add(server.sha256)
         if run.summary.version:
             builds[f"the server of {run.cell}"].add(run.summary.version)
     if batch.record.starts > 1:

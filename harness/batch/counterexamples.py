@@ -46,7 +46,7 @@ class ShrinkOrder(Struct, frozen=True, kw_only=True):
         """Shrink the finding within `limit_s`. Raises AckedError or OSError if the results can't be saved."""
         with Scratch(self.batch) as scratch:  # the disks of real machines might not fit elsewhere
             trials = _Trials(self, maker, scratch, time.monotonic() + limit_s)
-            if not await trials.shrink_in_simulation() and not assembly.is_simulator(self.scenario.machines):
+            if not await trials.shrink_in_simulation() and not assembly.is_simulator(self.scenario.backend):
                 await trials.shrink_with_real_runs()
 
 
@@ -106,7 +106,7 @@ class _Trials:
         if not assembly.can_simulate(found.system):
             return False
         for seed in dict.fromkeys((found.seed, *range(1, SIMULATED_SEEDS))):
-            if await self._shows(scenario := replace(found, machines=SIMULATOR, seed=seed)):
+            if await self._shows(scenario := replace(found, backend=SIMULATOR, seed=seed)):
                 best = await shrinker.shrink(scenario, self, SIMULATED_TRIES)
                 await self._shows(best, keep=True)
                 self._order.save(best, complete=not self._cut_short)

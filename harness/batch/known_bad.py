@@ -30,7 +30,7 @@ def _doubt(run: JournalEntry, guard: JournalEntry | None) -> JournalEntry:
         verdict=Verdict.INCONCLUSIVE,
         checker="controls",
         key="controls",
-        title=f"the control of {guard.guards} was not caught on {guard.summary.machines} machines",
+        title=f"the control of {guard.guards} was not caught on {guard.summary.backend} machines",
         sentence=f"{guard.summary.mode} must lose writes in {guard.guards}, but {guard.cell} showed no loss. "
         "So this failure may not have asked its question.",
     )

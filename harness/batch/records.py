@@ -27,7 +27,7 @@ FileName = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]*$")]
 
 
 class NightCell(Struct, frozen=True, kw_only=True):
-    """One scenario on one system and one kind of machines.
+    """One scenario on one system and one backend.
 
     `name` identifies the cell from night to night, so it includes neither a version nor a setting. `system` is the
     plan's name for the system. Cells that take turns share a `rotation`, which is the number of their entry.
@@ -37,7 +37,7 @@ class NightCell(Struct, frozen=True, kw_only=True):
     scenario: str
     system: str
     mode: str
-    machines: str
+    backend: str
     rotation: int | None = None
 
 

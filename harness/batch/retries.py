@@ -60,7 +60,7 @@ def first_try(entry: JournalEntry, folder: Path) -> FirstTry | None:
     run = entry.summary
     if run.verdict not in (Verdict.INCONCLUSIVE, Verdict.ERROR) or run.skipped or run.interrupted:
         return None
-    if entry.hung or assembly.is_simulator(run.machines):
+    if entry.hung or assembly.is_simulator(run.backend):
         return None
     if (run.lost or 0) > (run.permitted or 0) or any(each.verdict is Verdict.FAILED for each in run.checks):
         return None

@@ -78,7 +78,7 @@ class Runner:
         self._findings = ShrinkQueue(before, settings.shrunk)
         self._next: PlannedRun | None = None
         self._tasks: dict[asyncio.Task[None], str] = {}
-        """The work in progress, with its kind of machines."""
+        """The work in progress, with its backend."""
         self._simulated_seeds: set[asyncio.Task[None] | None] = set()
 
     async def work(self) -> Batch:
@@ -112,14 +112,14 @@ class Runner:
             over = self._maker.interrupts.stop.is_set() or self._journal.failure or self._budget.left_s <= 0
             if over or self._tries.alone.locked():
                 return
-            orders = [order for order in self._findings.orders if order.scenario.machines not in busy]
+            orders = [order for order in self._findings.orders if order.scenario.backend not in busy]
             due, more = bool(planned and planned.due), bool(planned or self._tasks)
             if slice_s := self._budget.slice_s(len(orders), jobs=jobs, run_is_due=due, more_runs=more):
                 self._findings.orders.remove(order := orders[0])
-                self._tasks[asyncio.create_task(self._shrink(order, slice_s))] = order.scenario.machines
-            elif planned and planned.scenario.machines not in busy:
+                self._tasks[asyncio.create_task(self._shrink(order, slice_s))] = order.scenario.backend
+            elif planned and planned.scenario.backend not in busy:
                 self._next = None
-                self._tasks[asyncio.create_task(self._run(planned))] = planned.scenario.machines
+                self._tasks[asyncio.create_task(self._run(planned))] = planned.scenario.backend
             else:
                 return
 
@@ -151,7 +151,7 @@ class Runner:
     async def _make(self, planned: PlannedRun, folder: Path) -> JournalEntry:
         """Make a run. A simulation without a folder runs again with one if it is the first to show a finding."""
         earlier = [task for task in self._tasks if task in self._simulated_seeds]
-        if planned.purpose is Purpose.FUZZING and assembly.is_simulator(planned.scenario.machines):
+        if planned.purpose is Purpose.FUZZING and assembly.is_simulator(planned.scenario.backend):
             self._simulated_seeds = {*earlier, asyncio.current_task()}
         entry = await self._tries.make(planned, folder)
         if earlier and entry.summary.folder is None and self._findings.new_keys(planned, entry):

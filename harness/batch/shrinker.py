@@ -49,7 +49,7 @@ class Trials(Protocol):
 async def shrink(scenario: Scenario, trials: Trials, tries: int) -> Scenario:
     """Return the smallest failing scenario that at most `tries` runs find. The given one must fail."""
     shrinker = _Shrinker(scenario, trials, tries)
-    if assembly.is_simulator(scenario.machines):
+    if assembly.is_simulator(scenario.backend):
         await shrinker.shrink_simulated()
     else:
         await shrinker.shrink_real()

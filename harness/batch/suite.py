@@ -88,7 +88,7 @@ class Suite(Protocol):
         """Scenarios that stand for all runs. They show the systems and the machines, and identify the suite."""
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
-        """Return a run that needs none of the `busy` kinds of machines, or None if there is none for now.
+        """Return a run that needs none of the `busy` backends, or None if there is none for now.
 
         `left_s` is the rest of the budget. The suite has ended when it returns None while nothing runs.
         """
@@ -117,7 +117,7 @@ class ListedRuns(Generic[RunT]):
 
     def next(self, left_s: float, busy: Collection[str]) -> RunT | None:
         """Return the first run whose machines are free."""
-        at = next((at for at, each in enumerate(self._waiting) if each.scenario.machines not in busy), None)
+        at = next((at for at, each in enumerate(self._waiting) if each.scenario.backend not in busy), None)
         return None if at is None else self._waiting.pop(at)
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:

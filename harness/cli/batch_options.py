@@ -74,7 +74,7 @@ class BatchOptions(NamedTuple):
     """What the user chose. `changes` come from `--config` and `--set`. A `shrink` of None leaves that open."""
 
     system: str | None
-    machines: tuple[str, ...]
+    backends: tuple[str, ...]
     changes: tuple[Override, ...]
     hosts: HostOptions | None
     jobs: int | None
@@ -89,15 +89,15 @@ class BatchOptions(NamedTuple):
     as_json: bool
 
     @property
-    def one_kind(self) -> str | None:
-        """The kind of machines, for a suite that runs on only one. Raises UsageError."""
-        if self.machines[1:]:
-            raise UsageError("--machines: name only one kind here")
-        return self.machines[0] if self.machines else None
+    def backend(self) -> str | None:
+        """The backend, for a suite that runs on only one. Raises UsageError."""
+        if self.backends[1:]:
+            raise UsageError("--backend: name only one backend here")
+        return self.backends[0] if self.backends else None
 
     def all_changes(self) -> list[Override]:
-        """Return `--set`, `--system` and `--machines` as changes to a scenario. Raises UsageError."""
-        named = {"system": self.system, "machines": self.one_kind}
+        """Return `--set`, `--system` and `--backend` as changes to a scenario. Raises UsageError."""
+        named = {"system": self.system, "backend": self.backend}
         return [*self.changes, *(overrides.of_option(f"--{k}", k, v) for k, v in named.items() if v)]
 
     @property
@@ -120,7 +120,13 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
             "--system", metavar="NAME", help="The system to test: a name, ./mine.yaml or ./mine.py:MySystem"
         )
         @options.assignments
-        @click.option("--machines", multiple=True, metavar="KIND", help="Kind of machines.")
+        @click.option(
+            "--backend",
+            "backends",
+            multiple=True,
+            metavar="NAME",
+            help="The backend that provides the machines.",
+        )
         @with_host_options
         @options.jobs
         @click.option(
@@ -146,7 +152,7 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
             config = [overrides.of_value("--config", "config", files)] if files else []
             others["changes"] = (*config, *map(overrides.of_set, assignments))
             others["system"] = others["system"] and plugins.resolve_path(others["system"], Path())
-            others["machines"] = tuple(dict.fromkeys(others["machines"]))
+            others["backends"] = tuple(dict.fromkeys(others["backends"]))
             return command(batch=BatchOptions(*map(others.pop, BatchOptions._fields)), **others)
 
         return with_options

@@ -66,7 +66,7 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
     exactly = chosen.resume or defaults.folder
     remote = check(suite.scenarios, chosen, exactly or chosen.results)
     usual = remote.count if remote else defaults.jobs or options.cpus()
-    jobs = _count_jobs({each.machines for each in suite.scenarios}, chosen, usual)
+    jobs = _count_jobs({each.backend for each in suite.scenarios}, chosen, usual)
     command = click.get_current_context().info_name or ""
     record = batch_directory.new_record(
         command, suite.scenarios, defaults.identity, budget_s=chosen.budget_s, now=datetime.now(UTC)
@@ -77,7 +77,7 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
         display.say(line)
     record = replace(record, allow_skipped=chosen.allow_skipped)
     resumed = _resume(chosen.resume, record) if chosen.resume else None
-    steps.provision((each.machines, each.nodes) for each in suite.scenarios)
+    steps.provision((each.backend, each.nodes) for each in suite.scenarios)
     if resumed:
         folder, record = resumed
     else:
@@ -97,16 +97,16 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
 
 def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) -> DaskWorkers | None:
     """Raise an AckedError unless the scenarios can run here. Return the workers of `--scheduler`, if any."""
-    kinds = dict.fromkeys(each.machines for each in scenarios)
-    if chosen.hosts and not any(map(assembly.runs_on_hosts, kinds)):
-        raise UsageError("none of these machines runs on hosts; leave out --nodes-file and --node")
-    if chosen.scheduler and not all(map(assembly.is_simulator, kinds)):
-        raise UsageError("--scheduler: Dask runs only simulations; choose other --machines")
+    backends = dict.fromkeys(each.backend for each in scenarios)
+    if chosen.hosts and not any(map(assembly.runs_on_hosts, backends)):
+        raise UsageError("none of these backends runs on hosts; leave out --nodes-file and --node")
+    if chosen.scheduler and not all(map(assembly.is_simulator, backends)):
+        raise UsageError("--scheduler: Dask runs only simulations; choose another --backend")
     workers.require_setpriv()
-    require_host(kinds, results)
+    require_host(backends, results)
     for each in scenarios:
-        on_hosts = chosen.hosts and assembly.runs_on_hosts(each.machines)
-        assembly.machine_kind(each, chosen.hosts.hosts if chosen.hosts and on_hosts else None)
+        on_hosts = chosen.hosts and assembly.runs_on_hosts(each.backend)
+        assembly.backend(each, chosen.hosts.hosts if chosen.hosts and on_hosts else None)
     return DaskWorkers.connect(chosen.scheduler) if chosen.scheduler else None
 
 
@@ -117,9 +117,9 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
     """
     if scenario.config is None or scenario.config.answers:
         return ()
-    hosts = chosen.hosts.hosts if chosen.hosts and assembly.runs_on_hosts(scenario.machines) else None
-    assembly.machine_kind(scenario, hosts).refuse_folder(chosen.results)
-    steps.provision([(scenario.machines, scenario.nodes)])
+    hosts = chosen.hosts.hosts if chosen.hosts and assembly.runs_on_hosts(scenario.backend) else None
+    assembly.backend(scenario, hosts).refuse_folder(chosen.results)
+    steps.provision([(scenario.backend, scenario.nodes)])
     click.get_current_context().with_resource(sharing.share())
     with trial_folder(chosen.results) as folder:
         return (overrides.of_value("--config", "config", server_settings.ask(scenario, hosts, folder)),)
@@ -135,15 +135,15 @@ def with_answers(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOption
     return chosen._replace(changes=changes), parse([*named, *changes])
 
 
-def check_kind(kind: str, chosen: BatchOptions) -> None:
-    """Raise an AckedError unless this kind of machines suits the host and `--jobs`. This starts no machine."""
-    require_host([kind], chosen.results)
-    _count_jobs([kind], chosen, 1)
+def check_backend(backend: str, chosen: BatchOptions) -> None:
+    """Raise an AckedError unless this backend suits the host and `--jobs`. This starts no machine."""
+    require_host([backend], chosen.results)
+    _count_jobs([backend], chosen, 1)
 
 
-def _count_jobs(kinds: Collection[str], chosen: BatchOptions, usual: int) -> int:
+def _count_jobs(backends: Collection[str], chosen: BatchOptions, usual: int) -> int:
     """Return the number of runs at a time. Raises UsageError if the machines can't be shared by that many."""
-    if not kinds or not all(map(assembly.is_exclusive, kinds)):
+    if not backends or not all(map(assembly.is_exclusive, backends)):
         return chosen.jobs or usual
     if chosen.jobs and chosen.jobs > 1:
         raise UsageError(f"--jobs {chosen.jobs}: these machines allow only one run at a time")

@@ -19,7 +19,7 @@ from harness.api import Fault, System, Workload
 from harness.api.contract import TEXTS, Mode
 from harness.api.options import OptionField, OptionSurvey
 from harness.batch import availability
-from harness.batch.availability import MachineSupport, Subject
+from harness.batch.availability import BackendSupport, Subject
 from harness.errors import AckedError, SettingError, UsageError
 from harness.fuzz.search import FuzzResult
 from harness.history.record.batch_result import BatchResult
@@ -29,6 +29,7 @@ from harness.nightly.plan import CellList
 from harness.run import capabilities
 from harness.scenario import assembly, scenario, scenario_file
 from harness.scenario.builtin import known_issues, matrix
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.scenario import ROLES, WAIT_S, Asked, Condition, Scenario
 from harness.scenario.yaml_document import hint
 from harness.text import suggest
@@ -63,28 +64,28 @@ OF_EVERY_STEP = (
 
 
 class CatalogueEntry(Struct, frozen=True, kw_only=True):
-    """One fault, mode, checker, case or the like. The first sentence of the `description` is its summary."""
+    """One fault, mode, checker, scenario or the like. The first sentence of the `description` is its summary."""
 
     name: str
     description: Sequence[str]
     facts: Mapping[str, str] = {}
-    machines: Mapping[str, MachineSupport] = {}
+    backends: Mapping[str, BackendSupport] = {}
     fields: Sequence[OptionField] = ()
 
 
 _Draft = tuple[CatalogueEntry, Subject | None]
-"""An entry without its machines, and what it needs of machines, if that matters."""
+"""An entry without its backends, and what it needs of a backend, if that matters."""
 
 
 def _complete(drafts: Sequence[_Draft]) -> list[CatalogueEntry]:
     """Add to each entry where it works, and drop its empty facts."""
     subjects = {entry.name: subject for entry, subject in drafts if subject is not None}
-    machines = availability.by_machines(subjects) if subjects else {}
+    backends = availability.by_backend(subjects) if subjects else {}
     return [
         replace(
             entry,
             facts={label: text for label, text in entry.facts.items() if text},
-            machines=machines.get(entry.name, {}),
+            backends=backends.get(entry.name, {}),
         )
         for entry, _ in drafts
     ]
@@ -139,18 +140,18 @@ def _describe_fault(group: str, name: str) -> _Draft:
     fault, fields = _survey(lambda survey: plugins.make(Fault, name, survey))
     source = fault or plugins.load(Fault, name)
     needs = source.needs
-    of_machines = tuple(ability for ability in needs if isinstance(ability, type))
+    of_backend = tuple(ability for ability in needs if isinstance(ability, type))
     given = ", ".join(f"{field.name}: …" for field in fields if field.required)
     facts = {
-        "needs": "; ".join(map(capabilities.describe, of_machines)),
-        SYSTEM: "; ".join(capabilities.describe(each) for each in needs if each not in of_machines),
+        "needs": "; ".join(map(capabilities.describe, of_backend)),
+        SYSTEM: "; ".join(capabilities.describe(each) for each in needs if each not in of_backend),
         "effects": ", ".join(source.effects or ()),
         "example": f"faults: [{{{name}: {{{given}}}, at_s: 1, for_s: 2}}]",
     }
     meaning = f"a node such as n2, $name, or one of {', '.join(ROLES)}; + joins several"
     target = OptionField("target", fault.target() if fault else "(the fault chooses)", meaning=meaning)
     own = (replace(field, name=f"{name}.{field.name}") for field in fields)
-    return replace(entry, facts=facts, fields=[*own, target, *OF_EVERY_STEP]), of_machines
+    return replace(entry, facts=facts, fields=[*own, target, *OF_EVERY_STEP]), of_backend
 
 
 def _describe_checker(group: str, name: str) -> _Draft:
@@ -191,30 +192,35 @@ def _describe_mode(mode: Mode) -> _Draft:
     return entry, scenario
 
 
-def _list_cases(name: str | None) -> list[CatalogueEntry]:
-    textbook = {file.removesuffix(".yaml"): text for file, text in matrix.textbook_texts()}
-    databases = {path.stem: (path, known) for path, known in known_issues.catalogue()}
-    names = [*textbook, *sorted(databases)]
-    wanted = [name] if name and name in names else [each for each in names if (name or "") in each]
+def _list_scenarios(name: str | None) -> list[CatalogueEntry]:
+    drafts: dict[str, Callable[[], _Draft]] = {
+        each: partial(_describe_fault_scenario, each) for each in FAULT_SCENARIOS
+    }
+    for file, text in matrix.textbook_texts():
+        stem = file.removesuffix(".yaml")
+        drafts[stem] = partial(_describe_example, stem, text)
+    for path, known in sorted(known_issues.catalogue(), key=lambda each: each[0].stem):
+        drafts[path.stem] = partial(_describe_known_issue, path, known)
+    wanted = [name] if name and name in drafts else [each for each in drafts if (name or "") in each]
     if not wanted:
-        guess = suggest(name or "", (*names, *(word for each in names for word in each.split("-")))) or ";"
-        raise UsageError(f"no case is called {name!r}{guess} `acked list cases` lists all")
-    drafts = [
-        _describe_textbook_case(each, textbook[each])
-        if each in textbook
-        else _describe_database_case(*databases[each])
-        for each in wanted
-    ]
-    return _complete(drafts)
+        guess = suggest(name or "", (*drafts, *(word for each in drafts for word in each.split("-")))) or ";"
+        raise UsageError(f"no scenario is called {name!r}{guess} `acked list scenarios` lists all")
+    return _complete([drafts[each]() for each in wanted])
 
 
-def _describe_textbook_case(name: str, text: str) -> _Draft:
+def _describe_fault_scenario(name: str) -> _Draft:
+    found = FAULT_SCENARIOS[name]
+    facts = {"tests": found.asks, "run it": f"`acked verify --scenario {name}`"}
+    return CatalogueEntry(name=name, description=[f"A fault scenario: {found.what}."], facts=facts), None
+
+
+def _describe_example(name: str, text: str) -> _Draft:
     scenario, facts = scenario_file.parse(text, name), {"run it": f"`acked run {name}`"}
     fields = list(_list_fields(scenario))
     return CatalogueEntry(name=name, description=[scenario.description], facts=facts, fields=fields), scenario
 
 
-def _describe_database_case(path: Path, known: known_issues.KnownBehaviour) -> _Draft:
+def _describe_known_issue(path: Path, known: known_issues.KnownIssue) -> _Draft:
     name = path.stem
     try:
         scenario = known_issues.load(path, known)
@@ -265,9 +271,9 @@ KINDS: Mapping[str, Callable[[str | None], list[CatalogueEntry]]] = {
     "faults": partial(_list_plugins, "acked.faults", _describe_fault),
     "checkers": partial(_list_plugins, "acked.checkers", _describe_checker, extra=OF_THE_HARNESS),
     "modes": _list_modes,
-    "cases": _list_cases,
+    "scenarios": _list_scenarios,
     "systems": partial(_list_plugins, "acked.systems", _describe_plugin),
-    "machines": partial(_list_plugins, "acked.backends", _describe_plugin),
+    "backends": partial(_list_plugins, "acked.backends", _describe_plugin),
     "workloads": partial(_list_plugins, "acked.workloads", _describe_workload),
     "bugs": _list_bugs,
     "schemas": _list_schemas,

@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from harness import files, plugins
-from harness.api.backend import MachineKind
+from harness.api.backend import Backend
 from harness.cli.display import print_result, say
 from harness.errors import AckedError, PluginError
 from harness.history.record import run_directory, summary
@@ -44,13 +44,13 @@ def record_end(folder: Path) -> None:
 
 
 def provision(needs: Iterable[tuple[str, int]]) -> None:
-    """Make the machines that a command's runs share. `needs` has each run's kind of machines and number of nodes.
+    """Make the machines that a command's runs share. `needs` has each run's backend and number of nodes.
 
     They are removed when the command ends, however it ends. Raises an AckedError.
     """
     for name, nodes in dict(sorted(needs)).items():
-        kind = plugins.make(MachineKind, name)
-        click.get_current_context().with_resource(kind.provision(nodes, lambda text: say(text, err=True)))
+        backend = plugins.make(Backend, name)
+        click.get_current_context().with_resource(backend.provision(nodes, lambda text: say(text, err=True)))
 
 
 def open_run(path: Path, *, trust: bool) -> Recording:

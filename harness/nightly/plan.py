@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from harness import plugins, text
 from harness.api.contract import Mode
+from harness.api.system import System
 from harness.batch import availability, known_findings
 from harness.batch.known_findings import KnownFinding
 from harness.batch.records import BatchRecord, NightCell
@@ -77,7 +78,7 @@ class PlannedCell(Struct, frozen=True, kw_only=True):
     @property
     def least_s(self) -> float:
         """The real time that a run takes at least."""
-        return 1.0 if assembly.is_simulator(self.scenario.machines) else self.scenario.time_limit_s
+        return 1.0 if assembly.is_simulator(self.scenario.backend) else self.scenario.time_limit_s
 
 
 class NightsPolicy(KeepPolicy, frozen=True, kw_only=True):
@@ -158,11 +159,11 @@ _SEEDS: Readers = {
     "fixed": lambda node: tuple(dict.fromkeys(map(fields.integer(0, 2**63 - 1), node.elements))),
     "new": fields.integer(0, 10**6),
 }
-_SUITES = ("scenarios", "failures", "faults", "generated", "bugs")
+_SUITES = ("scenarios", "faults", "generated", "bugs")
 """The keys of an entry that name its suite."""
 
 _ENTRY: Readers = {
-    **dict.fromkeys((*_SUITES, "systems", "modes", "machines", "seeds", "config")),
+    **dict.fromkeys((*_SUITES, "systems", "modes", "backend", "seeds", "config")),
     "exclude": lambda node: tuple(map(fields.text, node.elements)),
     "set": fields.mapping,
     "share": fields.number(above=0),
@@ -184,7 +185,7 @@ _ATTRIBUTES = {
 
 
 class _MatrixCell(NamedTuple):
-    """An element of `failures`, or one variant of an element of `faults`."""
+    """A fault scenario in `scenarios`, or one variant of an element of `faults`."""
 
     column: MatrixColumn
     base: Path
@@ -196,9 +197,9 @@ class _MatrixCell(NamedTuple):
         cluster = self._cluster(matrix.Plan(), changes)
         if why := matrix.lacks(cluster, self.column):
             raise UsageError(f"{self.column.title} can't run: {why}")
-        plan = usual = matrix.Plan(system=cluster.system, machines=(cluster.machines,))
+        plan = usual = matrix.Plan(system=cluster.system, backends=(cluster.backend,))
         with contextlib.suppress(MissingError):  # `--list` also works on a host that cannot run the plan
-            plan, _ = matrix.fit_to_machines(usual, configured=False)
+            plan, _ = matrix.fit_to_backends(usual, configured=False)
         if plan != usual:
             cluster = self._cluster(plan, changes)
         if plan.least_timeout_s and not self.column.variant:
@@ -229,10 +230,10 @@ class _Search(NamedTuple):
             {"name": "generated"} if "config" in named else {"name": "generated", "mode": Mode.ASYNC.value}
         )
         cluster = scenario_file.parse(blank, self.bug or "generated", changes, base=self.base)
-        own = ("system", "machines", "mode", "nodes", "name")
+        own = ("system", "backend", "mode", "nodes", "name")
         return target.fuzz_target(
             system=cluster.system,
-            machines=cluster.machines,
+            backend=cluster.backend,
             changes=[each for each in changes if each.path[0] not in own],
             modes=[cluster.mode] if "mode" in named else [],
             faults=self.faults,
@@ -245,6 +246,13 @@ class _Search(NamedTuple):
 
 
 _Source = Path | _MatrixCell | _Search
+
+
+class _Offer(NamedTuple):
+    """The names of a system's fault scenarios, and the files of its own example scenarios."""
+
+    fault_scenarios: Collection[str]
+    examples: Collection[Path] = ()
 
 
 class _System(NamedTuple):
@@ -298,30 +306,44 @@ def _cells(
     *,
     ask: Ask,
 ) -> Iterator[PlannedCell]:
-    """Yield a cell for each combination of the entry's suite, systems, modes and machines."""
+    """Yield a cell for each combination of the entry's suite, systems, modes and backends."""
     values = _table(entry, _ENTRY, validator)
     seeds = {**seeds, **_table(entry["seeds"], _SEEDS, validator)}
     if seeds == {"fixed_seeds": (), "new_seeds": 0}:
         validator.reject(entry["seeds"], "leaves no seed to run; give a fixed seed, or allow new seeds")
-    of_matrix = entry["faults"].elements or entry["failures"].elements
-    every_mode = [YamlNode(mode.value, entry.where) for mode in Mode if of_matrix]
     configured = any("config" in node.keys for node in (entry, entry["set"], *entry["systems"].elements))
-    modes = entry["modes"].elements or ([] if configured or "mode" in entry["set"].keys else every_mode)
+    has_mode = configured or "mode" in entry["set"].keys
+    every_mode = [] if has_mode else [YamlNode(mode.value, entry.where) for mode in Mode]
     shared = (*_config(entry, validator), *_changes(entry["set"]))
     systems = [_system(node, validator) for node in entry["systems"].elements]
-    kinds, replaced = entry["machines"].elements, {each.path for each in last}
+    backends, replaced = entry["backend"].elements, {each.path for each in last}
     systems = systems if systems and ("system",) not in replaced else [_System()]
-    offers = [_failures_of((*shared, *system.changes, *last)) for system in systems]
-    offered = dict.fromkeys(name for offer in offers for name in offer)
-    for source, (system, offer), mode, machines in itertools.product(
-        dict.fromkeys(_sources(entry, offered, validator)),
-        zip(systems, offers, strict=True),
-        [[_change("mode", node)] for node in modes] or [[]],
-        [[_change("machines", node)] for node in kinds if ("machines",) not in replaced] or [[]],
-    ):
-        if isinstance(source, _MatrixCell) and not source.column.variant and source.column.name not in offer:
-            continue  # another system of the entry has added this failure
-        changes = (*shared, *system.changes, *mode, *machines, *last)
+    offers = [_offer_of((*shared, *system.changes, *last)) for system in systems]
+    offered = _Offer(
+        dict.fromkeys(name for offer in offers for name in offer.fault_scenarios),
+        dict.fromkeys(path for offer in offers for path in offer.examples),
+    )
+    has_all = any(node.value == "all" for node in entry["scenarios"].elements)
+
+    def modes_of(source: _Source) -> Sequence[YamlNode]:
+        return entry["modes"].elements or (every_mode if isinstance(source, _MatrixCell) else [])
+
+    combinations = (
+        (source, *rest)
+        for source in dict.fromkeys(_sources(entry, offered, validator))
+        for rest in itertools.product(
+            zip(systems, offers, strict=True),
+            [[_change("mode", node)] for node in modes_of(source)] or [[]],
+            [[_change("backend", node)] for node in backends if ("backend",) not in replaced] or [[]],
+        )
+    )
+    for source, (system, offer), mode, backend in combinations:
+        changes = (*shared, *system.changes, *mode, *backend, *last)
+        column = source.column if isinstance(source, _MatrixCell) else None
+        if column and not column.variant and column.name not in offer.fault_scenarios:
+            continue  # another system of the entry has added this fault scenario
+        if has_all and source in offered.examples and not _suits(source, offer, changes):
+            continue
         cell = _identity(source, changes, system.name)
         cell = replace(cell, rotation=number if values.get("rotate") else None)
         if any(fnmatch.fnmatchcase(cell.name, pattern) for pattern in values.get("exclude", ())):
@@ -352,12 +374,24 @@ def _cells(
         yield planned
 
 
-def _failures_of(changes: Sequence[Override]) -> Collection[str]:
-    named = (str(each.node.plain()) for each in reversed(changes) if each.path == ("system",))
+def _offer_of(changes: Sequence[Override]) -> _Offer:
+    system = _last_value(changes, "system") or scenario.DEFAULT_SYSTEM
     try:
-        return fault_scenarios.of_system(next(named, scenario.DEFAULT_SYSTEM))
+        examples = matrix.textbook_files(system) if plugins.load(System, system).examples else ()
+        return _Offer(fault_scenarios.of_system(system), examples)
     except UsageError:  # each cell reports the unknown system, with its line
-        return fault_scenarios.FAILURES
+        return _Offer(fault_scenarios.FAULT_SCENARIOS)
+
+
+def _suits(source: _Source, offer: _Offer, changes: Sequence[Override]) -> bool:
+    """Return whether the source is an example scenario that was written for the chosen system and mode."""
+    if not isinstance(source, Path) or source not in offer.examples:
+        return False
+    return _last_value(changes, "mode") in (None, scenario_file.load(source).mode)
+
+
+def _last_value(changes: Sequence[Override], field: str) -> str | None:
+    return next((str(each.node.plain()) for each in reversed(changes) if each.path == (field,)), None)
 
 
 def _note(problems: Iterable[Problem], cell: NightCell, validator: Validator) -> None:
@@ -370,16 +404,14 @@ def _note(problems: Iterable[Problem], cell: NightCell, validator: Validator) ->
     ]
 
 
-def _sources(entry: YamlNode, offered: Collection[str], validator: Validator) -> Iterator[_Source]:
+def _sources(entry: YamlNode, offered: _Offer, validator: Validator) -> Iterator[_Source]:
     scenarios, faults = entry["scenarios"].elements, entry["faults"].elements
     generated, named = entry["generated"], [key for key in _SUITES if entry[key].elements]
     if named[1:]:
         validator.reject(entry[named[1]], f"an entry has `{named[0]}` or `{named[1]}`; make two entries")
         return
     if not named:
-        validator.reject(
-            entry["scenarios"], "missing; name `scenarios`, `failures`, `faults`, `generated` or `bugs`"
-        )
+        validator.reject(entry["scenarios"], "missing; name `scenarios`, `faults`, `generated` or `bugs`")
     if generated.value == "all":
         yield _Search(validator.base)
     elif generated.elements:
@@ -390,16 +422,27 @@ def _sources(entry: YamlNode, offered: Collection[str], validator: Validator) ->
             bugs = fnmatch.filter(target.bugs(), pattern) or [pattern]  # other systems have other bugs
             yield from (_Search(validator.base, bug=bug) for bug in bugs)
     for node in scenarios:
-        yield from _files(node, validator)
+        yield from _scenarios(node, offered, validator)
     for node in faults:
         variants = validator.read(node, lambda each: matrix.every_variant(fields.text(each)))
         yield from (_MatrixCell(column, validator.base) for column in variants or ())
-    for node in entry["failures"].elements:
-        chosen = validator.read(node, fields.choice("all", *offered))
-        yield from (
-            _MatrixCell(MatrixColumn(name), validator.base)
-            for name in (fault_scenarios.usual(offered) if chosen == "all" else filter(None, [chosen]))
-        )
+
+
+def _scenarios(node: YamlNode, offered: _Offer, validator: Validator) -> Sequence[_Source]:
+    """Return what an element of `scenarios` stands for.
+
+    `matrix` means the fault scenarios that `acked verify` runs by default. `all` adds the system's own example
+    scenarios, as `acked verify --full` does.
+    """
+    if (name := validator.read(node, fields.text)) is None:
+        return ()
+    if name in ("matrix", "all"):
+        usual = fault_scenarios.usual(offered.fault_scenarios)
+        columns = [_MatrixCell(MatrixColumn(each), validator.base) for each in usual]
+        return (*columns, *offered.examples) if name == "all" else columns
+    if name in offered.fault_scenarios:
+        return [_MatrixCell(MatrixColumn(name), validator.base)]
+    return _files(node, name, ("matrix", "all", *offered.fault_scenarios), validator)
 
 
 def _identity(source: _Source, changes: Sequence[Override], system: str) -> NightCell:
@@ -420,25 +463,26 @@ def _identity(source: _Source, changes: Sequence[Override], system: str) -> Nigh
         "scenario": part("name", title),
         "system": system or part("system", scenario.DEFAULT_SYSTEM),
         "mode": part("mode", "any"),
-        "machines": part("machines", scenario.DEFAULT_BACKEND),
+        "backend": part("backend", scenario.DEFAULT_BACKEND),
     }
     return NightCell(name=".".join(parts.values()), rotation=None, **parts)
 
 
-def _files(node: YamlNode, validator: Validator) -> list[Path]:
-    """Return the scenario files that a pattern matches. A pattern without a suffix means Acked's own cases."""
-    if (pattern := validator.read(node, fields.text)) is None:
-        return []
+def _files(node: YamlNode, pattern: str, other_names: Sequence[str], validator: Validator) -> list[Path]:
+    """Return the scenario files that a pattern matches. A pattern without a suffix means built-in scenarios."""
     if "/" in pattern or pattern.endswith((".yaml", ".yml")):
         names = glob.glob(pattern, root_dir=validator.base, recursive=True)  # noqa: PTH207 - it may be absolute
         found = [validator.base / name for name in names]
         advice = f"no file; paths start at {validator.base.resolve()}"
     else:
-        cases = (*matrix.textbook_files(), *(path for path, _ in known_issues.catalogue() if path.exists()))
+        files = (*matrix.textbook_files(), *(path for path, _ in known_issues.catalogue() if path.exists()))
         found = [
-            path for path in cases if pattern == path.parent.name or fnmatch.fnmatchcase(path.stem, pattern)
+            path for path in files if pattern == path.parent.name or fnmatch.fnmatchcase(path.stem, pattern)
         ]
-        advice = "no case that `acked list cases` lists; the name of a file ends in .yaml"
+        guess = text.suggest(pattern, (*other_names, *(path.stem for path in files))) or ";"
+        advice = (
+            f"no built-in scenario{guess} `acked list scenarios` lists all, and a file's name ends in .yaml"
+        )
     if not found:
         validator.reject(node, f"{node} matches {advice}")
     return sorted(found)

@@ -87,10 +87,10 @@ class NightSchedule:
         }
 
     def next(self, left_s: float, busy: Collection[str] = ()) -> NextRun | None:
-        """Return the next run that fits into the time left and needs none of the `busy` kinds of machines."""
+        """Return the next run that fits into the time left and needs none of the `busy` backends."""
         for account in sorted(self._accounts.values(), key=_Account.rank):
             seed = account.next_seed()
-            if seed is not None and account.run_s() < left_s and account.cell.scenario.machines not in busy:
+            if seed is not None and account.run_s() < left_s and account.cell.scenario.backend not in busy:
                 return NextRun(account.cell, seed, due=seed in account.due or not account.taken)
         return None
 

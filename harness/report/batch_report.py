@@ -48,7 +48,7 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
         measurements=batch_text,
         words=batch_text,
         headline=[re.split(r"([\w.-]+)", part) for part in result.headline.split("; ")],
-        kinds=summary.compared_kinds(examples),
+        backends=summary.compared_backends(examples),
         side_by_side=summary.side_by_side(examples),
         info=info,
         addresses=addresses,

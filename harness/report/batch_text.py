@@ -18,7 +18,7 @@ from harness.history.record.batch_result import (
     ProbeAnswer,
     Section,
 )
-from harness.history.record.summary import RunSummary, compared_kinds, side_by_side
+from harness.history.record.summary import RunSummary, compared_backends, side_by_side
 from harness.report import overview, summary_text
 from harness.text import plural
 
@@ -45,7 +45,9 @@ def _losses(result: BatchResult, folder: Path) -> Iterator[Section]:
     yield Section("The configuration", (setup(config), *config.cluster, *left_out))
     for each in config.explanations:
         lines = (f"{label:<7} {text}" for label, text in reasons(each))
-        yield Section(f"{each.what[0].upper()}{each.what[1:]} ({each.failure}): {each.outcome}", tuple(lines))
+        yield Section(
+            f"{each.what[0].upper()}{each.what[1:]} ({each.fault_scenario}): {each.outcome}", tuple(lines)
+        )
     if snippet := config.snippet:
         yield Section(f"The remedy, in {folder / snippet.file}", tuple(snippet.text.strip().splitlines()))
     yield Section("Not tested", config.not_tested)
@@ -97,12 +99,12 @@ def sections(result: BatchResult, folder: Path) -> Iterator[Section]:
 def tables(result: BatchResult) -> Iterator[Section]:
     """Yield what only a reader with room for it gets: the figures of the cells, and how much they prove."""
     examples = overview.examples(result.cells)
-    if kinds := compared_kinds(examples):
+    if backends := compared_backends(examples):
         rows = (
-            (title, *(_in_short(on[kind]) if kind in on else "not run" for kind in kinds))
+            (title, *(_in_short(on[backend]) if backend in on else "not run" for backend in backends))
             for title, on in side_by_side(examples).items()
         )
-        yield Section("Side by side", columns=("cell", *kinds), rows=tuple(rows))
+        yield Section("Side by side", columns=("cell", *backends), rows=tuple(rows))
     if comparison := result.comparison:
         rows = ((name, *map(str, values)) for name, values in comparison.rows.items())
         yield Section("What each mode costs", columns=("", *comparison.modes), rows=tuple(rows))

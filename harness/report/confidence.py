@@ -78,9 +78,9 @@ def by_mode(cells: Sequence[RunSummary]) -> Mapping[str, Certainty]:
 def _of_mode(cells: Sequence[RunSummary]) -> Certainty:
     if not any(cell.fault for cell in cells):
         return of(cells)
-    cases = [cell for cell in cells if cell.fault is None and cell.verdict is Verdict.PASSED]
-    found = of(cell for cell in cells if cell not in cases)
-    if losing := [cell.name for cell in cases if cell.lost]:
+    examples = [cell for cell in cells if cell.fault is None and cell.verdict is Verdict.PASSED]
+    found = of(cell for cell in cells if cell not in examples)
+    if losing := [cell.name for cell in examples if cell.lost]:
         note = f"The count leaves out the cases, which had permitted losses in {', '.join(losing)}."
         return replace(found, weaknesses=(*found.weaknesses, note))
     return found
@@ -92,9 +92,9 @@ def _decided(run: RunSummary) -> bool:
 
 def _each_seed_once(runs: Sequence[RunSummary]) -> Sequence[RunSummary]:
     """Keep one simulated run of each seed: the run with the most failovers. No distinct loss is dropped."""
-    simulated = sorted((run for run in runs if is_simulator(run.machines)), key=lambda run: run.failovers)
+    simulated = sorted((run for run in runs if is_simulator(run.backend)), key=lambda run: run.failovers)
     by_seed = {(run.seed, run.lost): run for run in simulated}
-    return [*(run for run in runs if not is_simulator(run.machines)), *by_seed.values()]
+    return [*(run for run in runs if not is_simulator(run.backend)), *by_seed.values()]
 
 
 def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
@@ -102,7 +102,7 @@ def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
         (sum(bool(run.skipped) for run in runs), "had to be skipped"),
         (sum(not run.skipped and not _decided(run) for run in runs), "could not be judged"),
         (sum(run.flaky for run in runs), "passed only at the second try"),
-        (sum(is_simulator(run.machines) for run in runs), "used simulated machines"),
+        (sum(is_simulator(run.backend) for run in runs), "used simulated machines"),
     ):
         if 0 < count < len(runs):
             yield f"{count} of {len(runs)} runs {what}."

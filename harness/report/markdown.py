@@ -71,7 +71,7 @@ def document(blocks: Iterable[str]) -> bytes:
 def of_run(run: RunSummary) -> bytes:
     """Return the summary of one run."""
     system = f"{run.system} {run.version}".strip()
-    about = " · ".join(filter(None, (run.name, system, f"mode {run.mode}", run.machines, f"seed {run.seed}")))
+    about = " · ".join(filter(None, (run.name, system, f"mode {run.mode}", run.backend, f"seed {run.seed}")))
     figures = table(summary_text.FIGURES, [summary_text.figures(run)]) if run.checks else ""
     found = confidence.of([run])
     sure = "### Certainty", text(f"{found.sentence or found.tally}."), bullets(found.weaknesses)

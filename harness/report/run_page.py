@@ -13,7 +13,7 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from harness import files, plugins
-from harness.api import MachineKind, runbook
+from harness.api import Backend, runbook
 from harness.api.contract import TEXTS, Contract
 from harness.errors import AckedError, PluginError, UsageError
 from harness.history import json_lines
@@ -79,10 +79,12 @@ def commands(folder: Path, scenario: Scenario | None) -> Iterator[tuple[str, str
     again = ["acked", "run", str(file if (file := folder / _MAIN_FILES["scenario"]).is_file() else folder)]
     yield "Run the scenario again", shlex.join(again)
     yield "Judge the recording again", check_command(folder, scenario)
-    kind = plugins.load_installed(MachineKind, scenario.machines) if scenario else MachineKind
+    backend = plugins.load_installed(Backend, scenario.backend) if scenario else Backend
     # A simulation repeats itself. Other machines need the user's hosts, virtual machines or database.
-    others = (MachineKind.new_event_loop, MachineKind.on_hosts, MachineKind.provision)
-    if not (kind is MachineKind or kind.no_shell or any(plugins.implements(kind, each) for each in others)):
+    others = (Backend.new_event_loop, Backend.on_hosts, Backend.provision)
+    if not (
+        backend is Backend or backend.no_shell or any(plugins.implements(backend, each) for each in others)
+    ):
         yield "Run it ten times, and count the violations", shlex.join((*again, "--times", "10"))
 
 
@@ -111,7 +113,7 @@ class RunPage(Struct, frozen=True, kw_only=True):
     @property
     def elects(self) -> bool:
         """Whether Acked sees how a new primary is chosen. Behind an endpoint it does not."""
-        return self.scenario is not None and not assembly.is_endpoints(self.scenario.machines)
+        return self.scenario is not None and not assembly.is_endpoints(self.scenario.backend)
 
 
 def write_run(recording: Recording, result: RunResult | None = None) -> Path:

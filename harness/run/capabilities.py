@@ -103,9 +103,11 @@ def _fallback(step: FaultStep, system: System) -> tuple[FaultStep, Fault]:
 
 
 def _why(ability: Ability, cluster: Cluster, system: System) -> str:
-    """Return why an ability is missing. Advise only kinds of machines on which the system can run."""
-    neither = f"neither the {cluster.kind} machines nor the system {system.name} can do that"
+    """Return why an ability is missing. Advise only backends on which the system can run."""
+    neither = f"neither the {cluster.backend} machines nor the system {system.name} can do that"
     why = cluster.missing.get(ability.__name__) or neither
     if isinstance(why, Elsewhere) and not system.simulated_program:
-        why = replace(why, kinds=[kind for kind in why.kinds if not assembly.is_simulator(kind)])
+        why = replace(
+            why, backends=[backend for backend in why.backends if not assembly.is_simulator(backend)]
+        )
     return str(why)

@@ -120,7 +120,7 @@ class RunContext:
     def __init__(
         self,
         recording: Recording,
-        machines: Callable[[ClusterConfig], Cluster],
+        make_cluster: Callable[[ClusterConfig], Cluster],
         faults: Sequence[Fault],
         interrupts: Interrupts,
         observer: Observer,
@@ -146,7 +146,7 @@ class RunContext:
         """Set when the first process dies that no fault has killed."""
         self.stranger = asyncio.Event()
         """Set when a server that is not the run's own takes a port of the system."""
-        self.cluster = machines(
+        self.cluster = make_cluster(
             ClusterConfig(
                 names=assembly.node_names(self.scenario.nodes),
                 folder=self.folder,

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from harness import files, masking, plugins
 from harness.analysis import checking
 from harness.analysis.run_analysis import analyse, unjudged
-from harness.api import Hosts, MachineKind, SealedDisk, Watched
+from harness.api import Backend, Hosts, SealedDisk, Watched
 from harness.api.observer import Observer
 from harness.errors import AckedError, FolderError, NodeError
 from harness.history.record import run_state, starvation
@@ -48,10 +48,10 @@ def perform(
 ) -> RunResult:
     """Run the scenario of a new recording, on the event loop that its machines need.
 
-    The recording's folder must exist, and the caller must have called `enter` on the kind of machines.
+    The recording's folder must exist, and the caller must have called `enter` on the backend.
     """
     scenario = recording.scenario
-    kind = assembly.machine_kind(scenario, hosts)
+    backend = assembly.backend(scenario, hosts)
     patience_s = assembly.patience_s(scenario)
     recording.scenario = replace(
         scenario, ready_s=scenario.ready_s + patience_s, recovery_s=scenario.recovery_s + patience_s
@@ -61,7 +61,7 @@ def perform(
     async def main() -> RunResult:
         run = RunContext(
             recording,
-            kind.cluster,
+            backend.cluster,
             faults,
             interrupts or Interrupts(),
             observer or Observer(),
@@ -69,13 +69,13 @@ def perform(
         )
         return await execute(run)
 
-    return on_loop_of(kind, main())
+    return on_loop_of(backend, main())
 
 
-def on_loop_of(kind: MachineKind, main: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine on a new event loop that suits a kind of machines."""
-    if plugins.implements(kind, MachineKind.new_event_loop):
-        with asyncio.Runner(loop_factory=kind.new_event_loop) as runner:
+def on_loop_of(backend: Backend, main: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine on a new event loop that suits a backend."""
+    if plugins.implements(backend, Backend.new_event_loop):
+        with asyncio.Runner(loop_factory=backend.new_event_loop) as runner:
             return runner.run(main)
     try:
         import uvloop
@@ -173,7 +173,7 @@ async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> N
     """Withhold the caller's variables until `stack` closes, but not yet from `up`: a login may need them."""
     generator = phases.reserve_writes(run)
     await phases.up(run)
-    if not run.simulated and not assembly.is_endpoints(run.scenario.machines):
+    if not run.simulated and not assembly.is_endpoints(run.scenario.backend):
         stack.enter_context(masking.withhold())
     if phases.check_abilities(run):  # some machines learn only now what they lack
         await phases.start(run)

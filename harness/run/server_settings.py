@@ -17,12 +17,12 @@ from msgspec.structs import replace
 
 from harness import interpreter, masking, plugins
 from harness.api import (
+    Backend,
     ClusterConfig,
     ConfigurableSystem,
     Configuration,
     Death,
     Hosts,
-    MachineKind,
     ServerSetting,
 )
 from harness.api.system import set_up
@@ -89,10 +89,10 @@ def describe_refusal(config: Configuration, pattern: str, output: str) -> str | 
     return f"{where}: the server refuses that: {reason}"
 
 
-async def _start_and_ask(scenario: Scenario, kind: MachineKind, folder: Path) -> Sequence[ServerSetting]:
+async def _start_and_ask(scenario: Scenario, backend: Backend, folder: Path) -> Sequence[ServerSetting]:
     system, deaths = assembly.system(scenario), list[Death]()
     (node,), reason = assembly.node_names(1), "no answer"
-    cluster = kind.cluster(
+    cluster = backend.cluster(
         ClusterConfig(
             names=(node,),
             folder=folder,
@@ -128,9 +128,9 @@ async def _start_and_ask(scenario: Scenario, kind: MachineKind, folder: Path) ->
 def _serve() -> None:
     request = msgspec.json.decode(sys.stdin.buffer.read(), type=_Request)
     try:
-        kind = assembly.machine_kind(request.scenario, request.hosts)
-        kind.enter()
-        reply = _Reply(tuple(asyncio.run(_start_and_ask(request.scenario, kind, Path(request.folder)))))
+        backend = assembly.backend(request.scenario, request.hosts)
+        backend.enter()
+        reply = _Reply(tuple(asyncio.run(_start_and_ask(request.scenario, backend, Path(request.folder)))))
     except AckedError as error:
         reply = _Reply(
             error=str(error), kind=type(error).__name__, notes=tuple(getattr(error, "__notes__", ()))

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from harness import plugins
-from harness.api.backend import Hosts, MachineKind
+from harness.api.backend import Backend, Hosts
 from harness.api.checker import Checker, Expectation
 from harness.api.contract import Contract
 from harness.api.fault import Fault, effects_of
@@ -37,46 +37,44 @@ def node_names(count: int) -> tuple[str, ...]:
     return tuple(f"n{index}" for index in range(1, count + 1))
 
 
-def machine_kind(scenario: Scenario, hosts: Hosts | None = None) -> MachineKind:
-    """Return the kind of machines. Raises UsageError if `hosts` are missing, too few, or not wanted."""
-    kind = plugins.make(MachineKind, scenario.machines)
+def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
+    """Return the backend. Raises UsageError if `hosts` are missing, too few, or not wanted."""
+    chosen = plugins.make(Backend, scenario.backend)
     if ".py:" in scenario.system or plugins.is_yaml(scenario.system):  # machines may need files beside it
-        kind.refuse_folder(Path(scenario.system).parent)
+        chosen.refuse_folder(Path(scenario.system).parent)
     if hosts is None:
-        if plugins.implements(kind, MachineKind.on_hosts):
-            raise UsageError(f"machines: {scenario.machines} run on hosts; say which: --nodes-file or --node")
-        return kind
-    if not plugins.implements(kind, MachineKind.on_hosts):
+        if plugins.implements(chosen, Backend.on_hosts):
+            raise UsageError(f"backend: {scenario.backend} runs on hosts; say which: --nodes-file or --node")
+        return chosen
+    if not plugins.implements(chosen, Backend.on_hosts):
         raise UsageError(
-            f"machines: {scenario.machines} don't run on hosts; leave out --nodes-file and --node"
+            f"backend: {scenario.backend} does not run on hosts; leave out --nodes-file and --node"
         )
     if len(hosts.hosts) < scenario.nodes:
         raise UsageError(
             f"{scenario.name} has {scenario.nodes} nodes, and {len(hosts.hosts)} hosts are named"
         )
-    return kind.on_hosts(hosts)
+    return chosen.on_hosts(hosts)
 
 
-def is_simulator(machines: str) -> bool:
-    """Return whether a kind of machines is simulated."""
-    return plugins.implements(plugins.load_installed(MachineKind, machines), MachineKind.new_event_loop)
+def is_simulator(backend: str) -> bool:
+    """Return whether a backend is simulated."""
+    return plugins.implements(plugins.load_installed(Backend, backend), Backend.new_event_loop)
 
 
-def is_endpoints(machines: str) -> bool:
-    """Return whether a kind of machines only connects to the user's servers."""
-    return bool(plugins.load_installed(MachineKind, machines).no_shell)
+def is_endpoints(backend: str) -> bool:
+    """Return whether a backend only connects to the user's servers."""
+    return bool(plugins.load_installed(Backend, backend).no_shell)
 
 
-def runs_on_hosts(machines: str) -> bool:
-    """Return whether a kind of machines runs on hosts that the user names."""
-    return plugins.implements(plugins.make(MachineKind, machines), MachineKind.on_hosts)
+def runs_on_hosts(backend: str) -> bool:
+    """Return whether a backend runs on hosts that the user names."""
+    return plugins.implements(plugins.make(Backend, backend), Backend.on_hosts)
 
 
-def is_exclusive(machines: str) -> bool:
-    """Return whether a kind of machines allows only one run at a time."""
-    return runs_on_hosts(machines) or plugins.implements(
-        plugins.load(MachineKind, machines), MachineKind.provision
-    )
+def is_exclusive(backend: str) -> bool:
+    """Return whether a backend allows only one run at a time."""
+    return runs_on_hosts(backend) or plugins.implements(plugins.load(Backend, backend), Backend.provision)
 
 
 def can_simulate(system: str) -> bool:
@@ -92,7 +90,7 @@ def has_unsafe_settings(scenario: Scenario) -> bool:
 
 def patience_s(scenario: Scenario) -> float:
     """Return the extra time that slow machines get for each step of a run."""
-    return plugins.make(MachineKind, scenario.machines).patience_s
+    return plugins.make(Backend, scenario.backend).patience_s
 
 
 def patience_of_run_s(scenario: Scenario) -> float:

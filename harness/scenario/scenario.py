@@ -1,6 +1,6 @@
 """The scenario: everything that determines a run. `scenario_file` reads it from YAML.
 
-The system and the kinds of machines that Acked uses unless the user chooses. No other module names one.
+The system and the backends that Acked uses unless the user chooses. No other module names one.
 """
 
 import enum
@@ -171,7 +171,7 @@ def files_named(scenario: "Scenario") -> tuple[str, ...]:
     """Return what the scenario may execute: plug-ins in files, paths in the settings, commands of faults."""
     faults = (name for step in scenario.faults for name in (step.fault, step.otherwise or ""))
     checkers = (asked.name for asked in scenario.checkers)
-    names = (scenario.machines, scenario.system, scenario.workload, *faults, *checkers)
+    names = (scenario.backend, scenario.system, scenario.workload, *faults, *checkers)
     paths = (str(value) for value in scenario.settings.values() if "/" in str(value))
     commands = (str(step.options["command"]) for step in scenario.faults if "command" in step.options)
     files = (name for name in names if ".py" in name or is_yaml(name))
@@ -191,7 +191,7 @@ class Scenario(Struct, frozen=True, kw_only=True):
     """when the system acknowledges a write; leave it out with `config`"""
     nodes: Annotated[int, Meta(ge=1, le=MOST_NODES)] = 3
     """how many nodes, called n1, n2, …"""
-    machines: str = DEFAULT_BACKEND
+    backend: str = DEFAULT_BACKEND
     """`local`, `sim`, `ssh`, `vagrant` or `external`"""
     ip: int = 4
     """4 or 6: which addresses the nodes use"""

@@ -19,7 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import ConfigurableSystem, MachineKind
+from harness.api import Backend, ConfigurableSystem
 from harness.api.checker import OfEpisode
 from harness.api.configuration import Configuration
 from harness.api.contract import Mode, Promise
@@ -53,7 +53,7 @@ FIELDS: Readers = {
     "system": fields.text,
     "mode": fields.choice(*Mode),
     "nodes": fields.integer(1, MOST_NODES),
-    "machines": fields.text,
+    "backend": fields.text,
     "ip": fields.choice(4, 6),
     "disk_mb": fields.integer(32, 8192),
     "config": None,
@@ -123,8 +123,8 @@ def build(
     scenario = _read_fields(root, validator)
     system = workload = None
     # A plug-in sees only valid input, so that one mistake does not cause a second message.
-    if validator.valid("machines"):
-        validator.plugin(partial(plugins.load, MachineKind, scenario.machines), root["machines"], root)
+    if validator.valid("backend"):
+        validator.plugin(partial(plugins.load, Backend, scenario.backend), root["backend"], root)
     if validator.valid("system", "mode", "nodes", "config", "settings", "seed"):
         system = validator.plugin(partial(assembly.system, scenario), root["system"], root["settings"], root)
     if system is not None and scenario.config is not None:
@@ -188,7 +188,7 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     scenario = Scenario(**{"name": "unnamed", "mode": Mode.ASYNC, **values})
     least, why = LEAST_NODES.get(scenario.mode, (1, ""))
     alone = scenario.mode is Mode.QUORUM and scenario.nodes == 1  # one member is its own majority
-    if scenario.nodes < least and not alone and not assembly.is_endpoints(scenario.machines):
+    if scenario.nodes < least and not alone and not assembly.is_endpoints(scenario.backend):
         validator.reject(
             root["nodes"], f"{scenario.nodes} is too few for {scenario.mode}: at least {least}, {why}"
         )

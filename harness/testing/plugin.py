@@ -23,8 +23,8 @@ _ACKED = pytest.StashKey["Acked"]()
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options that choose where the tests run."""
     add = parser.getgroup("acked", "fault injection with Acked").addoption
-    add("--acked-machines", metavar="KIND", help="Run on these machines instead: sim, local, ssh, vagrant.")
-    add("--acked-nodes-file", metavar="FILE", type=Path, help="The hosts for --acked-machines=ssh.")
+    add("--acked-backend", metavar="NAME", help="Use this backend instead: sim, local, ssh, vagrant.")
+    add("--acked-nodes-file", metavar="FILE", type=Path, help="The hosts for --acked-backend=ssh.")
     add("--acked-seed", metavar="N", type=int, help="Use this seed instead.")
     add(
         "--acked-results",
@@ -53,7 +53,7 @@ def acked(request: pytest.FixtureRequest) -> Iterator["Acked"]:
         if len(marker.args) > 1:
             pytest.fail("the marker `acked` takes one scenario file, and fields by name", pytrace=False)
         marked |= dict(zip(("scenario",), marker.args, strict=False)) | dict(marker.kwargs)
-    forced = {"machines": option.acked_machines, "seed": option.acked_seed}
+    forced = {"backend": option.acked_backend, "seed": option.acked_seed}
     fixture = request.node.stash[_ACKED] = Acked(
         test=request.node.name,
         base=request.path.parent,

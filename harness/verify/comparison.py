@@ -48,7 +48,7 @@ _DEAD = FaultStep(fault="kill", target="$slow", at_s=2.6, for_s=0.8, bind="dead"
 def cells(plan: Plan) -> Iterator[VerifyRun]:
     """Yield the cells that only the comparison needs. A plan that names columns, cases or scenarios has none."""
     modes = [mode for mode in MODES if not plan.modes or mode in plan.modes]
-    if len(modes) < 2 or not plan.by_default or plan.cases or plan.scenarios:
+    if len(modes) < 2 or not plan.by_default or plan.examples or plan.scenarios:
         return
     yield from (_cell(plan, mode) for mode in modes)
 
@@ -61,7 +61,7 @@ def _cell(plan: Plan, mode: Mode) -> VerifyRun:
         system=plan.system,
         mode=mode,
         nodes=plan.nodes,
-        machines=plan.machines[0],
+        backend=plan.backends[0],
         clients=16,  # enough that a waiting write does not delay the next call
         rate=50.0,
         time_limit_s=3.5,
@@ -72,9 +72,9 @@ def _cell(plan: Plan, mode: Mode) -> VerifyRun:
     return VerifyRun(name=name, cell=name, scenario=scenario)
 
 
-def of(done: Sequence[tuple[VerifyRun, RunResult]], machines: str) -> Comparison | None:
-    """Return the comparison on one kind of machines, or None if the matrix has fewer than two of its modes."""
-    matrix = [(cell, result) for cell, result in done if cell.fault and cell.scenario.machines == machines]
+def of(done: Sequence[tuple[VerifyRun, RunResult]], backend: str) -> Comparison | None:
+    """Return the comparison on one backend, or None if the matrix has fewer than two of its modes."""
+    matrix = [(cell, result) for cell, result in done if cell.fault and cell.scenario.backend == backend]
     by_name = {cell.name: result for cell, result in done}
     columns = [
         _ModeRuns(mode, rows, by_name)
@@ -100,7 +100,7 @@ class _ModeRuns(Struct, frozen=True):
     matrix: Sequence[tuple[VerifyRun, RunResult]]
     by_name: Mapping[str, RunResult]
 
-    def failure(self, name: str) -> tuple[str, RunResult]:
+    def fault_scenario(self, name: str) -> tuple[str, RunResult]:
         """Return the name and the result of a failure's cell, if it lost writes or passed."""
         for cell, result in self.matrix:
             if cell.fault == name and (
@@ -147,8 +147,8 @@ def _copies(runs: _ModeRuns) -> MeasuredValue:
     return MeasuredValue(f"{fewest} of {cell.scenario.nodes} disks", detail, cell.name)
 
 
-def _loss(runs: _ModeRuns, failure: str) -> MeasuredValue:
-    name, result = runs.failure(failure)
+def _loss(runs: _ModeRuns, fault_scenario: str) -> MeasuredValue:
+    name, result = runs.fault_scenario(fault_scenario)
     detail = f"{result.lost:,} of {result.looked_for:,} in this run"
     return MeasuredValue("loses writes" if result.lost else "loses nothing", detail, name)
 
@@ -171,7 +171,7 @@ def _best_for(runs: _ModeRuns) -> MeasuredValue:
     for cell, result in runs.matrix:
         if result.verdict is Verdict.FAILED:
             return MeasuredValue("no advice", "a cell of this mode fails", cell.name)
-    if runs.failure(_PRIMARY_DESTROYED)[1].lost:
+    if runs.fault_scenario(_PRIMARY_DESTROYED)[1].lost:
         return MeasuredValue("data that you can afford to lose", "caches, metrics, copies at a distant site")
     for cell, result in runs.matrix:
         if (
@@ -180,7 +180,7 @@ def _best_for(runs: _ModeRuns) -> MeasuredValue:
             and cell.fault in fault_scenarios.of_system(cell.scenario.system)
         ):
             return MeasuredValue("no advice", f"it loses writes in {cell.fault}", cell.name)
-    if runs.failure(_POWER_TOO)[1].lost:
+    if runs.fault_scenario(_POWER_TOO)[1].lost:
         return MeasuredValue(
             "data that must survive one machine's loss", "replicas with separate power supplies"
         )

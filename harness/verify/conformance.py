@@ -114,7 +114,7 @@ async def _start(subject: Subject) -> str:
 
 
 async def _ports(subject: Subject) -> str:
-    if assembly.is_endpoints(subject.scenario.machines) or assembly.is_simulator(subject.scenario.machines):
+    if assembly.is_endpoints(subject.scenario.backend) or assembly.is_simulator(subject.scenario.backend):
         return "these machines have no ports to compare"
     ports = subject.system.ports
     for node, machine in subject.cluster.machines.items():

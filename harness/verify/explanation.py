@@ -63,19 +63,21 @@ class Explainer:
         self, runs: Sequence[RunSummary], tried: Mapping[str, RunSummary], losses: LossesByMode, folder: Path
     ) -> ConfigAnswer:
         """Explain the runs of failures. `tried` has the runs of the remedy by name; all are below `folder`."""
-        runs = [run for run in runs if run.fault in losses.failures]
+        runs = [run for run in runs if run.fault in losses.fault_scenarios]
         remedy = self.remedy(runs)
         wrong = (run for run in runs if run.verdict is Verdict.FAILED or self._behind(run))
         explained = [
             self._explain(
-                run, losses.failures[str(run.fault)][0], remedy, tried.get(REMEDY + run.name), folder
+                run, losses.fault_scenarios[str(run.fault)][0], remedy, tried.get(REMEDY + run.name), folder
             )
             for run in wrong
         ]
         explained.sort(key=lambda each: (not each.lost, not each.too_few_copies))
         blamed = {cause.effect for each in explained for cause in each.causes}
         untested = (
-            each for each in self._risks if each.effect not in blamed and (each.failures or not each.log)
+            each
+            for each in self._risks
+            if each.effect not in blamed and (each.fault_scenarios or not each.log)
         )
         snippet, full_snippet = self._snippets(remedy, runs, tried)
         return ConfigAnswer(
@@ -97,7 +99,9 @@ class Explainer:
         if run.measurement:
             return [risk for risk in self._risks if run.measurement.broken.intersection(risk.skips)]
         return [
-            risk for risk in self._risks if run.fault in risk.failures and (run.lost or _lacks_copies(run))
+            risk
+            for risk in self._risks
+            if run.fault in risk.fault_scenarios and (run.lost or _lacks_copies(run))
         ]
 
     def _snippets(
@@ -144,7 +148,7 @@ class Explainer:
                         change if each.remedy else "",
                     )
                     for each in hidden
-                    if run.fault in each.failures
+                    if run.fault in each.fault_scenarios
                 )
         others = (
             cause.title
@@ -152,7 +156,7 @@ class Explainer:
             if cause.verdict is Verdict.FAILED and cause.checker != EXPECTATIONS and not run.lost
         )
         return Explanation(
-            failure=str(run.fault),
+            fault_scenario=str(run.fault),
             what=what,
             cell=run.name,
             lost=run.lost,
@@ -170,12 +174,14 @@ class Explainer:
 
     def _describe_untested(self, risk: Risk, runs: Sequence[RunSummary]) -> str:
         text = f"{self._settings.get(risk.setting, risk.setting)}: " * bool(risk.setting) + risk.effect
-        if any(run.fault in risk.failures and _was_judged(run) for run in runs):
+        if any(run.fault in risk.fault_scenarios and _was_judged(run) for run in runs):
             text += " No run showed that."
-        elif risk.failures:
-            text += f" It takes one of these failures, and Acked judged none: {', '.join(risk.failures)}."
+        elif risk.fault_scenarios:
+            text += (
+                f" It takes one of these failures, and Acked judged none: {', '.join(risk.fault_scenarios)}."
+            )
         text += f" Untried remedy: {self._describe_change(risk, self.remedy(runs))}." if risk.remedy else ""
-        return text + (f" To see it: acked run {risk.case}" if risk.case else "")
+        return text + (f" To see it: acked run {risk.known_issue}" if risk.known_issue else "")
 
     def _assumed(self) -> Iterator[str]:
         yield f"Acked assumed {plural(self._cluster.nodes, 'node')} (--nodes), with the same file on each."
@@ -188,9 +194,7 @@ class Explainer:
 def plan_trial(planned: VerifyRun, scenario: Scenario) -> VerifyRun:
     """Return the run that repeats a cell with the `scenario` of a remedy. It is no part of the verdict."""
     name = REMEDY + planned.name
-    scenario = replace(
-        scenario, name=name, machines=planned.scenario.machines, expect=planned.scenario.expect
-    )
+    scenario = replace(scenario, name=name, backend=planned.scenario.backend, expect=planned.scenario.expect)
     return replace(planned, name=name, cell=name, scenario=scenario, purpose=Purpose.AUXILIARY)
 
 

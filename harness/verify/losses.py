@@ -9,7 +9,7 @@ from harness.history.record.batch_result import CellResult, CellState, LossesByM
 from harness.history.record.result import Fact
 from harness.history.record.summary import RunSummary
 from harness.report import overview, summary_text
-from harness.scenario.builtin.fault_scenarios import NO_FAILURES, of_system
+from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS, of_system
 from harness.scenario.builtin.probe import PROBE
 from harness.scenario.builtin.steps import Group
 from harness.scenario.scenario import Claim
@@ -20,22 +20,28 @@ from harness.verify.verify_run import VerifyRun
 
 def losses_by_mode(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) -> LossesByMode | None:
     """Return the answer for each mode, or None if no failure was planned."""
-    failures = {name: each for run in planned for name, each in of_system(run.scenario.system).items()}
-    runs = [run for run in planned if run.fault in failures]
-    several = len({run.scenario.machines for run in runs}) > 1
+    fault_scenarios = {name: each for run in planned for name, each in of_system(run.scenario.system).items()}
+    runs = [run for run in planned if run.fault in fault_scenarios]
+    several = len({run.scenario.backend for run in runs}) > 1
     rows: dict[str, list[VerifyRun]] = {}
     for run in runs:
-        rows.setdefault(run.scenario.mode + f" on {run.scenario.machines} machines" * several, []).append(run)
+        rows.setdefault(run.scenario.mode + f" on {run.scenario.backend} machines" * several, []).append(run)
     if not rows:
         return None
     named = {run.fault for run in runs}
     return LossesByMode(
         modes={mode: _describe(row, cells, counted=False) for mode, row in rows.items() if named != {PROBE}},
-        failures={name: (each.what, each.asks) for name, each in failures.items() if name in named},
+        fault_scenarios={
+            name: (each.what, each.asks) for name, each in fault_scenarios.items() if name in named
+        },
         groups={
             group.value: names
             for group in Group
-            if (names := tuple(name for name in failures if name in named and failures[name].group is group))
+            if (
+                names := tuple(
+                    name for name in fault_scenarios if name in named and fault_scenarios[name].group is group
+                )
+            )
         },
     )
 
@@ -46,7 +52,7 @@ def count_losses(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) -> I
     The baseline and the cells that are not `planned` never count as passes, but their troubles are named.
     """
     by_name = {cell.name: cell for cell in cells}
-    tests = [run for run in planned if run.fault not in NO_FAILURES]
+    tests = [run for run in planned if run.fault not in WITHOUT_FAULTS]
     runs = [run for run in tests if run.fault in of_system(run.scenario.system)]
     asked = [run for run in runs if by_name[run.cell].state.counts]
     if names := {run.fault for run in asked}:
@@ -85,12 +91,12 @@ def headline(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) -> str:
 
 def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer]:
     """Yield what the probes among these runs have measured. Each title ends with the `suffix`."""
-    several = len({run.machines for run in runs}) > 1
+    several = len({run.backend for run in runs}) > 1
     for run in runs:
         if run.measurement:
-            title = run.mode + f" on {run.machines} machines" * several + suffix
+            title = run.mode + f" on {run.backend} machines" * several + suffix
             found = ProbeAnswer(title=title, folder=run.folder, measurement=run.measurement)
-            alike = (each for each in runs if (each.mode, each.machines) == (run.mode, run.machines))
+            alike = (each for each in runs if (each.mode, each.backend) == (run.mode, run.backend))
             facts = (fact for each in alike if each.fault == "replicas-down" for fact in each.premises)
             tried = next((fact for fact in facts if fact.that == Claim.TRIED and fact.met), None)
             if tried and any(each.promised for each in run.measurement.copies[1:]):
@@ -143,9 +149,9 @@ def _describe(planned: Sequence[VerifyRun], cells: Sequence[CellResult], *, coun
     names, told = {each.fault for each in planned}, set(losing)
     harmless = names - {*losing, *broken, *unjudged}
     if losing:
-        share = f"{len(losing)} of {plural(len(names - NO_FAILURES | told), 'failure')}"
+        share = f"{len(losing)} of {plural(len(names - WITHOUT_FAULTS | told), 'failure')}"
         text = f"loses acknowledged writes in {share if counted else ', '.join(losing.values())}"
-    elif count := len(harmless - NO_FAILURES):
+    elif count := len(harmless - WITHOUT_FAULTS):
         text = f"loses no acknowledged write in {plural(count, 'failure')}"
     else:
         text = "loses no acknowledged write without a failure" if harmless else "passed no failure"

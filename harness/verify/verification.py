@@ -6,7 +6,7 @@ from pathlib import Path
 from msgspec.structs import asdict, replace
 
 from harness import plugins
-from harness.api.backend import MachineKind
+from harness.api.backend import Backend
 from harness.api.contract import Mode
 from harness.api.system import System
 from harness.batch import conclusion, known_bad
@@ -63,8 +63,8 @@ class Verification(ListedRuns[VerifyRun]):
         self._notes: dict[str, None] = {}
         cells = [cell for mode in plan.modes or Mode if columns for cell in self._row(mode, columns)]
         modes = tuple(dict.fromkeys(cell.scenario.mode for cell in cells if not cell.skipped))
-        cells = [*map(self._changed, _own(plan)), *cells, *map(self._changed, _cases(plan))]
-        self._tests = [_on(kind, cell, plan) for cell in cells for kind in plan.machines]
+        cells = [*map(self._changed, _own(plan)), *cells, *map(self._changed, _examples(plan))]
+        self._tests = [_on(backend, cell, plan) for cell in cells for backend in plan.backends]
         measurements = comparison.cells(replace(plan, modes=modes)) if modes else ()
         runs = [*self._tests, *map(self._changed, measurements)]
         lacking = any(column.name in self._not_applicable for column in columns)
@@ -90,7 +90,7 @@ class Verification(ListedRuns[VerifyRun]):
     def conclude(self, batch: Batch) -> VerifyResult:
         """Return the result, with the comparison of modes."""
         batch = known_bad.heed(
-            batch, {each.cell: (each.fault, each.scenario.machines) for each in self._tests}
+            batch, {each.cell: (each.fault, each.scenario.backend) for each in self._tests}
         )
         plan, made = self._plan, {run.summary.name: run.summary for run in batch.runs}
         done = [(each, made[each.name]) for each in self.runs if each.name in made]
@@ -117,7 +117,7 @@ class Verification(ListedRuns[VerifyRun]):
             probes=(*probes([run for _, run in done]), *probes(trials, " with the remedy")),
             comparison=None
             if only_probes
-            else comparison.of(list(_recorded(done, batch.folder)), plan.machines[0]),
+            else comparison.of(list(_recorded(done, batch.folder)), plan.backends[0]),
             answer=losses_by_mode(self.runs, result.cells),
             sections=(
                 Section("Modes without a failover", () if is_gap else lines),
@@ -129,7 +129,7 @@ class Verification(ListedRuns[VerifyRun]):
         )
         if self._explainer and (losses := result.answer):
             runs = [run for _, run in done]
-            asked = [each for each in self.runs if each.fault in losses.failures]
+            asked = [each for each in self.runs if each.fault in losses.fault_scenarios]
             gaps = () if result.verdict is Verdict.FAILED else result.gaps[:1]
             rest = gaps if len(asked) == len(self.runs) else (result.headline,)
             result = replace(
@@ -137,7 +137,7 @@ class Verification(ListedRuns[VerifyRun]):
                 headline="; ".join((headline(asked, result.cells), *rest)),
                 configuration=self._explainer.answer(runs, self._ended, losses, batch.folder),
             )
-        if all(map(assembly.is_simulator, plan.machines)):
+        if all(map(assembly.is_simulator, plan.backends)):
             result = replace(result, headline=f"{result.headline}; {_SIMULATED}")
         return VerifyResult(
             **asdict(result),
@@ -164,7 +164,7 @@ class Verification(ListedRuns[VerifyRun]):
             system=plan.system,
             mode=mode,
             nodes=plan.nodes,
-            machines=plan.machines[0],
+            backend=plan.backends[0],
             time_limit_s=plan.time_limit_s,
             operation_timeout_s=plan.operation_timeout_s,
             rate=plan.rate,
@@ -217,7 +217,7 @@ def _is_refused(scenario: Scenario) -> bool:
 
 def _require_plugins(plan: Plan) -> None:
     named: list[tuple[str, type[plugins.Plugin], str]] = [
-        ("machines", MachineKind, each) for each in plan.machines
+        ("backend", Backend, each) for each in plan.backends
     ]
     named.append(("system", System, plan.system))
     for option, base, name in named:
@@ -236,34 +236,34 @@ def _own(plan: Plan) -> Iterator[VerifyRun]:
         yield VerifyRun(name=scenario.name, cell=scenario.name, scenario=scenario)
 
 
-def _cases(plan: Plan) -> Iterator[VerifyRun]:
-    """Yield the cases that the plan names. Otherwise `full` gives the system's own cases of the chosen modes."""
-    own = plugins.load(System, plan.system).cases
-    if not plan.cases and not (plan.full and plan.by_default and own):
+def _examples(plan: Plan) -> Iterator[VerifyRun]:
+    """Yield the examples that the plan names. Otherwise `full` gives the system's own for the chosen modes."""
+    own = plugins.load(System, plan.system).examples
+    if not plan.examples and not (plan.full and plan.by_default and own):
         return
-    cases = [
+    examples = [
         scenario_file.parse(text, f"textbook/{name}") for name, text in matrix.textbook_texts(plan.system)
     ]
-    matrix.refuse_unknown("case", plan.cases, tuple(case.name for case in cases))
-    for case in cases:
-        if case.name in plan.cases if plan.cases else not plan.modes or case.mode in plan.modes:
-            scenario = replace(case, seed=matrix.seed_of(plan.seed, case.name), system=plan.system)
-            yield VerifyRun(name=case.name, cell=case.name, scenario=scenario)
+    matrix.refuse_unknown("scenario", plan.examples, tuple(example.name for example in examples))
+    for example in examples:
+        if example.name in plan.examples if plan.examples else not plan.modes or example.mode in plan.modes:
+            scenario = replace(example, seed=matrix.seed_of(plan.seed, example.name), system=plan.system)
+            yield VerifyRun(name=example.name, cell=example.name, scenario=scenario)
 
 
-def _on(kind: str, cell: VerifyRun, plan: Plan) -> VerifyRun:
-    """Return the cell for one kind of machines, with the expectation that the plan asks for."""
-    name = cell.name if len(plan.machines) == 1 else f"{cell.name}-{kind}"
+def _on(backend: str, cell: VerifyRun, plan: Plan) -> VerifyRun:
+    """Return the cell for one backend, with the expectation that the plan asks for."""
+    name = cell.name if len(plan.backends) == 1 else f"{cell.name}-{backend}"
     expect = {"loss": "none"} if plan.expect_no_loss else cell.scenario.expect
-    scenario = replace(cell.scenario, name=name, machines=kind, expect=expect)
+    scenario = replace(cell.scenario, name=name, backend=backend, expect=expect)
     return replace(cell, name=name, cell=name, title=cell.name, scenario=scenario)
 
 
 def _premises_suffice(plan: Plan) -> bool:
     """Return whether the plan names failures, and each of them asks its question without a failover."""
     known = fault_scenarios.of_system(plan.system)
-    named = [known[name] for name in plan.failures if name not in fault_scenarios.NO_FAILURES]
-    only_these = named and not (plan.faults or plan.cases or plan.scenarios)
+    named = [known[name] for name in plan.fault_scenarios if name not in fault_scenarios.WITHOUT_FAULTS]
+    only_these = named and not (plan.faults or plan.examples or plan.scenarios)
     return bool(only_these) and all(each.may_wait or not each.failover for each in named)
 
 
@@ -282,15 +282,15 @@ def _without_failover(
 def _why_no_failover(runs: Sequence[VerifyRun], wanted: Sequence[VerifyRun]) -> str:
     losing = [
         name
-        for name, failure in fault_scenarios.of_system(runs[0].scenario.system).items()
-        if failure.failover
+        for name, fault_scenario in fault_scenarios.of_system(runs[0].scenario.system).items()
+        if fault_scenario.failover
     ]
     if tried := [run.name for run in runs if run.fault in losing]:
         return f"no node took over: see {', '.join(tried)}"
     if any(run.fault in losing and run.scenario.mode is runs[0].scenario.mode for run in wanted):
         return "no cell that loses the primary was judged"
     lacking = matrix.lacks(runs[0].scenario, MatrixColumn(losing[0]))
-    return lacking or f"no fault caused one: add --failure {losing[0]}"
+    return lacking or f"no fault caused one: add --scenario {losing[0]}"
 
 
 def _recorded(

@@ -1,7 +1,7 @@
 """The one implementation of `harness.api.machine.Machine` for real processes: a client of the agent's service.
 
 Local machines call the service in-process. SSH and Vagrant machines call it over a channel. Their subclasses add
-only the abilities that the other kinds lack.
+only the abilities that the other backends lack.
 
 Copies files from a machine, which is not trusted.
 

@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 
 from typing_extensions import override
 
-from harness.api import Cluster, ClusterConfig, Machine, MachineKind, UsageError
+from harness.api import Backend, Cluster, ClusterConfig, Machine, UsageError
 
 
 class ExternalMachine(Machine):
@@ -24,13 +24,13 @@ class ExternalMachine(Machine):
         return ()
 
     def _no_shell(self, *_: Any, **__: Any) -> NoReturn:
-        raise UsageError(ExternalMachines.no_shell)
+        raise UsageError(ExternalBackend.no_shell)
 
     run = put = get = exists = flush = start = terminate = _no_shell
     address = directory = property(_no_shell)
 
 
-class ExternalMachines(MachineKind):
+class ExternalBackend(Backend):
     """The addresses of servers that somebody else runs."""
 
     no_shell = "external machines have no shell: use a system that only connects, such as `managed`"
@@ -43,7 +43,7 @@ class ExternalMachines(MachineKind):
 class ExternalCluster(Cluster):
     """Endpoints. The clients use the network of the harness's host."""
 
-    kind = "external"
+    backend = "external"
     machines: Mapping[str, Machine] = {}
     missing: Mapping[str, str] = {}
 

@@ -1,4 +1,4 @@
-"""The times of the stalls of one disk's flushes, which every kind of machine keeps on the harness's clock."""
+"""The times of the stalls of one disk's flushes, which every backend keeps on the harness's clock."""
 
 from collections.abc import Callable
 

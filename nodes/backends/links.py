@@ -3,7 +3,7 @@
 Every packet has a random latency. Faults are added under keys: a cut drops packets, a clog holds them until it
 ends, and `PacketFaults` delay, lose, duplicate, reorder and throttle them.
 
-The bookkeeping of cuts and packet faults that the kinds of machines share.
+The bookkeeping of cuts and packet faults that the backends share.
 """
 
 import asyncio

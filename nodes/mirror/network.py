@@ -156,7 +156,7 @@ def serve(
 ) -> None:
     """Answer requests for ever, with a thread for each connection. Without a `secret`, anybody may ask.
 
-    Strangers from other addresses can't displace the connections of the `machines`.
+    Strangers from other addresses can't displace the connections of the `backend`.
     """
     listener = socket.create_server(address, family=socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
     strangers: dict[Connection, None] = {}

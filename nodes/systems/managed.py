@@ -129,8 +129,8 @@ class ManagedSystem(api.System):
         return replace(contract, promise="on every server that can take over")
 
     async def setup(self, cluster: api.Cluster) -> None:
-        if cluster.kind != "external":
-            raise UsageError("the system managed starts no server: set machines: external")
+        if cluster.backend != "external":
+            raise UsageError("the system managed starts no server: set backend: external")
         self._url = self._url or os.environ.get(self._variable, "")
         if (dialect := _dialect_of(self._url)) is None:
             raise UsageError(f"the environment variable {self._variable} must hold a URL that {_SCHEMES}")

@@ -249,7 +249,7 @@ class ReferenceSystem(System):
     name = "reference"
     switchover_by = "the store's own command"
     simulated_program = "nodes.reference"
-    cases = Path(__file__).with_name("textbook")
+    examples = Path(__file__).with_name("textbook")
     planted_bugs = bugs.BUGS
     controls = (Control("primary-destroyed", Mode.ASYNC), Control("primary-isolated", Mode.ASYNC))
     unsafe_settings = ("code",)

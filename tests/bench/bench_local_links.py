@@ -12,7 +12,7 @@ from pathlib import Path
 
 from harness.api.capabilities import PacketFaults
 from harness.api.machine import ClusterConfig
-from nodes.backends.local import LocalCluster, LocalMachines
+from nodes.backends.local import LocalBackend, LocalCluster
 
 SERVE = """
 import socket, threading
@@ -70,6 +70,6 @@ async def main(folder: Path) -> None:
 
 
 if __name__ == "__main__":
-    LocalMachines.enter()
+    LocalBackend.enter()
     with tempfile.TemporaryDirectory() as temporary:
         asyncio.run(main(Path(temporary)))

@@ -1,4 +1,4 @@
-"""How long machines of kind local take to come up, to run a command, to be broken, and to go down.
+"""How long local machines take to come up, to run a command, to be broken, and to go down.
 
     python -m tests.bench.bench_local_up [MACHINES] [ROUNDS]
 
@@ -15,7 +15,7 @@ from collections.abc import Awaitable
 from pathlib import Path
 
 from harness.api.machine import ClusterConfig
-from nodes.backends.local import LocalCluster, LocalMachines
+from nodes.backends.local import LocalBackend, LocalCluster
 
 
 class Times:
@@ -63,6 +63,6 @@ async def main(machines: int, rounds: int) -> None:
 
 
 if __name__ == "__main__":
-    LocalMachines.enter()
+    LocalBackend.enter()
     given = [int(argument) for argument in sys.argv[1:]]
     asyncio.run(main(*[*given, *[5, 5][len(given) :]]))

@@ -25,7 +25,7 @@ from harness.report import run_page
 SCENARIO = """
 name: million
 mode: semi_sync
-machines: sim
+backend: sim
 settings: {bug: promote-the-shortest-log}
 workload: {name: append, clients: 16, rate: 2000}
 time_limit_s: 6

@@ -17,7 +17,7 @@ from pathlib import Path
 from harness.api.contract import Mode
 from harness.api.machine import ClusterConfig
 from harness.api.system import SystemConfig, set_up
-from nodes.backends.local import LocalCluster, LocalMachines
+from nodes.backends.local import LocalBackend, LocalCluster
 from nodes.systems.reference import ReferenceSystem
 
 NODES = ("n1", "n2", "n3")
@@ -80,7 +80,7 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=50)
     parser.add_argument("--seconds", type=float, default=5.0)
     options = parser.parse_args()
-    LocalMachines.enter()
+    LocalBackend.enter()
     for mode in options.mode or list(Mode):
         asyncio.run(measure(mode, options.clients, options.seconds))
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from harness.api.contract import Mode
 from harness.api.machine import ClusterConfig
 from harness.api.system import SystemConfig, set_up
-from nodes.backends.local import LocalCluster, LocalMachines
+from nodes.backends.local import LocalBackend, LocalCluster
 from nodes.systems.reference import ReferenceSystem
 from tests.bench.bench_store import NODES, used
 
@@ -63,7 +63,7 @@ def main() -> None:
     parser.add_argument("--keys", type=int, default=1000)
     parser.add_argument("--value-bytes", type=int, default=1000)
     options = parser.parse_args()
-    LocalMachines.enter()
+    LocalBackend.enter()
     asyncio.run(measure(options.seconds, options.keys, options.value_bytes))
 
 

@@ -40,7 +40,7 @@ class Crash(Kill):
 def run(folder: Path, step: str, more: str = "") -> int:
     (folder / "mine.py").write_text(MINE)
     (folder / "s.yaml").write_text(
-        "name: s\nsystem: ./mine.py:Mine\nmode: async\nmachines: sim\nworkload: {rate: 30}\n"
+        "name: s\nsystem: ./mine.py:Mine\nmode: async\nbackend: sim\nworkload: {rate: 30}\n"
         f"faults:\n  - {{{step}, at_s: 1, for_s: 2}}\n{more}"
     )
     return main(["run", str(folder / "s.yaml"), "--results", str(folder / "runs")])

@@ -19,7 +19,7 @@ STEPS = (
 @pytest.mark.parametrize(("mode", "clients"), [(Mode.ASYNC, 8), (Mode.ASYNC, 1), (Mode.SEMI_SYNC, 8)])
 def test_the_old_primary_gets_writes_until_the_operator_stops_it(tmp_path, mode, clients):
     plan = {"faults": STEPS, "settings": {"failover": "manual"}, "rate": 40, "time_limit_s": 7}
-    recording = Recording(tmp_path, Scenario(name="x", mode=mode, machines="sim", clients=clients, **plan))
+    recording = Recording(tmp_path, Scenario(name="x", mode=mode, backend="sim", clients=clients, **plan))
     assert lifecycle.perform(recording).verdict is Verdict.PASSED
     pin, _, promotion = sorted(recording.episodes, key=lambda episode: episode.id)
     assert promotion.candidates == ("n2", "n3")

@@ -53,7 +53,7 @@ def simulate(
     scenario = Scenario(
         name="x",
         mode=mode,
-        machines="sim",
+        backend="sim",
         clients=5,
         rate=40,
         time_limit_s=time_limit_s,

@@ -21,9 +21,9 @@ def test_a_link_into_a_hidden_folder_is_hidden(tmp_path: Path) -> None:
 
 
 def test_an_adapter_that_the_machines_cannot_see_is_refused() -> None:
-    scenario = Scenario(name="mine", mode="sync", machines="local", system="/run/job/mine.py:Mine")
+    scenario = Scenario(name="mine", mode="sync", backend="local", system="/run/job/mine.py:Mine")
     with pytest.raises(UsageError, match="/run/job can't be seen on the machines, which have their own /run"):
-        assembly.machine_kind(scenario)
+        assembly.backend(scenario)
 
 
 def test_without_a_temporary_folder_the_variable_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

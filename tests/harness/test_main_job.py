@@ -16,9 +16,9 @@ pytestmark = [pytest.mark.main_job, pytest.mark.needs("machines")]
 ACKED = (sys.executable, "-m", "harness")
 
 
-def cell(folder: Path, mode: str, failure: str, *options: str, code: int = 0) -> dict[str, Any]:
+def cell(folder: Path, mode: str, fault_scenario: str, *options: str, code: int = 0) -> dict[str, Any]:
     """Run one cell of the matrix, and return the summary of its run."""
-    argv = [*ACKED, "verify", "--json", f"--mode={mode}", f"--failure={failure}", *options]
+    argv = [*ACKED, "verify", "--json", f"--mode={mode}", f"--scenario={fault_scenario}", *options]
     done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
     assert done.returncode == code, done.stderr
     (only,) = json.loads(done.stdout)["cells"]

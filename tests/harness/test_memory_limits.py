@@ -29,7 +29,7 @@ def test_the_memory_limit_refuses_large_allocations_and_is_restored_afterwards()
 def test_a_run_whose_history_does_not_fit_is_inconclusive(tmp_path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     scenario = tmp_path / "s.yaml"
-    scenario.write_text("name: small\nmachines: sim\nmode: quorum\ntime_limit_s: 1\n")
+    scenario.write_text("name: small\nbackend: sim\nmode: quorum\ntime_limit_s: 1\n")
     assert command_line.main(["run", str(scenario)]) == 0
     folder = tmp_path / "runs" / "latest"
     calls = (folder / "history.jsonl").read_text().count('"call":')

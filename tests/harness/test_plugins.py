@@ -25,7 +25,7 @@ def test_an_unknown_plugin_name_lists_the_installed_ones_and_the_nearest() -> No
         UsageError, match=r"no fault is called 'kil' \(installed: .*kill.*\); did you mean 'kill'"
     ):
         plugins.lookup("acked.faults", "kil")
-    with pytest.raises(UsageError, match=r"no kind of machines is called 'zzz' \(installed: [^;]*\)$"):
+    with pytest.raises(UsageError, match=r"no backend is called 'zzz' \(installed: [^;]*\)$"):
         plugins.lookup("acked.backends", "zzz")
 
 

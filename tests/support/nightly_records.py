@@ -22,7 +22,7 @@ def day(number):
 
 
 def cell(name, mode="sync", rotation=None):
-    return NightCell(name=name, scenario=name, system="db", mode=mode, machines="sim", rotation=rotation)
+    return NightCell(name=name, scenario=name, system="db", mode=mode, backend="sim", rotation=rotation)
 
 
 def run(name, *keys, seed=1, on=0, seconds=1.0, hung=False, doubt=False, losing=(), folder=None, **more):

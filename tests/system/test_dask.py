@@ -30,7 +30,7 @@ with warnings.catch_warnings():
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("default")]
 
-SHORT = Scenario(name="short", mode=Mode.QUORUM, machines="sim", rate=20.0, time_limit_s=1.0)
+SHORT = Scenario(name="short", mode=Mode.QUORUM, backend="sim", rate=20.0, time_limit_s=1.0)
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +52,7 @@ def acked(cluster: Any, folder: Path, *args: str) -> dict[str, Any]:
 
 
 def test_the_runs_of_a_verification_come_back_with_their_pages(cluster: Any, tmp_path: Path) -> None:
-    options = ("--machines", "sim", "--mode", "quorum", "--failure", "none", "--time-limit", "2")
+    options = ("--backend", "sim", "--mode", "quorum", "--scenario", "none", "--time-limit", "2")
     result = acked(cluster, tmp_path, "verify", *options)
     assert result["verdict"] == "passed", result["headline"]
     run = Path(result["folder"], result["cells"][0]["example"]["folder"])

@@ -5,7 +5,7 @@ import asyncio
 import click
 
 from harness import plugins
-from harness.api.backend import MachineKind
+from harness.api.backend import Backend
 from harness.cli import batch_options, options
 from harness.cli.display import print_result
 from harness.errors import UsageError
@@ -16,19 +16,25 @@ command = click.Group(help=__doc__, commands=plugins.import_builtin("cluster-com
 
 
 @command.command()
-@click.option("--machines", default=scenario.HOSTS_BACKEND, metavar="KIND", help="Kind of machines.")
+@click.option(
+    "--backend",
+    "name",
+    default=scenario.HOSTS_BACKEND,
+    metavar="NAME",
+    help="The backend that provides the machines.",
+)
 @batch_options.with_host_options
 @options.as_json
-def clean(*, machines: str, hosts: batch_options.HostOptions | None, as_json: bool) -> int:
+def clean(*, name: str, hosts: batch_options.HostOptions | None, as_json: bool) -> int:
     """Heal the hosts, and remove Acked's processes and files."""
     if hosts is None:
         raise UsageError(batch_options.NO_HOSTS)
-    kind = plugins.make(MachineKind, machines)
-    if plugins.implements(kind, MachineKind.on_hosts):
-        kind = kind.on_hosts(hosts.hosts)
-    if not plugins.implements(kind, MachineKind.clean_up):
-        raise UsageError(f"machines of kind {machines} leave nothing on hosts")
-    errors = asyncio.run(kind.clean_up())
+    backend = plugins.make(Backend, name)
+    if plugins.implements(backend, Backend.on_hosts):
+        backend = backend.on_hosts(hosts.hosts)
+    if not plugins.implements(backend, Backend.clean_up):
+        raise UsageError(f"the backend {name} leaves nothing on hosts")
+    errors = asyncio.run(backend.clean_up())
     result = {"hosts": [{"host": host, "error": error} for host, error in errors.items()]}
     print_result(result, (error or f"{host}: clean" for host, error in errors.items()), as_json=as_json)
     return ExitCode.ERROR if any(errors.values()) else ExitCode.PASSED

@@ -15,7 +15,7 @@ from pathlib import Path
 import click
 
 from harness import plugins
-from harness.api.backend import MachineKind
+from harness.api.backend import Backend
 from harness.api.machine import Check
 from harness.api.system import System
 from harness.batch.availability import trial_folder
@@ -93,7 +93,7 @@ def _systems() -> Iterator[Check]:
 
 def _trial(results: Path) -> Iterator[Check]:
     """Try local machines as `acked verify` does before its first cell, and measure the disk."""
-    local = plugins.make(MachineKind, scenario.DEFAULT_BACKEND)
+    local = plugins.make(Backend, scenario.DEFAULT_BACKEND)
     try:
         local.refuse_folder(results)
         scratch = trial_folder(results)

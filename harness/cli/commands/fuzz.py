@@ -44,15 +44,15 @@ REAL_SEEDS = 20
 @batch_options.add()
 def command(*, batch: BatchOptions, seeds: int | None, first: int, **what: Any) -> int:
     system = batch.system or scenario.DEFAULT_SYSTEM
-    kind = batch.one_kind or scenario.DEFAULT_BACKEND
-    batch, _ = batches.with_answers(batch, system=system, machines=kind, nodes=what["nodes"] or NODES)
-    fuzz_target = target.fuzz_target(system=system, machines=batch.one_kind, changes=batch.changes, **what)
-    batches.check_kind(fuzz_target.machines, batch)
+    backend = batch.backend or scenario.DEFAULT_BACKEND
+    batch, _ = batches.with_answers(batch, system=system, backend=backend, nodes=what["nodes"] or NODES)
+    fuzz_target = target.fuzz_target(system=system, backend=batch.backend, changes=batch.changes, **what)
+    batches.check_backend(fuzz_target.backend, batch)
     fuzz_target = availability.fit(fuzz_target, what["faults"])
     if seeds is None and batch.budget_s is None:
-        seeds = DEFAULT_SEEDS if assembly.is_simulator(fuzz_target.machines) else REAL_SEEDS
+        seeds = DEFAULT_SEEDS if assembly.is_simulator(fuzz_target.backend) else REAL_SEEDS
     bug = f" with the planted bug {fuzz_target.settings[BUG]}" if BUG in fuzz_target.settings else ""
-    outline = [f"  {fuzz_target.system}{bug} on {fuzz_target.machines} machines"]
+    outline = [f"  {fuzz_target.system}{bug} on {fuzz_target.backend} machines"]
     modes = tuple(dict.fromkeys(what["modes"]))
     chosen = SuiteDefaults(
         "fuzz", first, (fuzz_target, first, modes), runs=seeds, shrink=True, outline=outline

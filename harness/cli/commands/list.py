@@ -1,11 +1,12 @@
-"""List the faults, checkers, modes, cases and more, or describe one.
+"""List the faults, checkers, modes, scenarios and more, or describe one.
 
-KIND is faults, checkers, modes, cases, systems, machines, workloads, bugs or schemas.
+KIND is faults, checkers, modes, scenarios, systems, backends, workloads, bugs or schemas.
 
-NAME is an entry of the list, or a class in a file: ./mine.py:MyFault. For cases, a part of a name, such as redis,
-lists the cases that have it. For schemas, NAME prints the JSON Schema of that command's --json output.
+NAME is an entry of the list, or a class in a file: ./mine.py:MyFault. For scenarios, a part of a name, such as
+redis, lists those that have it. For schemas, NAME prints the JSON Schema of that command's --json output.
 
-Faults, modes and cases say on which machines they work on this host. Acked starts no machines to find that out.
+Faults, modes, example scenarios and known issues say on which backends they work on this host. Acked starts no
+machines to find that out.
 """
 
 import json
@@ -36,10 +37,12 @@ def command(*, kind: str, name: str | None, as_json: bool) -> None:
 
 def _overview(listed: str, entries: Sequence[CatalogueEntry]) -> Iterator[str]:
     for entry in entries:
-        kinds = [
-            kind + "?" * (not each.works) for kind, each in entry.machines.items() if each.works is not False
+        backends = [
+            backend + "?" * (not each.works)
+            for backend, each in entry.backends.items()
+            if each.works is not False
         ]
-        where = f"  (here: {', '.join(kinds) or 'no machines'})" if entry.machines else ""
+        where = f"  (here: {', '.join(backends) or 'no backend'})" if entry.backends else ""
         yield entry.name + where
         yield "    " + re.sub(r"\. [A-Z].*", ".", entry.description[0])
         if SYSTEM in entry.facts:
@@ -47,11 +50,11 @@ def _overview(listed: str, entries: Sequence[CatalogueEntry]) -> Iterator[str]:
     yield ""
     reasons: dict[str, set[str]] = {}
     for entry in entries:
-        for kind, each in entry.machines.items():
-            reasons.setdefault(kind, set()).add(each.why if each.works is False else "")
+        for backend, each in entry.backends.items():
+            reasons.setdefault(backend, set()).add(each.why if each.works is False else "")
             if each.works is None:
-                reasons[f"{kind}?"] = {each.why}
-    yield from (f"{kind}: {why}" for kind, (why, *others) in reasons.items() if why and not others)
+                reasons[f"{backend}?"] = {each.why}
+    yield from (f"{backend}: {why}" for backend, (why, *others) in reasons.items() if why and not others)
     yield f"`acked list {listed} NAME` shows the details."
 
 
@@ -59,8 +62,8 @@ def _details(entry: CatalogueEntry) -> Iterator[str]:
     yield entry.name
     yield from (f"  {paragraph}" for paragraph in entry.description)
     words = {True: "works", False: "not here: ", None: "perhaps: "}
-    machines = {kind: words[each.works] + each.why for kind, each in entry.machines.items()}
-    for title, rows in (("In short", entry.facts), ("Machines on this host", machines)):
+    backends = {backend: words[each.works] + each.why for backend, each in entry.backends.items()}
+    for title, rows in (("In short", entry.facts), ("Backends on this host", backends)):
         if rows:
             yield from ("", title)
             width = max(map(len, rows))

@@ -2,7 +2,7 @@
 
 The same command resumes a night that was killed or interrupted. It also writes index.html in the results
 directory, a history page with a row for each test case and a column for each nightly run.
---system and --machines replace the lists of every entry, and --set changes every cell.
+--system and --backend replace the lists of every entry, and --set changes every cell.
 """
 
 from collections.abc import Sequence
@@ -94,7 +94,7 @@ def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightPlan:
     asked: dict[str, Sequence[Override]] = {}
 
     def ask(scenario: Scenario) -> Sequence[Override]:
-        key = repr((scenario.system, scenario.machines, scenario.config, scenario.settings))
+        key = repr((scenario.system, scenario.backend, scenario.config, scenario.settings))
         if runs and key not in asked:
             asked[key] = batches.ask_server(scenario, batch)
         return asked.get(key, ())
@@ -171,6 +171,6 @@ def _recall(folder: Path, plan: NightPlan, display: Display) -> tuple[NightHisto
 def _provision(suite: NightSuite) -> None:
     """Make the shared machines. If they do not come up, the night goes on, so that its report says why."""
     try:
-        steps.provision((each.machines, each.nodes) for each in suite.scenarios)
+        steps.provision((each.backend, each.nodes) for each in suite.scenarios)
     except NodeError as error:
         say(f"acked: {error}; each run will try to make its own machines", err=True)

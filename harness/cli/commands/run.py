@@ -1,8 +1,8 @@
 """Run scenarios and judge them.
 
-A SCENARIO is a file, the folder of a recorded run, or the name of a case that
-`acked list cases` shows. A simulation repeats exactly. On real machines the timing varies, so use --times to see
-how often a violation recurs.
+A SCENARIO is a file, the folder of a recorded run, or the name of an example scenario or a known issue that
+`acked list scenarios` shows. A simulation repeats exactly. On real machines the timing varies, so use --times to
+see how often a violation recurs.
 """
 
 import re
@@ -32,6 +32,7 @@ from harness.run import lifecycle
 from harness.run.progress import record_progress
 from harness.scenario import assembly, overrides, scenario, scenario_file, yaml_document
 from harness.scenario.builtin import known_issues, matrix
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario, files_named
 from harness.text import suggest
@@ -68,8 +69,8 @@ def command(
     folder: Path | None,
     steered: int | None,
 ) -> int:
-    if batch.hosts and not batch.machines:
-        batch = batch._replace(machines=(scenario.HOSTS_BACKEND,))
+    if batch.hosts and not batch.backends:
+        batch = batch._replace(backends=(scenario.HOSTS_BACKEND,))
     changes = [*batch.all_changes(), *([] if seed is None else [overrides.of_option("--seed", "seed", seed)])]
     sources = [_source(path, trust=trust) for path in paths]
     limited = batch.budget_s or batch.max_size
@@ -111,7 +112,7 @@ def _build(
     build = partial(scenario_file.build, source.content, str(source.path), base=source.path.parent)
     built = build(changes)
     # The `setup` of a system that can't be simulated would still act on this host.
-    real = not (assembly.is_simulator(built[0].machines) and built[1].simulated_program)
+    real = not (assembly.is_simulator(built[0].backend) and built[1].simulated_program)
     if source.recorded and real and not trust and assembly.has_unsafe_settings(built[0]):
         raise UsageError(f"{source.path}: a server's settings can run commands, so this run needs --trust")
     answers = batches.ask_server(built[0], batch)
@@ -137,9 +138,9 @@ def _run_here(
     """Make one run in this process. The runner does the same for each run of a batch."""
     (scenario, system, workload), text, as_json = built, source.content, batch.as_json
     on_hosts = batch.hosts.hosts if batch.hosts else None
-    kind = assembly.machine_kind(scenario, on_hosts)
-    kind.refuse_folder(folder or batch.results)
-    steps.provision([(scenario.machines, scenario.nodes)])
+    backend = assembly.backend(scenario, on_hosts)
+    backend.refuse_folder(folder or batch.results)
+    steps.provision([(scenario.backend, scenario.nodes)])
     folder = steps.new_folder(batch.results, scenario.name, scenario.seed, exactly=folder)
     if (
         not isinstance(text, str)
@@ -152,7 +153,7 @@ def _run_here(
     run = Recording(folder, scenario, system, workload)
     sys.stdout.flush()
     try:
-        kind.enter()
+        backend.enter()
     except KilledError as error:
         raise KilledError(f"{error}; {steps.check_hint(run)}") from error
     interrupts = steps.catch_signals()
@@ -176,13 +177,19 @@ def _run_here(
 
 
 def _scenario_path(path: Path) -> Path:
-    """Return the file of the case that `path` names. A file of the user's with that name comes first."""
+    """Return the file of the built-in scenario that `path` names, unless the user has a file of that name."""
     if path.suffix or path.name != str(path) or (path.exists() and not path.is_dir()):
         return path
-    cases = {file.stem: file for file in (*matrix.textbook_files(), *dict(known_issues.catalogue()))}
-    if path.name not in cases:
-        guess = suggest(path.name, cases) or ";"
-        raise UsageError(f"no file or case is called {path.name!r}{guess} `acked list cases` lists all cases")
-    if not cases[path.name].exists():
-        raise UsageError(f"the case {path} has no scenario yet; `acked list cases {path}` says why")
-    return cases[path.name]
+    if path.name in FAULT_SCENARIOS:
+        raise UsageError(f"{path} is a fault scenario; run it with `acked verify --scenario {path}`")
+    built_in = {file.stem: file for file in (*matrix.textbook_files(), *dict(known_issues.catalogue()))}
+    if path.name not in built_in:
+        guess = suggest(path.name, built_in) or ";"
+        raise UsageError(
+            f"no file or scenario is called {path.name!r}{guess} `acked list scenarios` lists all"
+        )
+    if not built_in[path.name].exists():
+        raise UsageError(
+            f"the known issue {path} has no scenario yet; `acked list scenarios {path}` says why"
+        )
+    return built_in[path.name]

@@ -99,18 +99,18 @@ def check(
     SYSTEM is a name, ./mine.yaml or ./mine.py:MySystem. The exit code is 1 if a step is wrong, and 2 if one could
     not be tried.
     """
-    fields = {"system": name, "machines": HOSTS_BACKEND if hosts else DEFAULT_BACKEND}
+    fields = {"system": name, "backend": HOSTS_BACKEND if hosts else DEFAULT_BACKEND}
     changes = [overrides.of_option(f"--{key}", key, value) for key, value in fields.items()]
     changes += map(overrides.of_set, assignments)
     scenario, system = _first_accepted([mode] if mode else _MODES, changes)
     display = Display(stderr=as_json)
     display.say(f"{system.name} in mode {scenario.mode}, on {plural(scenario.nodes, 'node')}")
-    kind = assembly.machine_kind(scenario, hosts.hosts if hosts else None)
-    kind.refuse_folder(results)
+    backend = assembly.backend(scenario, hosts.hosts if hosts else None)
+    backend.refuse_folder(results)
     folder = steps.new_folder(results, scenario.name, scenario.seed)
     sys.stdout.flush()
-    steps.provision([(scenario.machines, scenario.nodes)])
-    kind.enter()
+    steps.provision([(scenario.backend, scenario.nodes)])
+    backend.enter()
     alarms = asyncio.Queue[Death | str]()
     config = ClusterConfig(
         names=assembly.node_names(scenario.nodes),
@@ -123,9 +123,9 @@ def check(
     )
 
     async def main() -> list[conformance.StepResult]:
-        return await _run_steps(scenario, system, kind.cluster(config), alarms, display)
+        return await _run_steps(scenario, system, backend.cluster(config), alarms, display)
 
-    checked = lifecycle.on_loop_of(kind, main())
+    checked = lifecycle.on_loop_of(backend, main())
     steps.record_end(folder)
     verdict = merge(_VERDICTS.get(each.state, Verdict.PASSED) for each in checked)
     result = {"verdict": verdict, "steps": [each._asdict() for each in checked], "folder": str(folder)}
@@ -152,7 +152,7 @@ async def _run_steps(
     async with contextlib.AsyncExitStack() as teardown:
         teardown.push_async_callback(cluster.down)
         await cluster.up()
-        if not assembly.is_endpoints(scenario.machines):
+        if not assembly.is_endpoints(scenario.backend):
             teardown.enter_context(masking.withhold())
         async for each in conformance.check_adapter(scenario, system, cluster, alarms):
             checked.append(each)

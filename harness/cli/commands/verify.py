@@ -1,7 +1,7 @@
 """Run every mode of a system against every failure, and say which failures lose acknowledged writes.
 
-Each run is a cell of the report. If you name SCENARIO files, Acked runs those instead. Repeat --machines to
-compare several kinds of machines side by side. The default kind is local, or ssh if you name hosts.
+Each run is a cell of the report. If you name SCENARIO files, Acked runs those instead. Repeat --backend to
+compare several backends side by side. The default backend is local, or ssh if you name hosts.
 """
 
 from collections.abc import Sequence
@@ -31,7 +31,13 @@ _DURATION = options.Finite(min=1)
 @click.option(
     "--probe", is_flag=True, help="Only measure what an acknowledgement waits for. No node crashes."
 )
-@click.option("--failure", "failures", multiple=True, metavar="NAME", help="Only this failure (repeatable).")
+@click.option(
+    "--scenario",
+    "names",
+    multiple=True,
+    metavar="NAME",
+    help="Only this fault scenario or example scenario (repeatable).",
+)
 @click.option(
     "--fault",
     "faults",
@@ -39,7 +45,6 @@ _DURATION = options.Finite(min=1)
     metavar="FAULT",
     help="Only this single fault, with every target (repeatable).",
 )
-@click.option("--case", "cases", multiple=True, metavar="NAME", help="Only this textbook case (repeatable).")
 @click.option("--nodes", type=click.IntRange(1, 99), default=3, help="Number of nodes in each cluster.")
 @click.option(
     "--time-limit",
@@ -50,7 +55,7 @@ _DURATION = options.Finite(min=1)
 )
 @click.option("--seed", type=options.SEED, default=1, help="Each cell's seed derives from this one.")
 @click.option("--expect-no-loss", is_flag=True, help="Treat a permitted loss as a violation, too.")
-@click.option("--full", is_flag=True, help="Add the usual single faults, and the textbook cases.")
+@click.option("--full", is_flag=True, help="Add the usual single faults, and the example scenarios.")
 @options.config
 @batch_options.add()
 def command(
@@ -58,26 +63,28 @@ def command(
     batch: BatchOptions,
     scenarios: Sequence[Path],
     modes: Sequence[str],
+    names: tuple[str, ...],
+    faults: Sequence[str],
     time_limit_s: float | None,
     probe: bool,
     **what: Any,
 ) -> int:
     matrix.refuse_changes(batch.changes)
     matrix.refuse_unknown("mode", modes, tuple(Mode))
-    what["failures"] = (PROBE,) * probe + what["failures"]
-    what |= {name: tuple(dict.fromkeys(what[name])) for name in ("failures", "faults", "cases")}
     asked = Plan(
         system=batch.system or scenario.DEFAULT_SYSTEM,
-        machines=batch.machines or (scenario.HOSTS_BACKEND if batch.hosts else scenario.DEFAULT_BACKEND,),
+        faults=tuple(dict.fromkeys(faults)),
+        backends=batch.backends or (scenario.HOSTS_BACKEND if batch.hosts else scenario.DEFAULT_BACKEND,),
         modes=tuple(dict.fromkeys(map(Mode, modes))),
         scenarios=tuple(map(scenario_file.load, scenarios)),
         **what,
     )
-    plan, outline = matrix.fit_to_machines(asked, configured=batch.configured)
+    asked = matrix.select_scenarios(asked, (PROBE,) * probe + names)
+    plan, outline = matrix.fit_to_backends(asked, configured=batch.configured)
     plan = replace(plan, time_limit_s=time_limit_s or plan.time_limit_s)
     try:
         batch, cluster = batches.with_answers(
-            batch, system=plan.system, machines=plan.machines[0], nodes=plan.nodes
+            batch, system=plan.system, backend=plan.backends[0], nodes=plan.nodes
         )
         if cluster:
             own = asked.modes or (cluster.mode,)

@@ -125,12 +125,12 @@ class Section(Struct, frozen=True):
 class LossesByMode(Struct, frozen=True, kw_only=True):
     """Which failures lose acknowledged writes.
 
-    `modes` says what each mode does, such as "loses no acknowledged write in 9 failures". `failures` gives what
-    happens in each failure and what it asks, by its name.
+    `modes` says what each mode does, such as "loses no acknowledged write in 9 failures". `fault_scenarios`
+    gives what happens in each failure and what it asks, by its name.
     """
 
     modes: Mapping[str, str] = {}
-    failures: Mapping[str, tuple[str, str]]
+    fault_scenarios: Mapping[str, tuple[str, str]]
     groups: Mapping[str, tuple[str, ...]] = {}
     """The names of the failures under each heading, such as "planned work"."""
 
@@ -169,7 +169,7 @@ class Blame(Struct, frozen=True, kw_only=True):
 class Explanation(Struct, frozen=True, kw_only=True):
     """What went wrong in one failure, and why. `trial` says how it went with all changes; empty if not tried."""
 
-    failure: str
+    fault_scenario: str
     what: str
     cell: str
     lost: int | None

@@ -190,7 +190,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """The first primary's settings that bear on durability, and those that Acked needs."""
     promise: Promise | None = None
     """What the scenario demands beyond the contract of the mode."""
-    machines: str = ""
+    backend: str = ""
     clients_s: float = 0.0
     """How long the clients worked; virtual time in a simulation."""
     faults: FaultTally = FaultTally()

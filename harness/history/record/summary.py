@@ -80,13 +80,13 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     """The output of `acked run --json`, and a run in the result of a batch.
 
     Most fields come from `RunResult`, and `seconds` is the total duration. Only the runs of a batch have a
-    `title`, which is the same on all kinds of machines. Only those of the matrix have a `fault`, which names
+    `title`, which is the same on all backends. Only those of the matrix have a `fault`, which names
     their failure or their single fault. A run is `flaky` if it passed only after a `first_try` without a verdict.
     """
 
     name: str
     title: str = ""
-    machines: str = ""
+    backend: str = ""
     mode: str
     system: str = ""
     version: str = ""
@@ -162,16 +162,18 @@ class CommandFailure(Struct, frozen=True, kw_only=True):
 
 
 def side_by_side(cells: Sequence[RunSummary]) -> Mapping[str, Mapping[str, RunSummary]]:
-    """Return the cells that ran on several kinds of machines, by their title and by the kind."""
+    """Return the cells that ran on several backends, by their title and by the backend."""
     found: dict[str, dict[str, RunSummary]] = {}
     for cell in cells:
-        found.setdefault(cell.title, {})[cell.machines] = cell
-    return {title: by_kind for title, by_kind in found.items() if len(by_kind) > 1}
+        found.setdefault(cell.title, {})[cell.backend] = cell
+    return {title: by_backend for title, by_backend in found.items() if len(by_backend) > 1}
 
 
-def compared_kinds(cells: Sequence[RunSummary]) -> tuple[str, ...]:
-    """Return the kinds of machines that stand side by side, in order."""
-    return tuple(dict.fromkeys(kind for by_kind in side_by_side(cells).values() for kind in by_kind))
+def compared_backends(cells: Sequence[RunSummary]) -> tuple[str, ...]:
+    """Return the backends that stand side by side, in order."""
+    return tuple(
+        dict.fromkeys(backend for by_backend in side_by_side(cells).values() for backend in by_backend)
+    )
 
 
 class MeasuredValue(Struct, frozen=True):

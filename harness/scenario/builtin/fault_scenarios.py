@@ -1,6 +1,6 @@
 """The *failures*: sequences of faults that each attack one thing on which an acknowledgement rests.
 
-A failure has the same steps for every mode, system and kind of machines. Only its waits follow the system's
+A failure has the same steps for every mode, system and backend. Only its waits follow the system's
 timeouts, and Acked acts as the operator of a system that can't replace its own primary. The *premises* of the
 steps say what must have happened for the failure to have asked its question.
 
@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.contract import Contract
-from harness.api.planning import OwnFailure
+from harness.api.planning import OwnFaultScenario
 from harness.api.runbook import PROMOTE
 from harness.api.system import SUCCESSOR, System
 from harness.scenario.builtin import probe
@@ -27,7 +27,7 @@ from harness.scenario.builtin.steps import (
     LAG_S,
     SOME_WRITES,
     STRUCK,
-    Failure,
+    FaultScenario,
     Group,
     Pace,
     after_loss_s,
@@ -41,7 +41,7 @@ from harness.scenario.scenario import Claim, Condition, FaultStep, Premise
 NONE = "none"
 """The baseline, which has no fault."""
 
-NO_FAILURES = frozenset((PROBE, NONE))
+WITHOUT_FAULTS = frozenset((PROBE, NONE))
 """The cells in which nothing fails. They never count as failures that a system has passed."""
 
 
@@ -64,14 +64,14 @@ PENDING_CLIENTS = 4
 _ISOLATED = {"shape": "isolated"}
 
 
-def of_system(system: str) -> Mapping[str, Failure]:
+def of_system(system: str) -> Mapping[str, FaultScenario]:
     """Return the built-in failures, and then those that the system adds. Raises UsageError or PluginError."""
     own = {
-        name: Failure(what=each.what, asks=each.asks, steps=partial(_own, each), nodes=2, failover=True)
-        for name, each in plugins.load(System, system).failures.items()
-        if name not in FAILURES
+        name: FaultScenario(what=each.what, asks=each.asks, steps=partial(_own, each), nodes=2, failover=True)
+        for name, each in plugins.load(System, system).fault_scenarios.items()
+        if name not in FAULT_SCENARIOS
     }
-    return {**FAILURES, **own}
+    return {**FAULT_SCENARIOS, **own}
 
 
 def _without_lag(contract: Contract) -> str:
@@ -87,9 +87,9 @@ def usual(offered: Iterable[str]) -> tuple[str, ...]:
     return tuple(name for name in offered if name != NONE)
 
 
-def _own(failure: OwnFailure, pace: Pace) -> Iterator[FaultStep]:
+def _own(fault_scenario: OwnFaultScenario, pace: Pace) -> Iterator[FaultStep]:
     end_s, last = after_loss_s(pace.calm_s), None
-    for faults, at_s, for_s in ((failure.before, 0.0, end_s), (failure.after, end_s, BEAT_S)):
+    for faults, at_s, for_s in ((fault_scenario.before, 0.0, end_s), (fault_scenario.after, end_s, BEAT_S)):
         for number, (fault, injection) in enumerate(faults.items(), 1):
             step = FaultStep(fault=fault, target=injection.target, at_s=at_s, options=injection.options)
             if not at_s:
@@ -261,29 +261,29 @@ def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
     yield FaultStep(fault="kill", target="$full", at_s=full_s, for_s=BRIEF_S, optional=True)
 
 
-FAILURES: Mapping[str, Failure] = {
-    PROBE: Failure(
+FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
+    PROBE: FaultScenario(
         group=Group.NONE,
         what="flushes are stalled and links are cut, each for a moment",
         asks="what does an acknowledgement wait for?",
         steps=lambda pace: probe.steps(pace.contract, pace.shortest_timeout_s),
         operation_timeout_s=probe.TIMEOUT_S,
     ),
-    NONE: Failure(group=Group.NONE, what="nothing fails", asks="the baseline", steps=_nothing),
-    "primary-restarts": Failure(
+    NONE: FaultScenario(group=Group.NONE, what="nothing fails", asks="the baseline", steps=_nothing),
+    "primary-restarts": FaultScenario(
         what="the primary is killed, and restarts", asks="is its log replayed?", steps=_primary_restarts
     ),
-    "all-lose-power": Failure(
+    "all-lose-power": FaultScenario(
         what="all nodes lose power at once", asks="was anything flushed?", steps=_all_lose_power
     ),
-    "primary-destroyed": Failure(
+    "primary-destroyed": FaultScenario(
         what="the primary is lost, with data that it has not sent",
         asks="was there another copy?",
         steps=_primary_destroyed,
         nodes=2,
         failover=True,
     ),
-    "primary-isolated": Failure(
+    "primary-isolated": FaultScenario(
         group=Group.NETWORK,
         what="the primary is cut off beyond its time-outs, then lost",
         asks="does it go on alone?",
@@ -291,14 +291,14 @@ FAILURES: Mapping[str, Failure] = {
         nodes=2,
         failover=True,
     ),
-    "replicas-down": Failure(
+    "replicas-down": FaultScenario(
         what="all replicas are down beyond the primary's time-outs, then the primary is lost, and they return",
         asks="does it go on alone when its connections close?",
         steps=_replicas_down,
         nodes=2,
         failover=True,
     ),
-    "replica-lags": Failure(
+    "replica-lags": FaultScenario(
         group=Group.NETWORK,
         what="a replica lags, and the primary is lost",
         asks="is the right one promoted?",
@@ -307,7 +307,7 @@ FAILURES: Mapping[str, Failure] = {
         nodes=3,
         failover=True,
     ),
-    "flush-pending": Failure(
+    "flush-pending": FaultScenario(
         group=Group.DISKS,
         what="the replicas that the mode can spare are cut off, the others lose power with a flush pending, "
         "the primary is lost, and they return",
@@ -318,7 +318,7 @@ FAILURES: Mapping[str, Failure] = {
         nodes=2,
         failover=True,
     ),
-    "primary-paused": Failure(
+    "primary-paused": FaultScenario(
         what="the primary is paused until a successor takes writes, and wakes",
         asks="is it fenced?",
         steps=_primary_paused,
@@ -326,7 +326,7 @@ FAILURES: Mapping[str, Failure] = {
         nodes=2,
         failover=True,
     ),
-    "logs-diverge": Failure(
+    "logs-diverge": FaultScenario(
         group=Group.NETWORK,
         what="the primary is cut off, its successor takes writes and restarts, and the cut heals",
         asks="is a divergent log cut rightly?",
@@ -335,13 +335,13 @@ FAILURES: Mapping[str, Failure] = {
         failover=True,
         nodes=2,
     ),
-    "flush-fails": Failure(
+    "flush-fails": FaultScenario(
         group=Group.DISKS,
         what="a flush fails on the primary, then its power is cut",
         asks="is the error swallowed?",
         steps=_flush_fails,
     ),
-    "disk-fills": Failure(
+    "disk-fills": FaultScenario(
         group=Group.DISKS,
         what="the primary's disk fills up, then it restarts",
         asks="is a short write acknowledged?",

@@ -1,6 +1,6 @@
-"""The cases of real databases: losses that Acked must find, and safe configurations on which it must be silent.
+"""Known issues of real databases: losses that Acked must find, and safe configurations that must pass.
 
-A case is a scenario file plus an entry in the `cases.yaml` beside it.
+A known issue is a scenario file plus an entry in the `known_issues.yaml` beside it.
 """
 
 from collections.abc import Iterator, Sequence
@@ -18,8 +18,8 @@ from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
 
-class KnownBehaviour(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """An entry of `cases.yaml`; `docs/how-to/work-on-acked.md` explains the fields."""
+class KnownIssue(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """An entry of `known_issues.yaml`; `docs/how-to/work-on-acked.md` explains the fields."""
 
     setting: str
     fault: str
@@ -35,19 +35,19 @@ class KnownBehaviour(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     soak: bool = False
 
 
-def catalogue() -> Iterator[tuple[Path, KnownBehaviour]]:
-    """Yield the scenario file and the entry of each case."""
-    for file in Path(plugins.import_builtin("cases").__file__).parent.rglob("cases.yaml"):
+def catalogue() -> Iterator[tuple[Path, KnownIssue]]:
+    """Yield the scenario file and the entry of each known issue."""
+    for file in Path(plugins.import_builtin("known_issues").__file__).parent.rglob("known_issues.yaml"):
         try:
             entries = msgspec.convert(
                 yaml_document.read(yaml_document.read_text(file), str(file)).plain(),
-                dict[str, KnownBehaviour],
+                dict[str, KnownIssue],
             )
         except msgspec.ValidationError as error:
             raise UsageError(f"{file}: {error}") from error
-        yield from ((file.with_name(f"{case}.yaml"), known) for case, known in entries.items())
+        yield from ((file.with_name(f"{known_issue}.yaml"), known) for known_issue, known in entries.items())
 
 
-def load(path: Path, known: KnownBehaviour, changes: Sequence[Override] = ()) -> Scenario | None:
-    """Load the scenario of a case of the `catalogue`; raises UsageError. Only an open case may lack one."""
+def load(path: Path, known: KnownIssue, changes: Sequence[Override] = ()) -> Scenario | None:
+    """Load the scenario of a known issue; raises UsageError. Only an open issue may lack one."""
     return None if known.open and not path.exists() else scenario_file.load(path, changes)

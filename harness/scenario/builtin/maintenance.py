@@ -13,7 +13,7 @@ from harness.scenario.builtin.steps import (
     LAG_S,
     SOME_WRITES,
     STRUCK,
-    Failure,
+    FaultScenario,
     Group,
     Pace,
     after_loss_s,
@@ -148,8 +148,8 @@ def _kill(target: str, at_s: float, for_s: float, name: str) -> FaultStep:
     )
 
 
-PLANNED_WORK: Mapping[str, Failure] = {
-    "switchover": Failure(
+PLANNED_WORK: Mapping[str, FaultScenario] = {
+    "switchover": FaultScenario(
         group=Group.PLANNED_WORK,
         what="the primary hands over under load, while its successor lags a little",
         asks="does it stop acknowledging first?",
@@ -157,13 +157,13 @@ PLANNED_WORK: Mapping[str, Failure] = {
         nodes=2,
         switchover=True,
     ),
-    "rolling-restart": Failure(
+    "rolling-restart": FaultScenario(
         group=Group.PLANNED_WORK,
         what="each node stops cleanly and returns, the primary last",
         asks="does a shutdown acknowledge waiting writes, or drop some?",
         steps=_rolling_restart,
     ),
-    "replicas-stopped": Failure(
+    "replicas-stopped": FaultScenario(
         group=Group.PLANNED_WORK,
         what="the replicas stop cleanly, one by one, the primary is lost, and they return",
         asks="does the quorum shrink to one?",
@@ -171,7 +171,7 @@ PLANNED_WORK: Mapping[str, Failure] = {
         nodes=2,
         failover=True,
     ),
-    "stale-node-returns": Failure(
+    "stale-node-returns": FaultScenario(
         group=Group.PLANNED_WORK,
         what="the primary dies, a successor takes writes, all servers die, and the old primary returns first",
         asks="does old data win?",
@@ -180,7 +180,7 @@ PLANNED_WORK: Mapping[str, Failure] = {
         nodes=2,
         failover=True,
     ),
-    "replica-rebuilt": Failure(
+    "replica-rebuilt": FaultScenario(
         group=Group.PLANNED_WORK,
         what="a replica is wiped, the primary dies during the copy, and returns with its disk",
         asks="is a half-made copy promoted?",

@@ -14,17 +14,17 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api.backend import MachineKind
+from harness.api.backend import Backend
 from harness.api.contract import Failover, Mode
 from harness.api.planning import Control, Variant
 from harness.api.replica_group import ReplicaGroup
 from harness.api.system import System, shortest_timeout_s
 from harness.errors import UsageError
-from harness.scenario import assembly
+from harness.scenario import assembly, scenario_file
 from harness.scenario.assembly import in_matrix
-from harness.scenario.builtin import fault_scenarios, probe, timeouts
-from harness.scenario.builtin.fault_scenarios import FAILURES
-from harness.scenario.builtin.steps import Failure, Pace
+from harness.scenario.builtin import fault_scenarios, known_issues, probe, timeouts
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
+from harness.scenario.builtin.steps import FaultScenario, Pace
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import (
     DEFAULT_BACKEND,
@@ -37,6 +37,7 @@ from harness.scenario.scenario import (
     Scenario,
 )
 from harness.scenario.yaml_document import InvalidValue, hint
+from harness.text import suggest
 
 FULL_MATRIX_FAULTS = ("partition", "kill", "pause", "power-cut", "disk-loss")
 """The single faults that `acked verify --full` adds, in order. Most backends support all of them."""
@@ -50,18 +51,18 @@ NO_FAILOVER = "the system needs an operator to fail over, but has no `promote` m
 class Plan(Struct, frozen=True, kw_only=True):
     """What to verify. By default, that is each mode that the system has against each failure.
 
-    `faults` are single faults, each `NAME` or `NAME:VARIANT`. `cases` names textbook cases, and `scenarios` are
-    the user's own. Whatever is named replaces the default. `full` adds the usual single faults and the system's
-    cases to the default. Each cell runs with the same seed on each kind of `machines`.
+    `faults` are single faults, each `NAME` or `NAME:VARIANT`. `examples` names example scenarios, and
+    `scenarios` are the user's own. Whatever is named replaces the default. `full` adds the usual single faults
+    and the system's examples to the default. Each cell runs with the same seed on each of the `backends`.
     """
 
     modes: tuple[Mode, ...] = ()
-    failures: tuple[str, ...] = ()
+    fault_scenarios: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
-    cases: tuple[str, ...] = ()
+    examples: tuple[str, ...] = ()
     scenarios: tuple[Scenario, ...] = ()
     nodes: int = 3
-    machines: tuple[str, ...] = (DEFAULT_BACKEND,)
+    backends: tuple[str, ...] = (DEFAULT_BACKEND,)
     system: str = DEFAULT_SYSTEM
     time_limit_s: float = 4.0
     operation_timeout_s: float = 1.0
@@ -73,13 +74,15 @@ class Plan(Struct, frozen=True, kw_only=True):
 
     @property
     def by_default(self) -> bool:
-        """Whether the plan leaves the columns to Acked. Cases and scenarios have none, unless a mode is named."""
-        return not (self.failures or self.faults) and bool(self.modes or not (self.cases or self.scenarios))
+        """Whether the plan leaves the columns to Acked. Examples and files have none, unless a mode is named."""
+        return not (self.fault_scenarios or self.faults) and bool(
+            self.modes or not (self.examples or self.scenarios)
+        )
 
     @property
     def has_columns(self) -> bool:
-        """Whether the plan has more than cases and scenarios."""
-        return bool(self.by_default or self.failures or self.faults)
+        """Whether the plan has more than examples and the user's scenarios."""
+        return bool(self.by_default or self.fault_scenarios or self.faults)
 
 
 class MatrixColumn(Struct, frozen=True):
@@ -99,25 +102,57 @@ class MatrixColumn(Struct, frozen=True):
         return "-".join(filter(None, (self.name, self.label)))
 
 
-def fit_to_machines(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str]]:
-    """Let the kind of machines choose what the user has left open. That leaves out the cells for latency.
+def select_scenarios(plan: Plan, names: Sequence[str]) -> Plan:
+    """Return the plan with the fault scenarios and the example scenarios that `--scenario` names.
+
+    Raises UsageError for any other name.
+    """
+    if not names:
+        return plan
+    try:
+        offered = fault_scenarios.of_system(plan.system)
+    except UsageError as error:
+        raise UsageError(f"--system {plan.system}: {error}") from error
+    examples = [
+        scenario_file.parse(text, f"textbook/{file}").name
+        for file, text in textbook_texts(plan.system)
+        if not set(names) <= offered.keys()
+    ]
+    for name in names:
+        if name in offered or name in examples:
+            continue
+        if any(path.stem == name for path, _ in known_issues.catalogue()):
+            raise UsageError(f"--scenario {name}: that is a known issue; run it with `acked run {name}`")
+        guess = suggest(name, (*offered, *examples)) or ";"
+        raise UsageError(f"--scenario {name}: unknown scenario{guess} `acked list scenarios` lists all")
+    return replace(
+        plan,
+        fault_scenarios=tuple(dict.fromkeys(name for name in names if name in offered)),
+        examples=tuple(dict.fromkeys(name for name in names if name not in offered)),
+    )
+
+
+def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str]]:
+    """Let the backend choose what the user has left open. That leaves out the cells for latency.
 
     Return the plan, and lines that tell the user what was chosen.
     """
     try:
-        kinds = [plugins.make(MachineKind, name) for name in plan.machines]
+        backends = [plugins.make(Backend, name) for name in plan.backends]
         offered = fault_scenarios.usual(fault_scenarios.of_system(plan.system))
     except UsageError:  # `Verification` reports it, with the option's name
         return plan, ()
-    choices = list(filter(None, (each.default_matrix() for each in kinds)))
+    choices = list(filter(None, (each.default_matrix() for each in backends)))
     if not choices or not plan.has_columns:
         return plan, ()
     default = choices[0]
     if configured and default.saves_time:  # perhaps only one failure shows the configuration's loss
-        default = replace(default, failures=(), modes=())
-    fewer = (default.failures and plan.by_default and not plan.full) or (default.modes and not plan.modes)
+        default = replace(default, fault_scenarios=(), modes=())
+    fewer = (default.fault_scenarios and plan.by_default and not plan.full) or (
+        default.modes and not plan.modes
+    )
     if plan.by_default and not plan.full:
-        plan = replace(plan, failures=default.failures or offered)
+        plan = replace(plan, fault_scenarios=default.fault_scenarios or offered)
     plan = replace(
         plan,
         modes=plan.modes or default.modes,
@@ -131,7 +166,7 @@ def fit_to_machines(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
         plan = replace(
             plan, operation_timeout_s=timeout_s, time_limit_s=max(plan.time_limit_s, 4 * timeout_s)
         )
-    chosen = {"modes": plan.modes, "failures": plan.failures, "faults": plan.faults}
+    chosen = {"modes": plan.modes, "scenarios": plan.fault_scenarios, "faults": plan.faults}
     outline = [f"  {what}: {', '.join(names)}" for what, names in chosen.items() if names]
     return plan, [*outline, default.why] if fewer else outline
 
@@ -139,23 +174,24 @@ def fit_to_machines(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
 def usual_jobs(plan: Plan, cpus: int) -> int:
     """Return how many cells run at a time, unless the user chooses."""
     # A system that is small enough for the simulator waits most of the time on real machines. Others need a core.
-    waits = assembly.can_simulate(plan.system) and not any(map(assembly.is_simulator, plan.machines))
+    waits = assembly.can_simulate(plan.system) and not any(map(assembly.is_simulator, plan.backends))
     return max(2, cpus * 5 // 2 if waits else cpus)
 
 
 def refuse_changes(changes: Sequence[Override]) -> None:
     """Raise UsageError for a change to a field that makes the cells differ."""
     for each in changes:
-        if each.path[0] in ("name", "mode", "system", "machines", "seed", "faults"):
+        if each.path[0] in ("name", "mode", "system", "backend", "seed", "faults"):
             raise UsageError(f"{each.label}: the matrix chooses that itself, or has an option for it")
 
 
 def columns(plan: Plan) -> list[MatrixColumn]:
     """Return the columns of a plan; raises UsageError for unknown names."""
     offered = tuple(fault_scenarios.of_system(plan.system))
-    refuse_unknown("failure", plan.failures, offered)
+    refuse_unknown("scenario", plan.fault_scenarios, offered)
     found = [
-        MatrixColumn(name) for name in (fault_scenarios.usual(offered) if plan.by_default else plan.failures)
+        MatrixColumn(name)
+        for name in (fault_scenarios.usual(offered) if plan.by_default else plan.fault_scenarios)
     ]
     for fault in FULL_MATRIX_FAULTS if plan.by_default and plan.full else plan.faults:
         try:
@@ -168,8 +204,8 @@ def columns(plan: Plan) -> list[MatrixColumn]:
 def every_variant(fault: str) -> list[MatrixColumn]:
     """Return the columns that `NAME` or `NAME:VARIANT` stands for. Raises InvalidValue."""
     name, colon, label = fault.partition(":")
-    if name in FAILURES:
-        raise InvalidValue("that is a failure, not a single fault")
+    if name in FAULT_SCENARIOS:
+        raise InvalidValue("that is a fault scenario, not a single fault")
     if name not in in_matrix():
         raise InvalidValue(f"unknown fault{hint(name, in_matrix())}")
     variants = {each.label: each for each in in_matrix()[name].variants}
@@ -182,17 +218,17 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
     """Return why a cluster can't have a column, or None if it can."""
     if column.variant:
         return None
-    failure, system = fault_scenarios.of_system(cluster.system)[column.name], assembly.system(cluster)
+    fault_scenario, system = fault_scenarios.of_system(cluster.system)[column.name], assembly.system(cluster)
     contract = assembly.contract(system)
-    if len(contract.nodes) < failure.nodes:
-        return f"it takes {failure.nodes} nodes with data"
+    if len(contract.nodes) < fault_scenario.nodes:
+        return f"it takes {fault_scenario.nodes} nodes with data"
     if (
-        failure.failover
+        fault_scenario.failover
         and contract.failover.kind is Failover.MANUAL
         and not plugins.implements(system, System.promote)
     ):
         return NO_FAILOVER
-    if failure.switchover and not plugins.implements(system, System.switch_over):
+    if fault_scenario.switchover and not plugins.implements(system, System.switch_over):
         return "the system has no `switch_over` method"
     return None
 
@@ -211,10 +247,10 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
         yield from probe.notes(cluster)
         return
     yield from timeouts.describe(cluster)
-    failure = fault_scenarios.of_system(cluster.system)[column.name]
-    if failure.switchover:
+    fault_scenario = fault_scenarios.of_system(cluster.system)[column.name]
+    if fault_scenario.switchover:
         yield f"The switchover was done by {assembly.system(cluster).switchover_by}."
-    if small := {**_small_files(cluster, failure), **_large_writes(cluster, failure)}:
+    if small := {**_small_files(cluster, fault_scenario), **_large_writes(cluster, fault_scenario)}:
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
         yield f"{column.name} ran with {named}, so that the system soon needs more room."
     if assembly.contract(assembly.system(cluster)).failover.kind is Failover.MANUAL:
@@ -233,7 +269,10 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
     if column.variant:
         steps, what = (_single(column.name, column.variant, cluster.time_limit_s, seed),), column.title
         return replace(cluster, seed=seed, faults=steps, description=f"Mode {cluster.mode} under {what}.")
-    failure, cluster = fault_scenarios.of_system(cluster.system)[column.name], timeouts.shorten(cluster)
+    fault_scenario, cluster = (
+        fault_scenarios.of_system(cluster.system)[column.name],
+        timeouts.shorten(cluster),
+    )
     if column.name == probe.PROBE:
         cluster = probe.prepare(cluster)
     system = assembly.system(cluster)
@@ -246,35 +285,35 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         start_s=cluster.ready_s + assembly.patience_s(cluster),
         real=not assembly.can_simulate(cluster.system),
     )
-    placed = tuple(_place(sorted(failure.steps(pace), key=lambda step: step.at_s), pace, cluster))
+    placed = tuple(_place(sorted(fault_scenario.steps(pace), key=lambda step: step.at_s), pace, cluster))
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=pace.calm_s)
     return replace(
         cluster,
-        description=f"Mode {cluster.mode}: {failure.what} ({failure.asks})",
+        description=f"Mode {cluster.mode}: {fault_scenario.what} ({fault_scenario.asks})",
         seed=seed,
         faults=placed,
-        does_not_apply=failure.ruled_out(pace.contract),
+        does_not_apply=fault_scenario.ruled_out(pace.contract),
         time_limit_s=round(end_s + 1.5 * pace.calm_s, 3),
-        settings={**cluster.settings, **_small_files(cluster, failure)},
-        workload_options={**cluster.workload_options, **_large_writes(cluster, failure)},
+        settings={**cluster.settings, **_small_files(cluster, fault_scenario)},
+        workload_options={**cluster.workload_options, **_large_writes(cluster, fault_scenario)},
         recovery_s=max(cluster.recovery_s, 1.5 * (pace.contract.failover.reconnect_s or 0)),
-        operation_timeout_s=max(cluster.operation_timeout_s, failure.operation_timeout_s),
-        clients=min(cluster.clients, failure.most_clients or cluster.clients),
+        operation_timeout_s=max(cluster.operation_timeout_s, fault_scenario.operation_timeout_s),
+        clients=min(cluster.clients, fault_scenario.most_clients or cluster.clients),
     )
 
 
-def _large_writes(cluster: Scenario, failure: Failure) -> Mapping[str, Any]:
+def _large_writes(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
     """Return the workload's options for long keys, and for short lists, so that many keys are new."""
-    if not failure.small_files or cluster.workload not in ("append", "mixed"):
+    if not fault_scenario.small_files or cluster.workload not in ("append", "mixed"):
         return {}
     key_bytes = assembly.system(cluster).key_bytes
     large = {"key_bytes": key_bytes, "length": 5} if key_bytes else {}
     return {name: value for name, value in large.items() if name not in cluster.workload_options}
 
 
-def _small_files(cluster: Scenario, failure: Failure) -> Mapping[str, Any]:
+def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
     maker = plugins.load(System, cluster.system)
-    small = maker.crash_settings if failure.small_files else {}
+    small = maker.crash_settings if fault_scenario.small_files else {}
     return {name: value for name, value in small.items() if name not in cluster.settings}
 
 
@@ -313,9 +352,9 @@ def seed_of(seed: int, name: str) -> int:
 
 
 def textbook_files(system: str = DEFAULT_SYSTEM) -> list[Path]:
-    """Return the files of a system's cases, sorted by name. A system without cases gets the default system's."""
+    """Return the files of a system's examples, sorted by name. A system without any gets the default system's."""
     maker = plugins.load(System, system)
-    return sorted(maker.cases.glob("*.yaml")) if maker.cases else textbook_files()
+    return sorted(maker.examples.glob("*.yaml")) if maker.examples else textbook_files()
 
 
 def textbook_texts(system: str = DEFAULT_SYSTEM) -> Iterator[tuple[str, str]]:

@@ -69,7 +69,7 @@ class Pace(Struct, frozen=True, kw_only=True):
         return self.contract.failover.kind is Failover.MANUAL
 
 
-class Failure(Struct, frozen=True, kw_only=True):
+class FaultScenario(Struct, frozen=True, kw_only=True):
     """`what` happens, and it `asks` a question. The times of the `steps` count from the first fault.
 
     The cluster needs so many data `nodes`. A failure with a `failover` ends only when another node leads.

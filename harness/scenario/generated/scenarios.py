@@ -76,7 +76,7 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
     span_s: float = SPAN_S
     last_s: float = LAST_S
     rate: float = RATE
-    machines: str = SIMULATOR
+    backend: str = SIMULATOR
     lacking: tuple[str, ...] = ()
     kept: Mapping[str, Any] = {}
 
@@ -92,7 +92,7 @@ def scenario(
     seed: int, fuzz_target: FuzzTarget, seen: Callable[[str], bool] = lambda feature: False
 ) -> Scenario:
     """Return the scenario of a seed. It depends only on the seed, the fuzz target, and the `seen` features."""
-    draws, simulated = Draws(derive(seed, "scenario")), assembly.is_simulator(fuzz_target.machines)
+    draws, simulated = Draws(derive(seed, "scenario")), assembly.is_simulator(fuzz_target.backend)
     mode = draws.choice(fuzz_target.modes or tuple(Mode))
     kinds = fuzz_target.faults or _few_kinds(draws, mode, usual(fuzz_target.lacking))
     long = (
@@ -108,7 +108,7 @@ def scenario(
         name=f"seed-{seed}",
         system=fuzz_target.system,
         mode=mode,
-        machines=fuzz_target.machines,
+        backend=fuzz_target.backend,
         seed=seed,
         keep_clients=draws.chance(KEEP_CLIENTS),
         generated=True,
@@ -210,7 +210,7 @@ def _planner(
     kinds = [kind for kind in kinds if kind in possible(timing.lacking)]
     if not kinds:
         raise UsageError(
-            f"no fault can be generated for {fuzz_target.system} on {fuzz_target.machines} machines "
+            f"no fault can be generated for {fuzz_target.system} on {fuzz_target.backend} machines "
             f"with these options"
         )
     return Planner(

@@ -28,13 +28,13 @@ NEAREST = 6
 REAL_PATIENCE = {"ready_s": 180.0, "recovery_s": 60.0}
 """Real servers get this time to start and to recover, because several runs share the host."""
 
-_GENERATED = ("name", "system", "mode", "nodes", "machines", "seed", "faults", "generated")
+_GENERATED = ("name", "system", "mode", "nodes", "backend", "seed", "faults", "generated")
 
 
 def fuzz_target(
     *,
     system: str = scenario.DEFAULT_SYSTEM,
-    machines: str | None = None,
+    backend: str | None = None,
     changes: Sequence[Override] = (),
     modes: Sequence[str] = (),
     faults: Sequence[str] = (),
@@ -58,28 +58,28 @@ def fuzz_target(
         least, why = LEAST_NODES.get(mode, (1, ""))
         if nodes is not None and nodes < least:
             raise UsageError(f"--nodes {nodes}: too few for {mode}, which needs at least {least}, {why}")
-    machines = _machines(system, machines)
-    given: dict[str, str | int] = {"system": system, "machines": machines, "nodes": nodes or NODES}
+    backend = _choose_backend(system, backend)
+    given: dict[str, str | int] = {"system": system, "backend": backend, "nodes": nodes or NODES}
     options = [overrides.of_option(f"--{key}", key, value) for key, value in given.items()]
     accepted = _accepted(wanted, [*options, *changes])
     kept = _assigned(changes, accepted[0])
     return replace(
         base,
         system=system,
-        machines=machines,
+        backend=backend,
         modes=wanted if len(accepted) == len(Mode) else tuple(each.mode for each in accepted),
         settings={**base.settings, **kept.get("settings", {})},
-        kept=kept if assembly.is_simulator(machines) else {**REAL_PATIENCE, **kept},
+        kept=kept if assembly.is_simulator(backend) else {**REAL_PATIENCE, **kept},
         faults=named or base.faults,
         nodes=base.nodes if nodes is None else nodes,
     )
 
 
-def _machines(system: str, named: str | None) -> str:
-    """Return the kind of machines: by default the simulator, if the system runs there."""
+def _choose_backend(system: str, named: str | None) -> str:
+    """Return the backend: by default the simulator, if the system runs there."""
     simulated = assembly.can_simulate(system)
     if named and assembly.is_simulator(named) and not simulated:
-        raise UsageError(f"--machines {named}: {system} needs machines that run real programs")
+        raise UsageError(f"--backend {named}: {system} needs machines that run real programs")
     return named or (scenario.SIMULATOR if simulated else scenario.DEFAULT_BACKEND)
 
 

@@ -1,5 +1,5 @@
-"""Machines of kind local: real processes, each machine a set of Linux namespaces joined by a bridge."""
+"""The backend `local`: real processes, each machine a set of Linux namespaces joined by a bridge."""
 
-from nodes.backends.local.backend import LocalCluster, LocalMachines
+from nodes.backends.local.backend import LocalBackend, LocalCluster
 
-__all__ = ["LocalCluster", "LocalMachines"]
+__all__ = ["LocalBackend", "LocalCluster"]

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from harness import files, host, interpreter
-from harness.api.backend import MachineKind
+from harness.api.backend import Backend
 from harness.api.capabilities import Clocks, FaultyDisk, ResetsConnections, StallsFlushes
 from harness.api.machine import CLIENTS, Check, Cluster, ClusterConfig, Elsewhere, require
 from harness.errors import HarnessError, MissingError, UsageError
@@ -33,7 +33,7 @@ ELSEWHERE: Mapping[str, Elsewhere] = {
     ResetsConnections.__name__: Elsewhere("the network of local machines can't reset connections", ["sim"]),
     Clocks.__name__: Elsewhere("local machines share the host's clocks", ["sim", "vagrant"]),
 }
-"""The abilities that only other kinds of machines have, and why."""
+"""The abilities that only other backends have, and why."""
 
 LEAST_OPEN_FILES = 256
 
@@ -42,7 +42,7 @@ _NEEDED = ("ip", "nft", "unshare", "mount")
 _SELF_CHECK_S = 60.0
 
 
-class LocalMachines(MachineKind):
+class LocalBackend(Backend):
     """Real processes on this host. Each machine is a set of Linux namespaces."""
 
     @staticmethod
@@ -73,19 +73,19 @@ class LocalMachines(MachineKind):
 class LocalCluster(BridgeShaper):
     """Machines in namespaces, on one bridge with the clients (`harness.api.machine.Cluster` and `Switch`).
 
-    Call `LocalMachines.enter()` first. With root, each machine has an ext4 file system and can lose power. Without
+    Call `LocalBackend.enter()` first. With root, each machine has an ext4 file system and can lose power. Without
     root, the disks are plain folders, and `missing` says so. A process can have only one cluster up at a time.
     """
 
-    kind = "local"
+    backend = "local"
     exposed, patience_s = "", 0.0
 
     def __init__(self, config: ClusterConfig) -> None:
         if not namespaces.entered():
-            raise HarnessError("LocalMachines.enter() must be called before a cluster is made")
+            raise HarnessError("LocalBackend.enter() must be called before a cluster is made")
         if len(config.names) > network.MAX_MACHINES or CLIENTS in config.names:
             raise UsageError(f"a cluster has up to {network.MAX_MACHINES} machines, none called {CLIENTS!r}")
-        LocalMachines.refuse_folder(config.folder)
+        LocalBackend.refuse_folder(config.folder)
         super().__init__(network.ports(config.names), config.seed)
         self._ip = config.ip
         self._data = config.folder.resolve() / "machines"

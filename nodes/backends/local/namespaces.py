@@ -67,7 +67,7 @@ def enter() -> None:
     except MissingError as error:
         raise MissingError(
             f"this host refuses namespaces ({error}). For real processes, {remedy}. "
-            "The simulator needs no privileges: --machines sim"
+            "The simulator needs no privileges: --backend sim"
         ) from error
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)

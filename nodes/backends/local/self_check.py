@@ -13,7 +13,7 @@ from harness.api.capabilities import FaultyDisk, PowerControl
 from harness.api.machine import Check, ClusterConfig
 from harness.errors import AckedError, MissingError
 from nodes.agent.linux import files
-from nodes.backends.local.backend import LocalCluster, LocalMachines
+from nodes.backends.local.backend import LocalBackend, LocalCluster
 
 
 async def try_machines(folder: Path) -> list[Check]:
@@ -63,7 +63,7 @@ def _disk_faults(cluster: LocalCluster) -> Check:
 def main(folder: Path) -> None:
     """Write the findings to standard output."""
     try:
-        LocalMachines.enter()
+        LocalBackend.enter()
     except MissingError as error:
         findings: list[Check] = [Check("namespaces", False, str(error), needed=True)]
     else:

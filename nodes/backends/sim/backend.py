@@ -1,11 +1,11 @@
-"""The machines of kind `sim`, and the network between them."""
+"""The machines of the backend `sim`, and the network between them."""
 
 import asyncio
 import datetime
 from collections.abc import Collection, Mapping
 from functools import partial
 
-from harness.api.backend import MachineKind
+from harness.api.backend import Backend
 from harness.api.machine import CLIENTS, Cluster, ClusterConfig
 from harness.errors import HarnessError
 from nodes.backends.links import PacketNetwork
@@ -28,7 +28,7 @@ class SimulatedTime:
         return _BEGIN + datetime.timedelta(microseconds=self.monotonic_ns() // 1000)
 
 
-class SimulatedMachines(MachineKind):
+class SimulatedBackend(Backend):
     """Runs simulated machines in one process and in virtual time. The seed determines the whole run."""
 
     def new_event_loop(self) -> VirtualLoop:
@@ -41,7 +41,7 @@ class SimulatedMachines(MachineKind):
 class SimulatedCluster(PacketNetwork):
     """A `Cluster` of simulated machines, with every ability in `harness.api.capabilities`."""
 
-    kind = "sim"
+    backend = "sim"
     missing: Mapping[str, str] = {}
     exposed, patience_s = "", 0.0
 

@@ -1,4 +1,4 @@
-"""A machine of kind `sim`: the interfaces of `harness.api`, implemented in memory and in virtual time."""
+"""A machine of the backend `sim`: the interfaces of `harness.api`, implemented in memory and in virtual time."""
 
 import asyncio
 import itertools

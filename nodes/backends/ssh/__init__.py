@@ -1,1 +1,1 @@
-"""Machines of kind ssh: the user's own hosts, each operated by an agent."""
+"""The backend `ssh`: the user's own hosts, each operated by an agent."""

@@ -1,20 +1,20 @@
-"""The entry point of the kind `ssh`."""
+"""The entry point of the backend `ssh`."""
 
 from collections.abc import Mapping
 
-from harness.api.backend import Hosts, MachineKind
+from harness.api.backend import Backend, Hosts
 from harness.api.machine import Cluster, ClusterConfig
 from harness.api.planning import DefaultMatrix
 from harness.errors import UsageError
 
-_FAILURES = (
+_FAULT_SCENARIOS = (
     *("probe", "primary-restarts", "all-lose-power", "primary-destroyed", "primary-isolated"),
     *("replicas-down", "replica-lags", "primary-paused", "logs-diverge"),
     *("switchover", "rolling-restart", "replicas-stopped", "stale-node-returns", "replica-rebuilt"),
 )
 
 
-class SshMachines(MachineKind):
+class SshBackend(Backend):
     """The user's hosts, over SSH.
 
     It imports paramiko only when needed.
@@ -23,14 +23,14 @@ class SshMachines(MachineKind):
     def __init__(self, hosts: Hosts | None = None) -> None:
         self._hosts = hosts
 
-    def on_hosts(self, hosts: Hosts) -> "SshMachines":
-        return SshMachines(hosts)
+    def on_hosts(self, hosts: Hosts) -> "SshBackend":
+        return SshBackend(hosts)
 
     def default_matrix(self) -> DefaultMatrix:
         why = (
             "Acked does not make the disks of your hosts fail, so it leaves out the failures that need that."
         )
-        return DefaultMatrix(failures=_FAILURES, why=why)
+        return DefaultMatrix(fault_scenarios=_FAULT_SCENARIOS, why=why)
 
     def cluster(self, config: ClusterConfig) -> Cluster:
         from nodes.backends.ssh.cluster import SshCluster
@@ -44,5 +44,5 @@ class SshMachines(MachineKind):
 
     def _require_hosts(self) -> Hosts:
         if self._hosts is None:
-            raise UsageError("machines of kind ssh need hosts: name them with --nodes-file or --node")
+            raise UsageError("the backend ssh needs hosts: name them with --nodes-file or --node")
         return self._hosts

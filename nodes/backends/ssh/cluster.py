@@ -122,7 +122,7 @@ MakeMachine = Callable[[ClusterConfig, AgentChannel, ProcessTable, str], SshMach
 class SshCluster(HostNetwork):
     """Hosts as machines (`Cluster`, `Watched`). `missing` and `exposed` are complete after `up`."""
 
-    kind = "ssh"
+    backend = "ssh"
 
     def __init__(self, config: ClusterConfig, hosts: Hosts, make: MakeMachine = SshMachine) -> None:
         if len(hosts.hosts) < len(config.names):

@@ -1,1 +1,1 @@
-"""Machines of kind vagrant: virtual machines, each with its own kernel, clocks, disks and power."""
+"""The backend `vagrant`: virtual machines, each with its own kernel, clocks, disks and power."""

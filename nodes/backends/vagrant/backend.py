@@ -1,4 +1,4 @@
-"""The entry point of the kind `vagrant`.
+"""The entry point of the backend `vagrant`.
 
 Turns a wish for virtual machines into their settings: checks the host, tries KVM, and finds or builds a box.
 
@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from harness.api.backend import MachineKind
+from harness.api.backend import Backend
 from harness.api.contract import Mode
 from harness.api.machine import Cluster, ClusterConfig
 from harness.api.planning import DefaultMatrix
@@ -35,7 +35,7 @@ from nodes.backends.vagrant.lifecycle import VirtualMachines
 from nodes.backends.vagrant.settings import Provider, VagrantSettings
 from nodes.backends.vagrant.vagrant_cli import OnProgress
 
-_EMULATED_FAILURES = (
+_EMULATED_FAULT_SCENARIOS = (
     "probe",
     "primary-restarts",
     "all-lose-power",
@@ -52,7 +52,7 @@ _EMULATED_RATE = 60.0
 """More operations would leave a machine's one processor no time for Acked's commands."""
 
 
-class VagrantMachines(MachineKind):
+class VagrantBackend(Backend):
     """Runs clusters on virtual machines."""
 
     @property
@@ -63,9 +63,9 @@ class VagrantMachines(MachineKind):
     def default_matrix(self) -> DefaultMatrix:
         vms = lifecycle.existing()
         if vms.settings.emulate if vms else not probe().usable:
-            why = "Without KVM, only these run by default. --mode and --failure choose others."
+            why = "Without KVM, only these run by default. --mode and --scenario choose others."
             return DefaultMatrix(
-                failures=_EMULATED_FAILURES,
+                fault_scenarios=_EMULATED_FAULT_SCENARIOS,
                 time_limit_s=_TIME_LIMIT_S,
                 modes=_EMULATED_MODES,
                 why=why,
@@ -145,7 +145,7 @@ class GuestRun(NamedTuple):
     """How long the guest ran, and why it failed, if it did."""
 
     seconds: float
-    failure: str = ""
+    fault_scenario: str = ""
 
 
 class Kvm(NamedTuple):
@@ -175,9 +175,9 @@ def verdict(*, accessible: bool, emulated: GuestRun | None = None, native: Guest
         problem = "can't be opened by this user" if DEVICE.exists() else "does not exist"
         return Kvm(False, f"{DEVICE} {problem}: processors are emulated")
     assert emulated is not None and native is not None, "a device that can be opened is tried"
-    if native.failure:
-        return Kvm(False, f"{DEVICE} can be opened, but {native.failure}: processors are emulated")
-    if not emulated.failure and native.seconds > max(_LEAST_LIMIT_S, emulated.seconds):
+    if native.fault_scenario:
+        return Kvm(False, f"{DEVICE} can be opened, but {native.fault_scenario}: processors are emulated")
+    if not emulated.fault_scenario and native.seconds > max(_LEAST_LIMIT_S, emulated.seconds):
         slower = (
             f"a guest is slower with it ({native.seconds:.1f} s) than emulated ({emulated.seconds:.1f} s)"
         )

@@ -168,7 +168,7 @@ class VagrantCluster(SshCluster):
     A machine is reset first if the run before did not leave it clean, or if its agent does not start.
     """
 
-    kind = "vagrant"
+    backend = "vagrant"
 
     def __init__(self, config: ClusterConfig, vms: VirtualMachines) -> None:
         if config.ip != 4:

@@ -119,7 +119,7 @@ class GaleraSettings(BaseSettings):
             yield Risk(
                 setting=PROVIDER_OPTIONS,
                 effect=f"With {' and '.join(self._no_quorum)}, a node without a quorum goes on alone.",
-                failures=("primary-isolated", "replicas-down", "primary-paused", "logs-diverge"),
+                fault_scenarios=("primary-isolated", "replicas-down", "primary-paused", "logs-diverge"),
                 remedy={
                     _PROVIDER_PATH: join_options(self.provider | dict.fromkeys(self._no_quorum, "false"))
                 },
@@ -128,12 +128,12 @@ class GaleraSettings(BaseSettings):
         yield Risk(
             effect="A node that shuts down leaves the quorum, so the last node acknowledges alone. "
             "Stop the clients before you stop the last node but one.",
-            failures=("replicas-stopped",),
+            fault_scenarios=("replicas-stopped",),
             source=f"{_MANUAL}weighted-quorum.html",
         )
         yield Risk(
             effect="The other members confirm a commit from memory, and apply it later.",
-            failures=("flush-pending", "replicas-down"),
+            fault_scenarios=("flush-pending", "replicas-down"),
             source=f"{_MANUAL}tech-desc-introduction.html",
         )
         yield Risk(

@@ -55,15 +55,21 @@ def _risk(
     name: str,
     page: str,
     effect: str,
-    *failures: str,
+    *fault_scenarios: str,
     mend: str | int = "",
     log: str = "",
 ) -> Risk:
     source = settings.flavor.manual + _PAGES[page][settings.flavor is not MYSQL]
     remedy = {} if mend == "" else {f"parameters.{name}": mend}
-    skips = (Copy.PRIMARY_DISK,) if set(POWER_CUTS) <= set(failures) else ()
+    skips = (Copy.PRIMARY_DISK,) if set(POWER_CUTS) <= set(fault_scenarios) else ()
     return Risk(
-        setting=name, effect=effect, failures=failures, skips=skips, log=log, remedy=remedy, source=source
+        setting=name,
+        effect=effect,
+        fault_scenarios=fault_scenarios,
+        skips=skips,
+        log=log,
+        remedy=remedy,
+        source=source,
     )
 
 
@@ -78,16 +84,16 @@ def flush_risks(settings: BaseSettings) -> Iterator[Risk]:
         yield _risk(settings, "sync_binlog", "binlog", effect, *POWER_CUTS, mend=1, log=ahead)
     if (level := values[name := "innodb_flush_log_at_trx_commit"]) in ("0", "2"):
         effect = f"A commit returns before InnoDB has {'written' if level == '0' else 'flushed'} its log."
-        failures, stopped = RESTARTS if level == "0" else POWER_CUTS, "Error_code: (MY-00)?(1032|1062)"
-        yield _risk(settings, name, "innodb", effect, *failures, mend=1, log=stopped)
+        fault_scenarios, stopped = RESTARTS if level == "0" else POWER_CUTS, "Error_code: (MY-00)?(1032|1062)"
+        yield _risk(settings, name, "innodb", effect, *fault_scenarios, mend=1, log=stopped)
     if values[name := "innodb_flush_method"].lower() in ("nosync", "littlesync"):
         yield _risk(settings, name, "innodb", "InnoDB leaves out flushes.", *POWER_CUTS, mend="fsync")
     if is_on(values.get(name := "debug_no_sync")):
         yield _risk(settings, name, "innodb", "The server leaves out flushes.", *POWER_CUTS, mend=0)
     if settings.has_binlog and values.get(name := "binlog_error_action", "").upper() == "IGNORE_ERROR":
         effect = "After a disk error the primary stops logging, and commits what no replica will get."
-        failures, log = ("flush-fails", "disk-fills"), "turning logging off"
-        yield _risk(settings, name, "binlog", effect, *failures, mend="ABORT_SERVER", log=log)
+        fault_scenarios, log = ("flush-fails", "disk-fills"), "turning logging off"
+        yield _risk(settings, name, "binlog", effect, *fault_scenarios, mend="ABORT_SERVER", log=log)
     if values[name := "innodb_doublewrite"].upper() in ("OFF", "FALSE", "0", "DETECT_ONLY"):
         effect = "Recovery can't mend a page that a power cut has torn. These runs tear no page."
         yield _risk(settings, name, "innodb", effect, mend="ON")
@@ -108,9 +114,11 @@ def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
         return
     if (seconds := timeout_s(values, timeout, unit_s=0.001)) < NEVER_MS // 1000:
         effect = "After this many milliseconds the primary stops waiting for replicas, and tells no client."
-        failures = (*LEFT_ALONE, "flush-pending") if seconds < 2 else LEFT_ALONE if seconds <= _DAY_S else ()
-        log = gave_up if failures else ""
-        risk = _risk(settings, timeout, "semi-sync", effect, *failures, mend=NEVER_MS, log=log)
+        fault_scenarios = (
+            (*LEFT_ALONE, "flush-pending") if seconds < 2 else LEFT_ALONE if seconds <= _DAY_S else ()
+        )
+        log = gave_up if fault_scenarios else ""
+        risk = _risk(settings, timeout, "semi-sync", effect, *fault_scenarios, mend=NEVER_MS, log=log)
         yield replace(risk, skips=(Copy.REPLICA_MEMORY, Copy.REPLICA_DISK)) if seconds < 2 else risk
     if not is_on(values[name := settings.of_source("wait_no_{}")]):
         effect = "The primary stops waiting as soon as too few replicas are connected."
@@ -131,7 +139,7 @@ def _relay_log(settings: BinlogSettings) -> Iterator[Risk]:
     if settings.flavor is not MYSQL:
         yield Risk(
             effect="A replica that uses GTIDs deletes its relay log when it restarts, applied or not.",
-            failures=restarts,
+            fault_scenarios=restarts,
             source="https://github.com/mariadb-corporation/mariadb-docs/pull/844",
         )
     elif is_on(settings.parameters.values[name := "relay_log_recovery"]):
@@ -143,8 +151,8 @@ def _untested(settings: BinlogSettings) -> Iterator[Risk]:
     values, replica, is_mysql = settings.parameters.values, settings.flavor.replica, settings.flavor is MYSQL
     if settings.semi_sync and values[name := settings.of_source("wait_point")].upper() == "AFTER_COMMIT":
         effect = "Other clients can read a commit before a replica has it. A failover can lose what they saw."
-        case = "11c-mysql-after-commit" if is_mysql else "11a-mariadb-after-commit"
-        yield replace(_risk(settings, name, "semi-sync", effect, mend="AFTER_SYNC"), case=case)
+        known_issue = "11c-mysql-after-commit" if is_mysql else "11a-mariadb-after-commit"
+        yield replace(_risk(settings, name, "semi-sync", effect, mend="AFTER_SYNC"), known_issue=known_issue)
     for name, strict in ((f"{replica}_skip_errors", "OFF"), (f"{replica}_exec_mode", "STRICT")):
         if values[name].upper() not in (strict, ""):
             effect = "A replica skips changes that it can't apply, and then lacks them."

@@ -22,7 +22,7 @@ from harness.api import (
     Mode,
     NodeError,
     OperationFailed,
-    OwnFailure,
+    OwnFaultScenario,
     Procedure,
     Remedy,
     Risk,
@@ -40,14 +40,14 @@ from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUp
 ServerT = TypeVar("ServerT", bound=BinlogServer)
 
 _APPLY_LATE = {"operate": InjectionSpec(target="replicas", options={"method": "stop_applying"})}
-_FAILURES = {
-    LATE_RESTART: OwnFailure(
+_FAULT_SCENARIOS = {
+    LATE_RESTART: OwnFaultScenario(
         what="all replicas apply late, the primary is lost, and they restart",
         asks="do they keep their relay logs?",
         before=_APPLY_LATE,
         after={"kill": InjectionSpec(target="replicas")},
     ),
-    LATE_POWER: OwnFailure(
+    LATE_POWER: OwnFaultScenario(
         what="all replicas apply late, the primary is lost, and they lose power",
         asks="were their relay logs flushed?",
         before=_APPLY_LATE,
@@ -61,7 +61,7 @@ class BinlogSystem(OperatedSystem[ServerT]):
     """A subclass names its flavor and the class of its servers."""
 
     operations = _OPERATIONS
-    failures = _FAILURES
+    fault_scenarios = _FAULT_SCENARIOS
     refusal = REFUSAL
     modes = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)
     _flavor: Flavor

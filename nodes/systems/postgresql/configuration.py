@@ -145,7 +145,7 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
         yield Risk(
             setting="fsync",
             effect="No server flushes anything, so a power cut loses commits and can ruin the database.",
-            failures=(*POWER_CUTS, "flush-pending"),
+            fault_scenarios=(*POWER_CUTS, "flush-pending"),
             skips=(Copy.PRIMARY_DISK, Copy.REPLICA_DISK),
             log="PANIC: (?!.*(No space|Input/output))|invalid (primary )?checkpoint|invalid page|not read block",
             remedy={"parameters.fsync": "on"},
@@ -156,23 +156,23 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
         yield Risk(
             setting=LEVEL,
             effect=effect,
-            failures=RESTARTS + failovers,
+            fault_scenarios=RESTARTS + failovers,
             skips=tuple(Copy),
             remedy=flushed,
             source=source,
         )
     if level == "local":
         effect = "A commit waits for no standby, even if standbys are named."
-        yield Risk(setting=LEVEL, effect=effect, failures=failovers, remedy=flushed, source=source)
+        yield Risk(setting=LEVEL, effect=effect, fault_scenarios=failovers, remedy=flushed, source=source)
     if level == "remote_write":
         effect = "A standby confirms a commit before it has flushed it."
         cuts = tuple(name for name in ("flush-pending", "all-lose-power") if name in failovers)
-        yield Risk(setting=LEVEL, effect=effect, failures=cuts, remedy=flushed, source=source)
+        yield Risk(setting=LEVEL, effect=effect, fault_scenarios=cuts, remedy=flushed, source=source)
     if is_on(values["data_sync_retry"]):
         yield Risk(
             setting="data_sync_retry",
             effect="The server repeats a failed flush, although Linux may have dropped the data.",
-            failures=("flush-fails",),
+            fault_scenarios=("flush-fails",),
             log="could not fsync file",
             remedy={"parameters.data_sync_retry": "off"},
             source=f"{_MANUAL}runtime-config-error-handling.html#GUC-DATA-SYNC-RETRY",
@@ -203,7 +203,7 @@ def standby_risks(values: Mapping[str, str]) -> Iterator[Risk]:
         yield Risk(
             setting=NAMES,
             effect=f"No standby is named, so a commit waits for none, whatever {LEVEL} says.",
-            failures=FAILOVERS,
+            fault_scenarios=FAILOVERS,
             remedy={f"parameters.{NAMES}": "ANY 1 (*)"},
             source=source,
         )
@@ -215,11 +215,15 @@ def standby_risks(values: Mapping[str, str]) -> Iterator[Risk]:
 HAZARDS = (
     Risk(
         effect="If somebody cancels the wait for a standby, the commit succeeds with only a warning.",
-        case="02a-postgresql-cancelled-wait",
+        known_issue="02a-postgresql-cancelled-wait",
     ),
-    Risk(effect="A driver's query time-out cancels that wait, too.", case="02b-postgresql-driver-timeout"),
     Risk(
-        effect="An operator may promote a standby that lacks a commit.", case="04a-postgresql-wrong-standby"
+        effect="A driver's query time-out cancels that wait, too.",
+        known_issue="02b-postgresql-driver-timeout",
+    ),
+    Risk(
+        effect="An operator may promote a standby that lacks a commit.",
+        known_issue="04a-postgresql-wrong-standby",
     ),
 )
 """What a person or a client can do to synchronous replication."""

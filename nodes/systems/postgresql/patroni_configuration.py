@@ -220,7 +220,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
             setting=f"{_OWN}check_timeline",
             effect="A former primary that returns first leads again, without its successor's commits. "
             "It reuses that node's timeline number, so the other nodes may never follow it.",
-            failures=("stale-node-returns",),
+            fault_scenarios=("stale-node-returns",),
             log="is ahead of the WAL flush position|WAL segment .* has already been removed",
             routine=True,
             remedy={f"{_OWN}check_timeline": True},
@@ -230,7 +230,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
         yield Risk(
             setting=f"{_OWN}synchronous_mode",
             effect="Patroni may promote a standby that lacks commits.",
-            failures=_FAILOVERS,
+            fault_scenarios=_FAILOVERS,
             log="promoted self to leader",
             routine=True,
             remedy={f"{_OWN}synchronous_mode": True, **strict},
@@ -240,7 +240,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
         yield Risk(
             setting=f"{_OWN}synchronous_mode_strict",
             effect="Without a standby, Patroni turns synchronous replication off, and the primary goes on alone.",
-            failures=FAILOVERS,
+            fault_scenarios=FAILOVERS,
             log='"synchronous_standby_names" removed',
             routine=True,
             remedy=strict,

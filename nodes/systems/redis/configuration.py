@@ -144,14 +144,14 @@ DIALECT = Dialect(
 _OF_SENTINEL = (
     Risk(
         effect="SENTINEL FAILOVER leaves the old primary writable for seconds, and then discards those writes.",
-        failures=("switchover",),
+        fault_scenarios=("switchover",),
         log="Executing user requested FAILOVER",
         routine=True,
         source="https://github.com/redis/redis/issues/13118",
     ),
     Risk(
         effect="A replaced primary takes writes, even after a restart. Sentinel then discards one history.",
-        failures=("stale-node-returns", "rolling-restart"),
+        fault_scenarios=("stale-node-returns", "rolling-restart"),
         log=r"\+convert-to-slave",
         source=f"{_MANUAL}sentinel/",
     ),
@@ -173,7 +173,9 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
         yield Risk(
             setting="appendonly",
             effect="A server restarts from its last snapshot, or empty, and its replicas copy that.",
-            failures=RESTARTS if values["save"] else (*RESTARTS, "rolling-restart"),  # a shutdown saves
+            fault_scenarios=RESTARTS
+            if values["save"]
+            else (*RESTARTS, "rolling-restart"),  # a shutdown saves
             skips=(Copy.PRIMARY_DISK,),
             log="DB loaded from disk",
             routine=True,
@@ -184,7 +186,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
         yield Risk(
             setting="appendfsync",
             effect="The server answers before it has flushed a write.",
-            failures=RESTARTS,
+            fault_scenarios=RESTARTS,
             skips=(Copy.PRIMARY_DISK,),
             log="(short read while loading|Fail to fsync|writing to) the AOF",
             routine=True,
@@ -194,12 +196,12 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
     effect = (
         "The primary answers before a replica has the write. min-replicas-to-write only shortens the loss."
     )
-    failures: tuple[str, ...] = FAILOVERS
+    fault_scenarios: tuple[str, ...] = FAILOVERS
     if waits:
-        effect, failures = "WAIT counts replicas that have not flushed the write.", ("flush-pending",)
+        effect, fault_scenarios = "WAIT counts replicas that have not flushed the write.", ("flush-pending",)
     yield Risk(
         effect=effect,
-        failures=failures,
+        fault_scenarios=fault_scenarios,
         log=r"\+switch-master",
         routine=True,
         source=f"{_MANUAL}replication/",
@@ -227,10 +229,12 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
     if is_on(values.get(name := "replica-ignore-disk-write-errors")):
         yield Risk(setting=name, effect="A replica goes on although its disk lacks writes.")
     if waits:
-        yield Risk(effect="A client may ignore the count that WAIT returns.", case="15a-redis-wait-ignored")
+        yield Risk(
+            effect="A client may ignore the count that WAIT returns.", known_issue="15a-redis-wait-ignored"
+        )
     if not sentinel:
         effect = "Sentinel fences no primary. Add --set settings.failover=sentinel to let it fail over."
-        yield Risk(effect=effect, case="14b-redis-sentinel-partition")
+        yield Risk(effect=effect, known_issue="14b-redis-sentinel-partition")
     yield Risk(effect="Acked did not see what CONFIG SET has changed, nor sentinel.conf.")
 
 

@@ -27,7 +27,7 @@ FOUND, OTHERS = (
 
 
 def probe(mode, nodes=3, **settings):
-    cluster = Scenario(name="x", mode=Mode(mode), nodes=nodes, machines="sim", rate=30, settings=settings)
+    cluster = Scenario(name="x", mode=Mode(mode), nodes=nodes, backend="sim", rate=30, settings=settings)
     return matrix.scenario(cluster, matrix.MatrixColumn("probe"), seed=1)
 
 

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.slow
 
 LATE_FAILOVER = """
 name: late-failover
-machines: sim
+backend: sim
 mode: {mode}
 settings: {settings}
 log_limit_mb: 1

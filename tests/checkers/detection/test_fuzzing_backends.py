@@ -8,7 +8,7 @@ from nodes.backends.local.backend import ELSEWHERE
 from nodes.reference.bugs import BUGS
 from tests.support.campaigns.planted_bugs import missing_fault, new_search
 
-LOCAL = FuzzTarget(machines="local", lacking=tuple(ELSEWHERE))
+LOCAL = FuzzTarget(backend="local", lacking=tuple(ELSEWHERE))
 
 
 def draw_scenarios(fuzz_target: FuzzTarget, seeds: int) -> list[Scenario]:
@@ -35,12 +35,12 @@ def test_a_search_on_real_machines_draws_only_the_faults_that_they_support() -> 
         "stop",
         "switchover",
     }
-    assert {each.machines for each in everything} == {"local"}
+    assert {each.backend for each in everything} == {"local"}
     assert len(everything) == 80
 
 
 def test_a_bug_is_skipped_only_on_machines_that_lack_its_fault() -> None:
-    virtual = FuzzTarget(machines="vagrant", lacking=("CrashPoints", "TrafficShaper"))
+    virtual = FuzzTarget(backend="vagrant", lacking=("CrashPoints", "TrafficShaper"))
     without_fuse = replace(LOCAL, lacking=(*LOCAL.lacking, "FaultyDisk"))
     waiting = {bug.name for bug in BUGS.values() if missing_fault(bug, without_fuse)}
     assert "fsync-error-swallowed" in waiting and "ack-before-local-flush" not in waiting
@@ -55,7 +55,7 @@ def test_a_bug_is_skipped_only_on_machines_that_lack_its_fault() -> None:
 
 
 def test_machines_without_crash_points_get_crashes_without_them() -> None:
-    virtual = FuzzTarget(machines="vagrant", lacking=("CrashPoints",), faults=("kill",))
+    virtual = FuzzTarget(backend="vagrant", lacking=("CrashPoints",), faults=("kill",))
     steps = [step for each in draw_scenarios(virtual, 20) for step in each.faults]
     assert steps and not any(step.options for step in steps)
 
@@ -63,4 +63,4 @@ def test_machines_without_crash_points_get_crashes_without_them() -> None:
 def test_a_real_search_for_a_planted_bug_starts_in_simulation() -> None:
     search = new_search(replace(LOCAL, settings={"bug": "ack-before-local-flush"}), first=1, limit=None)
     wanted = search.next()
-    assert wanted is not None and wanted.scenario.machines == "sim"
+    assert wanted is not None and wanted.scenario.backend == "sim"

@@ -61,7 +61,7 @@ def test_the_selftest_fails_when_the_checkers_of_a_bug_are_disabled(tmp_path: Pa
 @pytest.mark.needs("power cuts")
 def test_an_early_acknowledgement_is_found_on_real_processes(tmp_path: Path) -> None:
     bugs = ("--bug=ack-before-local-flush", "--bug=wall-clock-lease")
-    result = selftest(tmp_path, *bugs, "--machines=local", "--bug-seeds=8", "--seeds=2", canary=2)
+    result = selftest(tmp_path, *bugs, "--backend=local", "--bug-seeds=8", "--seeds=2", canary=2)
     hunt, waiting, canary, correct = (*result.bugs, *result.cells[2:])
     assert hunt.checker in ("copies", "durability"), hunt
     assert waiting.needs == "clock-jump"

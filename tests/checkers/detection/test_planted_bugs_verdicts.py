@@ -34,7 +34,7 @@ pytestmark = pytest.mark.slow
 
 ONE, TWO, WAITING = "ack-before-local-flush", "half-is-a-quorum", "wall-clock-lease"
 PLAN = SelfTestPlan(fuzz_target=FuzzTarget(), bugs=(ONE, TWO), time_s=600, bug_seeds=10, canary=6, silence=5)
-LOCAL = FuzzTarget(machines="local", lacking=tuple(ELSEWHERE))
+LOCAL = FuzzTarget(backend="local", lacking=tuple(ELSEWHERE))
 
 ByBug = Callable[[str | None, int], dict[str, Any]]
 
@@ -191,7 +191,7 @@ def test_a_bug_that_needs_an_unavailable_fault_is_skipped_on_real_processes(tmp_
     result = selftest(tmp_path / "some", maker, fuzz_target=LOCAL, bugs=(ONE, WAITING))
     assert (result.verdict, result.needed, result.found) == (Verdict.PASSED, 1, 1)
     assert [hunt.needs for hunt in result.bugs] == [None, "clock-jump"]
-    assert {(each.cell, each.scenario.machines) for each in maker.made} == {
+    assert {(each.cell, each.scenario.backend) for each in maker.made} == {
         (cell, "local") for cell in (ONE, CANARY, CORRECT)
     }
     assert (
@@ -248,7 +248,7 @@ def test_only_a_complete_result_is_written_into_the_page(tmp_path: Path) -> None
         with pytest.raises(SystemExit, match="left as it was"):
             planted_bugs.write(page, msgspec.json.encode(printed))
     assert page.read_text() == "good\n"
-    for printed in (result, result, replace(result, machines="local")):
+    for printed in (result, result, replace(result, backend="local")):
         planted_bugs.write(page, msgspec.json.encode(printed))
     assert page.read_text().count(f" {ONE} (") == 2
     assert "<!-- make planted-bugs: local -->" in page.read_text()

@@ -18,7 +18,7 @@ FILES = sorted((Path(__file__).parents[3] / "vagrant" / "planted").glob("*.yaml"
 
 
 def scenario_of(file: Path, seed: int) -> Scenario:
-    return replace(scenario_file.load(file), machines="sim", seed=seed)
+    return replace(scenario_file.load(file), backend="sim", seed=seed)
 
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)

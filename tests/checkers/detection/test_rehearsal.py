@@ -18,7 +18,7 @@ from tests.support.campaigns.rehearsal import (
 )
 from tests.support.fakes.fuzz_runs import LOST, outcome
 
-FUZZ_TARGET = FuzzTarget(machines="local", rate=5 * RATE, settings={"bug": "half-is-a-quorum"})
+FUZZ_TARGET = FuzzTarget(backend="local", rate=5 * RATE, settings={"bug": "half-is-a-quorum"})
 
 
 def origin(planned: PlannedRun) -> int:
@@ -34,7 +34,7 @@ def run_search(search: Rehearsal, tries: int, lost: dict[int, int]) -> list[Plan
         if planned is None:
             break
         made.append(planned)
-        simulated = planned.scenario.machines == "sim"
+        simulated = planned.scenario.backend == "sim"
         failed = simulated and left.get(origin(planned), 0) > 0
         if failed:
             left[origin(planned)] -= 1
@@ -45,7 +45,7 @@ def run_search(search: Rehearsal, tries: int, lost: dict[int, int]) -> list[Plan
 
 
 def real_runs(tries: list[PlannedRun]) -> list[PlannedRun]:
-    return [each for each in tries if each.scenario.machines != "sim"]
+    return [each for each in tries if each.scenario.backend != "sim"]
 
 
 def test_a_simulated_violation_is_rehearsed_with_other_seeds_and_then_run_for_real() -> None:
@@ -56,7 +56,7 @@ def test_a_simulated_violation_is_rehearsed_with_other_seeds_and_then_run_for_re
     assert [replace(other, seed=first.seed) for other in others] == [first] * REPEATS
     assert Counter(origin(each) for each in real_runs(tries)) == {3: REAL_RUNS, 9: REAL_RUNS}
     assert [each.scenario for each in real_runs(tries)[:REAL_RUNS]] == [
-        replace(rehearsed, machines="local", rate=5 * rehearsed.rate, recovery_s=RECOVERY_S)
+        replace(rehearsed, backend="local", rate=5 * rehearsed.rate, recovery_s=RECOVERY_S)
         for rehearsed in (first, *others)[:REAL_RUNS]
     ]
 
@@ -92,7 +92,7 @@ def test_findings_seen_only_in_simulation_get_fewer_and_fewer_real_runs() -> Non
         for _ in range(200):
             planned = search.next()
             assert planned is not None
-            simulated = planned.scenario.machines == "sim"
+            simulated = planned.scenario.backend == "sim"
             tried += not simulated
             seen = ("durability", "copies")[origin(planned) % 2]
             search.take(planned, outcome(planned, **({"keys": (seen,)} if simulated else {})))
@@ -116,7 +116,7 @@ def test_the_queue_of_real_runs_is_bounded() -> None:
     for _ in range(20 * (1 + REPEATS)):
         planned = search.next()
         assert planned is not None
-        if planned.scenario.machines == "sim":
+        if planned.scenario.backend == "sim":
             search.take(planned, outcome(planned, **LOST))
     waiting = real_runs([planned for _ in range(20) if (planned := search.next()) is not None])
     assert len(waiting) < rehearsal.AHEAD + REAL_RUNS

@@ -68,7 +68,7 @@ def test_correctly_truncated_entries_may_come_back_in_a_second_failover(tmp_path
     scenario = Scenario(
         name="two failovers",
         mode=Mode.ASYNC,
-        machines="sim",
+        backend="sim",
         settings={"failover": "manual"},
         clients=5,
         rate=100.0,

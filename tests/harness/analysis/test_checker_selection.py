@@ -72,7 +72,7 @@ class AppendWorkload(Appends):
         self.checkers = checkers
 
 
-BASE = "name: x\nmode: async\nmachines: sim\ntime_limit_s: 0.5\n"
+BASE = "name: x\nmode: async\nbackend: sim\ntime_limit_s: 0.5\n"
 
 
 @pytest.fixture

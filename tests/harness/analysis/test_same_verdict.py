@@ -15,12 +15,12 @@ from nodes.systems.reference import ReferenceSystem
 
 pytestmark = pytest.mark.slow
 
-TEXTBOOK = ReferenceSystem.cases
+TEXTBOOK = ReferenceSystem.examples
 
 
 def unshape(workload: str, mode: Mode = Mode.QUORUM, **settings: str) -> Scenario:
     return Scenario(
-        name="calm", mode=mode, machines="sim", workload=workload, settings=settings, time_limit_s=1.0, seed=3
+        name="calm", mode=mode, backend="sim", workload=workload, settings=settings, time_limit_s=1.0, seed=3
     )
 
 
@@ -54,7 +54,7 @@ def recorded(tmp_path, capsys, check):
 
 def textbook(name: str, *changes: str) -> Scenario:
     return scenario_file.load(
-        TEXTBOOK / name, [overrides.of_set(change) for change in ("machines=sim", *changes)]
+        TEXTBOOK / name, [overrides.of_set(change) for change in ("backend=sim", *changes)]
     )
 
 

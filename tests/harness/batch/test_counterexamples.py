@@ -110,7 +110,7 @@ name: written
 mode: quorum
 nodes: 5
 seed: 7
-machines: sim
+backend: sim
 settings: {bug: old-primary-not-fenced, segment_kb: 16}
 workload:
   name: script

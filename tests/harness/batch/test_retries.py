@@ -23,9 +23,9 @@ from tests.support.fakes.batch import entry, work
 S = 10**9
 
 
-def inconclusive_entry(machines: str = "local", **fields: int) -> JournalEntry:
+def inconclusive_entry(backend: str = "local", **fields: int) -> JournalEntry:
     run = entry("x", Verdict.INCONCLUSIVE, **fields)
-    return replace(run, summary=replace(run.summary, machines=machines))
+    return replace(run, summary=replace(run.summary, backend=backend))
 
 
 @pytest.mark.slow
@@ -127,7 +127,7 @@ def test_cpu_starvation_explains_only_errors_at_the_same_time(
     result = RunResult(name="x", verdict=Verdict.INCONCLUSIVE, mode="async", seed=1, episodes=episodes)
     result = run_analysis.with_checks(result, [check])
     (tmp_path / "results.json").write_bytes(msgspec.json.encode(result))
-    summary = replace(summarise(result, folder=None), machines="local")
+    summary = replace(summarise(result, folder=None), backend="local")
     first = retries.first_try(replace(inconclusive_entry(), summary=summary), tmp_path)
     assert first.why == "promote went wrong"
     assert ("0.50 s late" in (first.starved or "")) is excused

@@ -29,7 +29,7 @@ from tests.support.waiting import alive, wait_until
 
 pytestmark = pytest.mark.slow
 
-SHORT = Scenario(name="short", mode=Mode.QUORUM, machines="sim", rate=20.0, time_limit_s=1.0)
+SHORT = Scenario(name="short", mode=Mode.QUORUM, backend="sim", rate=20.0, time_limit_s=1.0)
 ENDLESS = replace(SHORT, time_limit_s=1e5, settings={"bug": "half-is-a-quorum"})
 
 Started = list[asyncio.subprocess.Process]

@@ -15,9 +15,9 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
-CALM = "{name: calm, mode: async, machines: sim, time_limit_s: 1, workload: {rate: 30}}"
+CALM = "{name: calm, mode: async, backend: sim, time_limit_s: 1, workload: {rate: 30}}"
 LOSSY = """
-{name: lossy, mode: async, machines: sim, time_limit_s: 0.3, workload: {rate: 30},
+{name: lossy, mode: async, backend: sim, time_limit_s: 0.3, workload: {rate: 30},
  settings: {bug: ack-before-local-flush}, faults: [{power-cut: {}, target: all, at_s: 0.2, for_s: 0.05}]}
 """
 
@@ -113,7 +113,7 @@ def test_a_resumed_batch_that_is_killed_leaves_no_old_report(tmp_path: Path) -> 
 
 
 def test_an_interrupted_verification_says_how_to_resume(home: Path, tmp_path: Path) -> None:
-    line = f"verify {home}/calm.yaml --machines sim --set time_limit_s=9999"
+    line = f"verify {home}/calm.yaml --backend sim --set time_limit_s=9999"
     argv = [sys.executable, "-m", "harness", *line.split()]
     with subprocess.Popen(argv, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as process:
         wait_until(lambda: any(tmp_path.glob("runs/latest/cells/calm/history.jsonl")), "the run has begun")
@@ -129,13 +129,13 @@ def test_an_interrupted_verification_says_how_to_resume(home: Path, tmp_path: Pa
 
 
 def test_a_run_that_the_budget_cuts_short_leaves_no_folder(home: Path, tmp_path: Path) -> None:
-    line = f"verify {home}/calm.yaml --machines sim --set time_limit_s=9999 --budget 2s --fail-on failed"
+    line = f"verify {home}/calm.yaml --backend sim --set time_limit_s=9999 --budget 2s --fail-on failed"
     assert acked(tmp_path, line)[0] == 2
     assert list(tmp_path.glob("runs/latest/cells/*")) == []
 
 
 def test_a_verification_shrinks_its_finding_to_a_scenario_that_shows_it(home: Path) -> None:
-    _, result = acked(home, "verify lossy.yaml --machines sim --shrink")
+    _, result = acked(home, "verify lossy.yaml --backend sim --shrink")
     folder, (finding,) = Path(result["folder"]), result["findings"]
     assert finding["shortest"]["complete"] and finding["shortest"]["operations"] <= 2
     assert f'href="{finding["shortest"]["run"]}/report.html"' in (folder / "report.html").read_text()

@@ -52,10 +52,10 @@ def test_faults_of_all_packages_are_listed_with_their_machines_and_defaults(tmp_
     warp = faults.pop("warp")
     assert warp["description"] == ["Warps the clocks."]
     assert defaults(warp).items() >= {("warp.factor", 9), ("target", "all")}
-    assert [warp["machines"][kind]["works"] for kind in ("sim", "local", "ssh")] == [True, False, None]
-    assert "share the host's clocks" in warp["machines"]["local"]["why"]
+    assert [warp["backends"][backend]["works"] for backend in ("sim", "local", "ssh")] == [True, False, None]
+    assert "share the host's clocks" in warp["backends"]["local"]["why"]
     assert tuple(faults) == plugins.installed("acked.faults")
-    assert faults["kill"]["machines"]["local"]["works"]
+    assert faults["kill"]["backends"]["local"]["works"]
     assert faults["operate"]["fields"][0]["required"]
     assert all(field["meaning"] for fault in faults.values() for field in fault["fields"])
 
@@ -71,7 +71,7 @@ def test_each_option_of_a_checker_has_a_meaning_and_a_valid_default() -> None:
 
 def test_a_mode_is_listed_with_its_machines_and_default_settings() -> None:
     (mode,) = list_entries("modes", "semi_sync").values()
-    assert mode["machines"]["external"]["works"] is False
+    assert mode["backends"]["external"]["works"] is False
     assert defaults(mode).items() >= {
         ("settings.k", 1),
         ("settings.lease_ms", 600),
@@ -81,13 +81,13 @@ def test_a_mode_is_listed_with_its_machines_and_default_settings() -> None:
 
 @pytest.mark.needs("machines")
 def test_a_case_says_what_to_install(tmp_path: Path) -> None:
-    (case,) = list_entries("cases", "litestream-stops", ACKED_RELEASES=str(tmp_path)).values()
-    assert "acked system install litestream 0.5.6" in case["machines"]["local"]["why"]
-    assert case["machines"]["sim"]["works"] is False
+    (issue,) = list_entries("scenarios", "litestream-stops", ACKED_RELEASES=str(tmp_path)).values()
+    assert "acked system install litestream 0.5.6" in issue["backends"]["local"]["why"]
+    assert issue["backends"]["sim"]["works"] is False
 
 
 def test_a_misspelt_case_gets_the_nearest_name(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["list", "cases", "reddis"]) == 64
+    assert main(["list", "scenarios", "reddis"]) == 64
     assert "did you mean 'redis'?" in capsys.readouterr().err
 
 
@@ -95,14 +95,14 @@ def test_listing_starts_no_machines(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(plugins, "installed", lambda _: ("sim",))
     monkeypatch.delattr(SimulatedCluster, "up")
     (mode,) = catalog.KINDS["modes"]("async")
-    assert mode.machines["sim"].works
+    assert mode.backends["sim"].works
 
 
 @pytest.mark.parametrize(
     ("kind", "name", "text"),
     [
         ("systems", "reference", "The reference store"),
-        ("machines", "sim", "simulated machines"),
+        ("backends", "sim", "simulated machines"),
         ("workloads", "mixed", "workload.reads"),
         ("bugs", "ack-before-local-flush", "acked fuzz --bug ack-before-local-flush"),
         ("schemas", "run", '"$defs"'),

@@ -29,7 +29,7 @@ from harness.run import lifecycle
 from harness.verdict import Verdict
 from tests.support.campaigns import known_bad
 from tests.support.fakes import batch
-from tests.support.fakes.cli import SCENARIO, Kind, behave, conclude, install
+from tests.support.fakes.cli import SCENARIO, StubBackend, behave, conclude, install
 
 pytestmark = pytest.mark.slow
 
@@ -70,13 +70,16 @@ def acked(capsys: pytest.CaptureFixture[str]) -> Acked:
         (["run", "gone.yaml"], "acked: gone.yaml: can't be read: No such file or directory\n"),
         (["run", "s.yaml", "--set", "nodes"], "acked: --set nodes: expected key=value"),
         (["run", "s.yaml", "--set", "nodes=0"], "acked: --set nodes=0: nodes: 0 is not allowed; allowed: a wh"),
-        (["run", "s.yaml", "--machines", "sim"], "acked: --machines sim: machines: no kind of machines is"),
+        (["run", "s.yaml", "--backend", "sim"], "acked: --backend sim: backend: no backend is"),
         (["run", "s.yaml", "--system", "mysql"], "acked: --system mysql: system: no system is called 'mysql'"),
         (["verify", "--mode", "semisync"], "acked: --mode semisync: unknown mode; did you mean 'semi_sync'?"),
         (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: bit-rot, clock-drift"),
-        (["verify", "--failure", "primary-lots"], "unknown failure; did you mean 'primary-destroyed'?"),
-        (["verify", "--case", "nothing"], "acked: --case nothing: unknown case"),
-        (["verify", "--machines", "sim"], "acked: --machines sim: no kind of machines is called 'sim' (installed"),
+        (["verify", "--scenario", "primary-lots"], "unknown scenario; did you mean 'primary-destroyed'?"),
+        (["verify", "--scenario", "nothing"], "acked: --scenario nothing: unknown scenario"),
+        (["verify", "--scenario", "textbook-tale"], "unknown scenario; did you mean 'textbook-tail'?"),
+        (["verify", "--scenario", "14a-redis-failover"], "run it with `acked run 14a-redis-failover`"),
+        (["run", "primary-restarts"], "run it with `acked verify --scenario primary-restarts`"),
+        (["verify", "--backend", "sim"], "acked: --backend sim: no backend is called 'sim' (installed"),
         (["verify", "--time-limit", "5s"], "'5s' is not a valid float"),
         (["run", "s.yaml/x"], "Not a directory"),
         (["check", "x" * 300], "File name too long"),
@@ -154,10 +157,10 @@ def test_a_plugin_that_raises_is_named_and_its_traceback_kept(
 def test_a_results_folder_that_the_machines_refuse_is_not_created(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    def refuse(self: Kind, folder: Path) -> None:
+    def refuse(self: StubBackend, folder: Path) -> None:
         raise UsageError(f"{folder} can't be seen on the machines")
 
-    monkeypatch.setattr(Kind, "refuse_folder", refuse, raising=False)
+    monkeypatch.setattr(StubBackend, "refuse_folder", refuse, raising=False)
     for args in (["run", "s.yaml"], ["run", "s.yaml", "--folder", "runs"], ["verify"]):
         assert acked(*args) == (64, "", "acked: runs can't be seen on the machines\n")
         assert not (tmp_path / "runs").exists()
@@ -214,11 +217,11 @@ def test_the_exit_code_of_a_run_is_its_verdict(
 def test_a_run_leaves_a_complete_folder(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    entered = Kind.entered
+    entered = StubBackend.entered
     ran = conclude(monkeypatch)
     code, out, _ = acked("run", "s.yaml", "--results", "kept", "--json")
     assert code == 0
-    assert Kind.entered == entered + 1
+    assert StubBackend.entered == entered + 1
     folder = tmp_path / "kept" / "latest"
     assert sorted(path.name for path in folder.iterdir()) == [
         "acked-files.txt",
@@ -345,10 +348,10 @@ def test_a_run_that_fails_in_setup_prints_only_the_reason(
 def test_a_run_that_is_killed_says_where_its_record_is(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    def enter(self: Kind) -> None:
+    def enter(self: StubBackend) -> None:
         raise KilledError("the run was killed (SIGKILL)")
 
-    monkeypatch.setattr(Kind, "enter", enter)
+    monkeypatch.setattr(StubBackend, "enter", enter)
     code, out, err = acked("run", "s.yaml", "--json")
     folder = (tmp_path / "runs" / "latest").resolve()
     assert (code, json.loads(out)["verdict"]) == (3, "error")
@@ -376,9 +379,11 @@ def test_a_verification_reports_every_cell(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     behave(monkeypatch, {})
-    failures = ("--failure=none", "--failure=primary-destroyed", "--failure=none")
-    others = ("--fault=kill:all", "--case=textbook-tail")
-    code, out, err = acked("verify", "--mode", "async", "--mode", "async", *failures, *others, "--json")
+    fault_scenarios = ("--scenario=none", "--scenario=primary-destroyed", "--scenario=none")
+    others = ("--fault=kill:all", "--scenario=textbook-tail")
+    code, out, err = acked(
+        "verify", "--mode", "async", "--mode", "async", *fault_scenarios, *others, "--json"
+    )
     assert code == 0
     result = json.loads(out)
     assert result["verdict"] == "passed"
@@ -426,7 +431,9 @@ def test_the_exit_code_of_a_verification_is_its_worst_verdict(
 ) -> None:
     code, message = expected
     behave(monkeypatch, {"async-primary-destroyed": behaviour})
-    found, out, _ = acked("verify", "--mode=async", "--failure=primary-destroyed", "--failure=none", *options)
+    found, out, _ = acked(
+        "verify", "--mode=async", "--scenario=primary-destroyed", "--scenario=none", *options
+    )
     assert found == code
     assert message in out
     assert "report: " in out
@@ -437,7 +444,7 @@ def test_a_verification_in_which_nothing_passed_never_passes(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, behaviour: str, code: int
 ) -> None:
     behave(monkeypatch, {"async-none": behaviour})
-    assert acked("verify", "--mode", "async", "--failure", "none", "--fail-on", "failed")[0] == code
+    assert acked("verify", "--mode", "async", "--scenario", "none", "--fail-on", "failed")[0] == code
 
 
 def test_a_table_keeps_names_and_verdicts_on_a_narrow_terminal(
@@ -488,7 +495,7 @@ def test_the_same_seed_gives_the_same_cells(
             "verify",
             "--mode",
             "sync",
-            "--failure",
+            "--scenario",
             "primary-destroyed",
             "--fault",
             "kill:all",
@@ -502,7 +509,7 @@ def test_the_same_seed_gives_the_same_cells(
 
 def test_the_answer_comes_before_the_table(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
     behave(monkeypatch, {})
-    out = acked("verify", "--mode=async", "--failure=none", "--failure=primary-destroyed")[1]
+    out = acked("verify", "--mode=async", "--scenario=none", "--scenario=primary-destroyed")[1]
     lines = [line.strip() for line in out.splitlines() if line.strip() and not line.startswith("[")]
     assert lines[1:3] == [batch_text.ANSWER, "async loses no acknowledged write in 1 failure."]
 
@@ -511,7 +518,7 @@ def test_an_override_reaches_every_cell(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     behave(monkeypatch, {})
-    args = ("--mode", "async", "--failure", "none", "--case", "textbook-tail", "--set", "recovery_s=77")
+    args = ("--mode", "async", "--scenario", "none", "--scenario", "textbook-tail", "--set", "recovery_s=77")
     assert acked("verify", *args)[0] == 0
     assert ["recovery_s: 77" in path.read_text() for path in tmp_path.glob("runs/latest/cells/*.yaml")] == [
         True
@@ -535,7 +542,7 @@ def test_a_batch_whose_reports_cannot_be_written_never_exits_with_0(
     monkeypatch.setattr(batch_report, "write", fail)
     for behaviour, code in (("passed", 3), ("failed", 1)):
         behave(monkeypatch, {"async-none": behaviour})
-        assert acked("verify", "--mode", "async", "--failure", "none", "--fail-on", "failed")[0] == code
+        assert acked("verify", "--mode", "async", "--scenario", "none", "--fail-on", "failed")[0] == code
 
 
 def test_help_imports_nothing_slow() -> None:
@@ -590,5 +597,5 @@ def test_a_known_bad_configuration_that_passes_gives_exit_code_1(
 ) -> None:
     behave(monkeypatch, {})
     monkeypatch.setattr(command_line, "main", functools.partial(command_line.main, command=known_bad.command))
-    code, out, _ = acked("--machines=local", "--failure=primary-destroyed", "--repeat=2", "--json")
+    code, out, _ = acked("--backend=local", "--scenario=primary-destroyed", "--repeat=2", "--json")
     assert (code, [cell["ticked"] for cell in json.loads(out)["cells"]]) == (1, [2])

@@ -29,29 +29,29 @@ def scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     "args,line",
     [
-        (["run", "x.yaml", "--machines", "ssh"], "machines: ssh run on hosts; say which"),
+        (["run", "x.yaml", "--backend", "ssh"], "backend: ssh runs on hosts; say which"),
         (["run", "x.yaml", "--node", "a", "--node", "b"], "x has 3 nodes, and 2 hosts are named"),
         (["run", "x.yaml", "--node", "a@b@c"], "--node a@b@c: expected user@host:port"),
         (["run", "x.yaml", "--node", "a", "--nodes-file", "n"], "by --nodes-file or by --node, not by both"),
         (["run", "x.yaml", "--nodes-file", "gone.yaml"], "gone.yaml: can't be read: No such file"),
         (["run", "x.yaml", "--accept-new-host-keys"], "no hosts are named: use --nodes-file"),
         (
-            ["run", "x.yaml", "--machines", "local", "--node", "a"],
-            "machines: local don't run on hosts",
+            ["run", "x.yaml", "--backend", "local", "--node", "a"],
+            "backend: local does not run on hosts",
         ),
         (
             ["verify", "x.yaml", "--node", "a", "--node", "b", "--node", "c", "--jobs", "2"],
             "allow only one run at a time",
         ),
         (["verify", "--node", "a"], "nodes, and 1 hosts are named"),
-        (["verify", "--machines", "ssh"], "machines: ssh run on hosts; say which"),
+        (["verify", "--backend", "ssh"], "backend: ssh runs on hosts; say which"),
         (
-            ["verify", "x.yaml", "--machines", "sim", "--machines", "ssh"],
-            "machines: ssh run on hosts; say which",
+            ["verify", "x.yaml", "--backend", "sim", "--backend", "ssh"],
+            "backend: ssh runs on hosts; say which",
         ),
-        (["verify", "x.yaml", "--machines", "sim", "--node", "a"], "none of these machines runs on hosts"),
+        (["verify", "x.yaml", "--backend", "sim", "--node", "a"], "none of these backends runs on hosts"),
         (["cluster", "clean"], "no hosts are named: use --nodes-file"),
-        (["cluster", "clean", "--machines", "local", "--node", "a"], "leave nothing on hosts"),
+        (["cluster", "clean", "--backend", "local", "--node", "a"], "leave nothing on hosts"),
     ],
 )
 def test_invalid_host_options_are_refused_before_a_folder_is_created(

@@ -31,7 +31,7 @@ class Quotes(Checker):
 def test_a_value_can_neither_control_the_terminal_nor_forge_a_line(tmp_path: Path) -> None:
     (tmp_path / "quotes.py").write_text(CHECKER)
     (tmp_path / "s.yaml").write_text(
-        "{name: s, mode: async, machines: sim, time_limit_s: 0.3, checkers: ['./quotes.py:Quotes']}"
+        "{name: s, mode: async, backend: sim, time_limit_s: 0.3, checkers: ['./quotes.py:Quotes']}"
     )
     argv = [sys.executable, "-m", "harness", "run", "s.yaml", "--folder", "run"]
     done = subprocess.run(argv, cwd=tmp_path, capture_output=True, check=False)

@@ -58,7 +58,7 @@ def failed_checks(host: str, folder: Path, *, can_verify: bool) -> dict[str, str
         ),
         ("open files", "ulimit -n 40", "raise it (ulimit -n)"),
         ("machines", TWO_LOOP_DEVICES, "allow more loop devices"),
-        ("namespaces", NO_NAMESPACES, "--machines sim"),
+        ("namespaces", NO_NAMESPACES, "--backend sim"),
     ],
     ids=["read-only", "full", "installed below run", "hard limit", "two loop devices", "no namespaces"],
 )
@@ -97,7 +97,7 @@ def test_machines_that_cannot_mount_disks_lack_only_power_cuts(
 
 def make_verify(host: str, folder: Path, *args: str) -> subprocess.CompletedProcess[str]:
     script = shlex.quote(str(Path(__file__).parents[3] / ".ci/verify.py"))
-    return acked(host, folder, "--mode=sync", "--failure=all-lose-power", *args, program=script)
+    return acked(host, folder, "--mode=sync", "--scenario=all-lose-power", *args, program=script)
 
 
 def test_make_verify_simulates_where_namespaces_are_refused_and_says_so(tmp_path: Path) -> None:
@@ -106,10 +106,10 @@ def test_make_verify_simulates_where_namespaces_are_refused_and_says_so(tmp_path
     (verdict,) = (line for line in done.stdout.splitlines() if line.startswith("PASSED:"))
     for text in (done.stderr.splitlines()[0], verdict, (tmp_path / "runs/latest/report.html").read_text()):
         assert "simulated machines" in text and "real processes" in text
-    assert make_verify(NO_NAMESPACES, tmp_path, "--machines=local").returncode == 3
+    assert make_verify(NO_NAMESPACES, tmp_path, "--backend=local").returncode == 3
 
 
 def test_make_verify_leaves_out_what_root_cannot_do_here(tmp_path: Path) -> None:
-    done = make_verify(WITHOUT_ADMIN, tmp_path, "--failure=none", "--json")
+    done = make_verify(WITHOUT_ADMIN, tmp_path, "--scenario=none", "--json")
     assert done.returncode == 0, done
     assert sorted(cell["state"] for cell in json.loads(done.stdout)["cells"]) == ["passing", "skipped"]

@@ -46,7 +46,7 @@ with pytest.MonkeyPatch.context() as patch:
 END = "    __main__.main()\n"
 
 PASS = ["run", "s.yaml", "--json"]
-VERIFY = ["verify", "--mode", "async", "--failure", "none", "--json"]
+VERIFY = ["verify", "--mode", "async", "--scenario", "none", "--json"]
 NOT_WRITTEN = "acked: standard output can't be written: No space left on device\n"
 
 

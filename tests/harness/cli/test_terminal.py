@@ -25,7 +25,7 @@ pytestmark = pytest.mark.slow
 LOSING = """
 name: losing
 mode: semi_sync
-machines: sim
+backend: sim
 settings: {bug: promote-the-shortest-log}
 workload: {rate: 40}
 time_limit_s: 6
@@ -121,7 +121,7 @@ def test_the_live_view_does_not_change_a_simulated_history(lost: tuple[Path, Out
 
 def test_a_verification_counts_its_runs(lost: tuple[Path, Output]) -> None:
     folder, _ = lost
-    with acked(folder, "verify", "s.yaml", "--machines", "sim") as output:
+    with acked(folder, "verify", "s.yaml", "--backend", "sim") as output:
         output.until()
     assert "1 run done" in output.text
     assert "Certainty" in output.text and "what failed, again: acked run" in output.text

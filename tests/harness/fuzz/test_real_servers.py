@@ -106,5 +106,5 @@ def test_a_real_finding_is_shrunk_and_repeated(repeated: int, tmp_path: Path) ->
     assert f"recurred in {repeated} of 5 further runs" in batch_text.shrinking(finding.shortest)
     assert bool(finding.shortest.run) is bool(repeated)
     shrunk = scenario_file.load(tmp_path / finding.shortest.file)
-    assert (shrunk.system, shrunk.machines, len(shrunk.faults)) == ("redis", "local", 1)
+    assert (shrunk.system, shrunk.backend, len(shrunk.faults)) == ("redis", "local", 1)
     assert shrunk.time_limit_s <= shrunk.faults[0].at_s + 1.001

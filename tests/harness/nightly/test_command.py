@@ -43,7 +43,7 @@ class Hanging(ReferenceSystem):
 def _workplace(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("s.yaml").write_text(
-        "{name: s, mode: semi_sync, machines: sim, time_limit_s: 1, workload: {rate: 20}}"
+        "{name: s, mode: semi_sync, backend: sim, time_limit_s: 1, workload: {rate: 20}}"
     )
     Path("hanging.py").write_text(HANGING)
     Path("hang").touch()
@@ -192,7 +192,7 @@ def test_a_night_in_which_nothing_passed_never_passes():
         "nightly plan.yaml",
         "nightly plan.yaml --night old",
         "nightly plan.yaml --resume nights/old",
-        "verify --machines sim --mode async --resume nights/old",
+        "verify --backend sim --mode async --resume nights/old",
         "check nights/old",
     ],
 )
@@ -219,7 +219,7 @@ def test_a_known_finding_without_losses_does_not_excuse_a_bug_that_loses_writes(
         """
         name: s
         mode: sync
-        machines: sim
+        backend: sim
         time_limit_s: 6
         workload: {name: append, clients: 4, rate: 100}
         settings: {failover: manual}
@@ -243,7 +243,7 @@ def test_a_known_finding_without_losses_does_not_excuse_a_bug_that_loses_writes(
 
 def search(entry, **seeds):
     short = {"workload.rate": 10, "time_limit_s": 4}
-    matrix = [{"machines": "sim", "modes": "semi_sync", "set": short, **entry}]
+    matrix = [{"backend": "sim", "modes": "semi_sync", "set": short, **entry}]
     Path("plan.yaml").write_text(json.dumps({"budget": "1h", "shrink": 0, "seeds": seeds, "matrix": matrix}))
 
 
@@ -275,9 +275,9 @@ def test_a_planted_bug_that_is_found_passes_and_ends_its_cell():
 
 
 def test_the_options_replace_what_the_plan_says():
-    matrix = [{"scenarios": "s.yaml", "systems": ["redis", "etcd"], "machines": ["local", "vagrant"]}]
+    matrix = [{"scenarios": "s.yaml", "systems": ["redis", "etcd"], "backend": ["local", "vagrant"]}]
     Path("plan.yaml").write_text(json.dumps({"budget": "1h", "seeds": {"new": 0}, "matrix": matrix}))
-    options = ["--system", "reference", "--machines", "sim", "--set", "mode=async", "--max-size", "0M"]
+    options = ["--system", "reference", "--backend", "sim", "--set", "mode=async", "--max-size", "0M"]
     assert main(["nightly", "plan.yaml", *options, "--resume", "mine/7"]) == 64 and not Path("mine").exists()
     result = nightly(*options, "--results", "mine", "--night", "7", code=0)
     options += ["--resume", "mine/7"]

@@ -4,14 +4,18 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from harness.api.backend import MachineKind
+from harness.api.backend import Backend
+from harness.api.contract import Mode
 from harness.api.planning import DefaultMatrix
 from harness.batch import availability, known_findings
 from harness.errors import UsageError
 from harness.nightly import plan
+from harness.scenario import scenario_file
 from harness.scenario.builtin import matrix, timeouts
-from harness.scenario.builtin.fault_scenarios import FAILURES, usual
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS, usual
 from harness.verify.verification import Verification
+
+PLAN_FIELDS = {"scenarios": "fault_scenarios", "faults": "faults"}
 
 
 @pytest.fixture
@@ -26,7 +30,7 @@ def load(tmp_path):
 
 def test_the_matrix_has_every_combination_that_is_not_excluded(load):
     plan = load(
-        "systems: [reference, redis], modes: [async, hybrid], machines: [sim, local], set: {workload.rate: 7},"
+        "systems: [reference, redis], modes: [async, hybrid], backend: [sim, local], set: {workload.rate: 7},"
         "exclude: ['*.redis.*.sim', '*.hybrid.local']"
     )
     assert [each.name for each in plan.cells] == [
@@ -39,15 +43,15 @@ def test_the_matrix_has_every_combination_that_is_not_excluded(load):
     ("key", "names", "one"),
     [
         ("faults", ("partition", "power-cut:all"), "power-cut-all"),
-        ("failures", ("none", "primary-isolated"), "primary-isolated"),
+        ("scenarios", ("none", "primary-isolated"), "primary-isolated"),
     ],
 )
 def test_faults_and_failures_give_the_cells_of_the_matrix_in_every_mode(load, key, names, one):
     plan = load(
-        f"}}\n- {{{key}: [{', '.join(names)}], machines: sim, set: {{time_limit_s: 12, nodes: 5}}, rotate: true"
+        f"}}\n- {{{key}: [{', '.join(names)}], backend: sim, set: {{time_limit_s: 12, nodes: 5}}, rotate: true"
     )
     own, *cells = plan.cells
-    same = matrix.Plan(**{key: names}, machines=("sim",), time_limit_s=12, nodes=5)
+    same = matrix.Plan(**{PLAN_FIELDS[key]: names}, backends=("sim",), time_limit_s=12, nodes=5)
     assert {
         f"{each.scenario.mode}-{each.scenario.name}": replace(each.scenario, name="") for each in cells
     } == {each.name: replace(each.scenario, name="") for each in Verification(same).runs}
@@ -55,33 +59,54 @@ def test_faults_and_failures_give_the_cells_of_the_matrix_in_every_mode(load, ke
     assert (own.cell.rotation, {each.cell.rotation for each in cells}) == (None, {2})
 
 
-@pytest.mark.parametrize(("key", "name"), [("failures", "primary-destroyed"), ("faults", "power-cut:all")])
+@pytest.mark.parametrize(("key", "name"), [("scenarios", "primary-destroyed"), ("faults", "power-cut:all")])
 def test_slow_machines_set_the_pace_of_a_night_as_they_do_in_the_matrix(load, monkeypatch, key, name):
     slow = DefaultMatrix(time_limit_s=12, least_timeout_s=11, rate=60)
-    monkeypatch.setattr(MachineKind, "default_matrix", lambda _: slow)
+    monkeypatch.setattr(Backend, "default_matrix", lambda _: slow)
     entry = f"}}\n- {{{key}: '{name}', modes: sync"
     scenario = load(entry).cells[1].scenario
-    same, _ = matrix.fit_to_machines(matrix.Plan(**{key: (name,)}, modes=(scenario.mode,)), configured=False)
+    same, _ = matrix.fit_to_backends(
+        matrix.Plan(**{PLAN_FIELDS[key]: (name,)}, modes=(scenario.mode,)), configured=False
+    )
     assert scenario == replace(Verification(same).runs[0].scenario, name=scenario.name)
-    assert (timeouts.longest_s(scenario) >= 11) is (key == "failures")
+    assert (timeouts.longest_s(scenario) >= 11) is (key == "scenarios")
     assert load(entry + ", set: {workload.rate: 7}").cells[1].scenario.rate == 7
 
 
-def test_all_stands_for_every_failure(load):
-    _, *cells = load("}\n- {failures: all, modes: sync").cells
-    assert [each.name for each in cells] == [f"{name}.reference.sync.local" for name in usual(FAILURES)]
+def test_matrix_stands_for_every_fault_scenario(load):
+    _, *cells = load("}\n- {scenarios: matrix, modes: sync").cells
+    assert [each.name for each in cells] == [
+        f"{name}.reference.sync.local" for name in usual(FAULT_SCENARIOS)
+    ]
+
+
+def test_all_adds_the_examples_that_were_written_for_the_system_and_the_mode(load):
+    _, *cells = load("}\n- {scenarios: all, modes: async, systems: [reference, redis]").cells
+    examples = {file.stem for file in matrix.textbook_files() if scenario_file.load(file).mode == "async"}
+    assert examples
+    for system, expected in (("reference", examples), ("redis", set())):
+        names = {each.cell.scenario for each in cells if each.cell.system == system}
+        assert names == {*usual(FAULT_SCENARIOS), *expected}
+
+
+def test_in_one_entry_a_fault_scenario_runs_in_every_mode_and_a_file_in_its_own(load):
+    _, *cells = load("}\n- {scenarios: [none, 01-async-restart], backend: sim").cells
+    assert [each.name for each in cells] == [
+        *(f"none.reference.{mode}.sim" for mode in Mode),
+        "01-async-restart.reference.async.sim",
+    ]
 
 
 def test_a_failure_that_a_system_adds_gets_cells_for_that_system_only(load):
-    _, *cells = load("}\n- {failures: all, modes: async, systems: [redis, mariadb]").cells
+    _, *cells = load("}\n- {scenarios: matrix, modes: async, systems: [redis, mariadb]").cells
     own = [each.cell.system for each in cells if each.cell.scenario == "late-replicas-restart"]
     assert own == ["mariadb"]
-    assert len(cells) == 2 * len(usual(FAILURES)) + 2
+    assert len(cells) == 2 * len(usual(FAULT_SCENARIOS)) + 2
 
 
 def test_the_cells_of_failures_follow_set_systems_and_exclude(load):
     _, automatic, manual = load(
-        "}\n- {failures: [none, primary-destroyed], set: {mode: sync, workload.rate: 7}, exclude: 'none.*',"
+        "}\n- {scenarios: [none, primary-destroyed], set: {mode: sync, workload.rate: 7}, exclude: 'none.*',"
         "systems: [reference, {name: manual, settings: {failover: manual}}]"
     ).cells
     assert (manual.name, manual.scenario.rate) == ("primary-destroyed.manual.sync.local", 7)
@@ -90,7 +115,7 @@ def test_the_cells_of_failures_follow_set_systems_and_exclude(load):
 
 def test_each_seed_of_a_generated_cell_draws_its_own_faults_within_the_entry(load):
     _, cell = load(
-        "}\n- {generated: [pause], modes: sync, machines: sim, set: {nodes: 5, workload.rate: 7}"
+        "}\n- {generated: [pause], modes: sync, backend: sim, set: {nodes: 5, workload.rate: 7}"
     ).cells
     generated = [cell.scenario_of(seed) for seed in range(5)]
     assert (cell.name, cell.provoked) == ("generated.reference.sync.sim", False)
@@ -104,13 +129,13 @@ def test_a_fault_that_the_machines_lack_is_refused_and_not_replaced_by_others(lo
     def lack_all(_, subjects):
         return {name: SimpleNamespace(works=not name) for name in subjects}
 
-    monkeypatch.setattr(availability, "on_kind", lack_all)
+    monkeypatch.setattr(availability, "on_backend", lack_all)
     with pytest.raises(UsageError, match="power-cut: local machines can't do that here"):
         load("}\n- {generated: power-cut").fit_to_host()
 
 
 def test_a_pattern_gives_a_cell_for_each_planted_bug(load):
-    _, *cells = load("}\n- {bugs: 'ack-before-*-flush', machines: sim").cells
+    _, *cells = load("}\n- {bugs: 'ack-before-*-flush', backend: sim").cells
     assert {"ack-before-local-flush", "ack-before-replica-flush"} <= {each.cell.scenario for each in cells}
     assert all(each.provoked and each.scenario_of(9).settings["bug"] == each.cell.scenario for each in cells)
 
@@ -140,9 +165,9 @@ def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, t
         ("", "jobs: 2", "budget: missing"),
         ("", "budget: 1h\nkeep: 5G", "keep: '5G' is not a mapping; allowed fields: size"),
         ("", "budget: 1h\nknown: absent.yaml", "absent.yaml: can't be read"),
-        ("machine: sim", "budget: 1h", "did you mean 'machines'"),
+        ("backends: sim", "budget: 1h", "did you mean 'backend'"),
         (
-            "modes: snyc, machines: [sim, local]",
+            "modes: snyc, backend: [sim, local]",
             "budget: 1h",
             r"plan.yaml:3:\d+: mode: .*did you mean 'sync'",
         ),
@@ -158,12 +183,16 @@ def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, t
         ("}\n- {faults: kill:x", "budget: 1h", "plan.yaml:4:.*unknown variant of kill; allowed: primary"),
         ("}\n- {faults: kil", "budget: 1h", "plan.yaml:4:.*did you mean 'kill'"),
         ("}\n- {faults: kill, set: {nodes: x}", "budget: 1h", "plan.yaml:4:.*nodes"),
-        ("}\n- {faults: primary-destroyed", "budget: 1h", "plan.yaml:4:.*a failure, not a single fault"),
-        ("}\n- {failures: primary-lots", "budget: 1h", "plan.yaml:4:.*did you mean 'primary-destroyed'"),
         (
-            "}\n- {failures: replica-lags, modes: async, set: {nodes: 2}",
+            "}\n- {faults: primary-destroyed",
             "budget: 1h",
-            "plan.yaml:4:.*failures: replica-lags can't run: it takes 3 nodes",
+            "plan.yaml:4:.*a fault scenario, not a single fault",
+        ),
+        ("}\n- {scenarios: primary-destroyd", "budget: 1h", "plan.yaml:4:.*did you mean 'primary-destroyed'"),
+        (
+            "}\n- {scenarios: replica-lags, modes: async, set: {nodes: 2}",
+            "budget: 1h",
+            "plan.yaml:4:.*scenarios: replica-lags can't run: it takes 3 nodes",
         ),
         (
             "generated: all",
@@ -183,7 +212,7 @@ def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, t
         (
             "}\n- {generated: []",
             "budget: 1h",
-            "plan.yaml:4:.*name `scenarios`, `failures`, `faults`, `generated` or `bugs`",
+            "plan.yaml:4:.*name `scenarios`, `faults`, `generated` or `bugs`",
         ),
         (
             "}\n- {generated: all, set: {seed: 3}",
@@ -191,9 +220,9 @@ def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, t
             "plan.yaml:4:.*generated: .*a search chooses that",
         ),
         ("}\n- {generated: all, set: {nodes: x}", "budget: 1h", "plan.yaml:4:.*nodes"),
-        ("}\n- {generated: all, systems: redis, machines: sim", "budget: 1h", "plan.yaml:4:.*redis"),
+        ("}\n- {generated: all, systems: redis, backend: sim", "budget: 1h", "plan.yaml:4:.*redis"),
         (
-            "}\n- {bugs: 'no-such-*', machines: [sim, local]",
+            "}\n- {bugs: 'no-such-*', backend: [sim, local]",
             "budget: 1h",
             "plan.yaml:4:.*matrix.1.bugs: .*no-such",
         ),

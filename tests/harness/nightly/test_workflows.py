@@ -15,7 +15,7 @@ import yaml
 
 from harness.nightly import plan
 from harness.scenario.assembly import in_matrix
-from harness.scenario.builtin.fault_scenarios import FAILURES, usual
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS, usual
 from harness.scenario.builtin.matrix import Plan
 from harness.verify.verification import Verification
 
@@ -29,10 +29,10 @@ PRIVATE = "a private text"
 PLAN = "{budget: 1h, shrink: 0, seeds: {new: 0}, matrix: [{scenarios: s.yaml}]}"
 VMS = """
 {budget: 1h, seeds: {new: 0},
- matrix: [{faults: kill:primary, modes: sync, machines: sim, set: {workload.rate: 20}, rotate: true}]}
+ matrix: [{faults: kill:primary, modes: sync, backend: sim, set: {workload.rate: 20}, rotate: true}]}
 """
 SCENARIO = """
-{name: s, mode: semi_sync, machines: sim, time_limit_s: 1, workload: {rate: 20},
+{name: s, mode: semi_sync, backend: sim, time_limit_s: 1, workload: {rate: 20},
  settings: {bug: ack-before-replica-flush}}
 """
 
@@ -87,9 +87,9 @@ def test_a_ready_plan_is_valid(path):
 
 def test_our_plan_for_vms_has_every_mode_and_every_cell_of_the_matrix():
     cells = plan.load_plan(ROOT / ".ci/nightly-vms.yaml").cells
-    every = Verification(Plan(failures=usual(FAILURES), faults=tuple(in_matrix()))).runs
+    every = Verification(Plan(fault_scenarios=usual(FAULT_SCENARIOS), faults=tuple(in_matrix()))).runs
     assert {f"{each.scenario.mode}-{each.scenario.name}" for each in cells} == {each.name for each in every}
-    assert {each.scenario.name for each in cells if not each.cell.rotation} == set(usual(FAILURES))
+    assert {each.scenario.name for each in cells if not each.cell.rotation} == set(usual(FAULT_SCENARIOS))
 
 
 def test_github_publishes_a_page_for_each_plan_and_compares_each_only_with_itself():
@@ -182,7 +182,9 @@ def test_the_ready_workflows_install_the_packages_that_make_installs():
 
 def test_our_nights_run_the_cases_of_every_system():
     systems = yaml.safe_load(OURS.read_text())["jobs"]["databases"]["strategy"]["matrix"]["system"]
-    assert set(systems) == {each.parent.name for each in ROOT.glob("nodes/systems/track_record/*/cases.yaml")}
+    assert set(systems) == {
+        each.parent.name for each in ROOT.glob("nodes/systems/track_record/*/known_issues.yaml")
+    }
 
 
 @pytest.mark.parametrize(

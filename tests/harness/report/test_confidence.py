@@ -13,7 +13,7 @@ from harness.scenario.scenario import FaultStep
 from harness.verdict import Verdict
 
 CLEAN = RunResult(
-    name="x", verdict=Verdict.PASSED, mode="sync", seed=1, machines="local", clients_s=600.0,
+    name="x", verdict=Verdict.PASSED, mode="sync", seed=1, backend="local", clients_s=600.0,
     acknowledged=48_211, looked_for=48_211, lost=0, failovers=37,
 )  # fmt: skip
 
@@ -46,7 +46,7 @@ def test_the_bound_never_claims_more_than_the_exact_binomial_bound():
         ([run(verdict=Verdict.INCONCLUSIVE)], "The run could not be judged"),
         ([run(failovers=9), run(verdict=Verdict.ERROR)], "1 of 2 runs could not be judged"),
         ([run(lost=None, looked_for=0)], "did not look for 48,211"),
-        ([run(machines="sim", failovers=9, name=name) for name in "ab"], "1 simulated run repeated a seed"),
+        ([run(backend="sim", failovers=9, name=name) for name in "ab"], "1 simulated run repeated a seed"),
     ],
 )
 def test_too_little_evidence_gives_a_reason_and_no_bound(runs, weakness):
@@ -60,17 +60,17 @@ def test_too_little_evidence_gives_a_reason_and_no_bound(runs, weakness):
     [
         run(lost=1, permitted=1),
         run(lost=1, verdict=Verdict.INCONCLUSIVE),
-        run(lost=1, machines="sim", failovers=1),
+        run(lost=1, backend="sim", failovers=1),
         run(verdict=Verdict.FAILED),
         replace(run(), first_try=FirstTry(verdict=Verdict.ERROR, why="", lost=1, folder="")),
     ],
 )
 def test_one_run_with_a_loss_or_violation_rules_out_the_bound(other):
-    assert confidence.of([run(machines="sim"), other]).sentence is None
+    assert confidence.of([run(backend="sim"), other]).sentence is None
 
 
 def test_real_runs_count_with_any_seed_and_simulated_runs_with_distinct_seeds():
-    assert confidence.of([run(), run(), run(machines="sim"), run(machines="sim", seed=2)]).failovers == 4 * 37
+    assert confidence.of([run(), run(), run(backend="sim"), run(backend="sim", seed=2)]).failovers == 4 * 37
 
 
 def test_faults_and_checks_that_showed_nothing_are_named():

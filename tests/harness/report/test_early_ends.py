@@ -11,7 +11,7 @@ from harness.scenario import scenario_file
 
 
 def recording(folder: Path, fields: str = "time_limit_s: 0.5") -> Recording:
-    text = f"{{name: early, mode: async, machines: sim, seed: 1, workload: {{rate: 40}}, {fields}}}"
+    text = f"{{name: early, mode: async, backend: sim, seed: 1, workload: {{rate: 40}}, {fields}}}"
     return Recording(folder, scenario_file.parse(text, "early.yaml"))
 
 

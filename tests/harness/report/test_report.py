@@ -156,7 +156,7 @@ def verification(text: str = "plain") -> BatchResult:
         batch.EMPTY, verdict=Verdict.FAILED, command=text, headline=text, about=text, cells=tuple(cells),
         findings=(finding,), gaps=(text, text), warnings=(text,), sections=sections,
         failed_scenarios_directory=text, folder=text,
-        answer=LossesByMode(modes={text: text}, failures={text: (text, text)}),
+        answer=LossesByMode(modes={text: text}, fault_scenarios={text: (text, text)}),
     )  # fmt: skip
 
 
@@ -291,7 +291,7 @@ def test_results_of_one_case_on_several_kinds_of_machines_are_shown_side_by_side
             cell,
             name=f"a-case-{kind}",
             example=replace(
-                cell.example, title="a-case", machines=kind, verdict=verdict, folder=f"cells/{kind}"
+                cell.example, title="a-case", backend=kind, verdict=verdict, folder=f"cells/{kind}"
             ),
         )
         for cell, kind, verdict in zip(

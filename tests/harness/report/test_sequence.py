@@ -34,7 +34,7 @@ UNFENCED = """
 name: unfenced
 mode: quorum
 nodes: 3
-machines: sim
+backend: sim
 settings: {bug: old-primary-not-fenced}
 workload: {name: append, rate: 15}
 time_limit_s: 3

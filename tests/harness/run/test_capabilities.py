@@ -59,9 +59,9 @@ def test_an_unavailable_fault_is_replaced_by_its_fallback() -> None:
 @pytest.mark.parametrize(
     ("advised", "simulated", "advice"),
     [
-        (["sim"], True, ": use machines: sim"),
+        (["sim"], True, ": use backend: sim"),
         (["sim"], False, ""),
-        (["sim", "vagrant"], False, ": use machines: vagrant"),
+        (["sim", "vagrant"], False, ": use backend: vagrant"),
     ],
 )
 def test_only_machines_on_which_the_system_runs_are_advised(

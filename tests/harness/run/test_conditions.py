@@ -24,7 +24,7 @@ SECOND = 1_000_000_000
 def simulate(folder: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **settings: Any) -> Recording:
     """Run the steps. Without their waits the run would end after three seconds."""
     scenario = Scenario(
-        name="x", mode=mode, machines="sim", rate=40, time_limit_s=3, faults=steps, settings=settings
+        name="x", mode=mode, backend="sim", rate=40, time_limit_s=3, faults=steps, settings=settings
     )
     recording = Recording(folder, scenario)
     assert lifecycle.perform(recording).verdict is Verdict.PASSED
@@ -74,7 +74,7 @@ def test_an_optional_step_whose_condition_never_comes_is_skipped_and_alone_is_in
     tmp_path: Path,
 ) -> None:
     text = """
-    {name: x, mode: quorum, machines: sim, time_limit_s: 1, workload: {rate: 20},
+    {name: x, mode: quorum, backend: sim, time_limit_s: 1, workload: {rate: 20},
      faults: [{kill: {}, target: n2, at_s: 0.5, when: new-primary, wait_s: 1, optional: true}]}
     """
     scenario = scenario_file.parse(scenario_file.dump(scenario_file.parse(text, "x")), "x")
@@ -102,7 +102,7 @@ def test_a_step_strikes_during_a_catch_up_or_after_it(tmp_path: Path, condition:
 
 def test_an_optional_kill_of_a_dead_node_is_not_reported_as_missing(tmp_path: Path) -> None:
     text = """
-    {name: x, mode: quorum, machines: sim, time_limit_s: 6, workload: {rate: 20},
+    {name: x, mode: quorum, backend: sim, time_limit_s: 6, workload: {rate: 20},
      faults: [{kill: {}, target: n2, at_s: 0.3}, {kill: {}, target: n2, at_s: 0.6, optional: true}]}
     """
     result = lifecycle.perform(Recording(tmp_path, scenario_file.parse(text, "x")))

@@ -23,12 +23,12 @@ for line in sys.stdin:
 """
 
 
-@pytest.mark.parametrize(("machines", "seen"), [("local", None), ("external", "mine")])
+@pytest.mark.parametrize(("backend", "seen"), [("local", None), ("external", "mine")])
 def test_only_clients_of_an_external_database_see_the_callers_variables(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, machines: str, seen: str | None
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, backend: str, seen: str | None
 ) -> None:
     monkeypatch.setenv("ANY_DRIVERS_OPTION", "mine")
-    fake, found = FakeRun(tmp_path, machines=machines), set()
+    fake, found = FakeRun(tmp_path, backend=backend), set()
 
     async def look(client: Any, value: int) -> None:
         found.add((os.environ.get("ANY_DRIVERS_OPTION"), masking.read_original()["ANY_DRIVERS_OPTION"]))

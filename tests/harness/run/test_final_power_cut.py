@@ -18,7 +18,7 @@ from harness.scenario.scenario import FaultStep, Scenario
 from tests.support.campaigns import black_box
 
 CUT = Scenario(
-    name="cut", mode=Mode.QUORUM, machines="sim", rate=30, time_limit_s=1, recovery_s=10, final_power_cut=True
+    name="cut", mode=Mode.QUORUM, backend="sim", rate=30, time_limit_s=1, recovery_s=10, final_power_cut=True
 )
 
 

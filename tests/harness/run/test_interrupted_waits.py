@@ -13,7 +13,7 @@ from harness.scenario import scenario_file
 from harness.verdict import Verdict
 from tests.support.effort import size
 
-COMMON = "name: s\nmachines: sim\nworkload: {name: append, clients: 2, rate: 20}\ntime_limit_s: 3\n"
+COMMON = "name: s\nbackend: sim\nworkload: {name: append, clients: 2, rate: 20}\ntime_limit_s: 3\n"
 LATE = """
 mode: async
 settings: {apply_delay_ms: 12000}

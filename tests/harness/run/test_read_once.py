@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 SCENARIO = """
 name: loses-writes
 mode: async
-machines: sim
+backend: sim
 time_limit_s: 4
 promise: no acknowledged write is lost
 faults:

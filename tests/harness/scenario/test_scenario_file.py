@@ -18,7 +18,7 @@ from harness.errors import SettingError, UsageError
 from harness.scenario import overrides, scenario_file
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.scenario.yaml_document import ScenarioError
-from nodes.backends.local import LocalMachines
+from nodes.backends.local import LocalBackend
 from tests.support.fakes.store import Appends, KillFault, StubSystem
 
 MODES = "async, semi_sync, semi_sync_memory, sync, quorum, hybrid"
@@ -76,7 +76,7 @@ def one_word(name: str, value: Any) -> Any:
 
 
 INSTALLED = {
-    "acked.backends": {"local": LocalMachines},
+    "acked.backends": {"local": LocalBackend},
     "acked.systems": {"reference": FakeSystem},
     "acked.workloads": {"append": FakeWorkload, "mixed": FakeWorkload},
     "acked.faults": {"kill": FakeFault, "partition": FakeFault, "pause": FakeFault, "promote": FakeFault},
@@ -210,7 +210,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: async\nnoeds: 3\n",
         [
             "s.yaml:3:1: noeds: unknown field; did you mean 'nodes'? allowed: name, description, system, mode, "
-            "nodes, machines, ip, disk_mb, config, settings, promise, workload, time_limit_s, "
+            "nodes, backend, ip, disk_mb, config, settings, promise, workload, time_limit_s, "
             "operation_timeout_s, "
             "keep_clients, "
             "ready_s, recovery_s, log_limit_mb, seed, faults, final_power_cut, "
@@ -292,9 +292,9 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: async\nsystem: postgres\n",
         ["s.yaml:3:1: system: no system is called 'postgres'"],
     ),
-    "unknown machines": (
-        "name: x\nmode: async\nmachines: vagrant\n",
-        ["s.yaml:3:1: machines: no kind of machines is called 'vagrant'"],
+    "unknown backend": (
+        "name: x\nmode: async\nbackend: vagrant\n",
+        ["s.yaml:3:1: backend: no backend is called 'vagrant'"],
     ),
     "an unknown workload": (
         "name: x\nmode: async\nworkload: apend\n",
@@ -437,7 +437,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     "several at once": (
         "name: x\nmode: asinc\nnodes: 0\nbogus: 1\nfaults:\n  - {kil: {}, at_s: 1}\n",
         [
-            "s.yaml:4:1: bogus: unknown field; allowed: name, description, system, mode, nodes, machines, ip, "
+            "s.yaml:4:1: bogus: unknown field; allowed: name, description, system, mode, nodes, backend, ip, "
             "disk_mb, config, settings, promise, workload, time_limit_s, operation_timeout_s, keep_clients, "
             "ready_s, "
             "recovery_s, log_limit_mb, seed, faults, final_power_cut, does_not_apply, generated, checkers, expect",

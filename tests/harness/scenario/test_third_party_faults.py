@@ -123,5 +123,5 @@ def test_a_third_party_fault_that_is_invalid_or_cannot_load_is_named(
     (packages / "theirs-1.dist-info" / "entry_points.txt").write_text(
         "[acked.faults]\nas-kill = theirs:AsKill\n"
     )
-    said = run("-m", "harness", "verify", "--machines", "sim", "--fault", "kill", packages=packages)
+    said = run("-m", "harness", "verify", "--backend", "sim", "--fault", "kill", packages=packages)
     assert message in " ".join(said.split())

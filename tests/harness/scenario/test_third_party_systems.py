@@ -17,7 +17,7 @@ from tests.support.fakes.store import StubSystem as Plain
 
 class Rich(Plain):
     simulated_program = "theirs"
-    cases = Path(__file__).parent
+    examples = Path(__file__).parent
     planted_bugs = {"lazy": Bug(name="lazy", summary="It never flushes.", edits=())}
     crash_settings = {}
 

@@ -28,7 +28,7 @@ import copy
 import time
 import pytest
 
-pytestmark = pytest.mark.acked(mode="async", machines="sim", workload={"rate": 40}, seed=1)
+pytestmark = pytest.mark.acked(mode="async", backend="sim", workload={"rate": 40}, seed=1)
 STRICT = "no acknowledged write is lost"
 
 def isolate(cluster):
@@ -75,7 +75,7 @@ def test_unsupported(acked_cluster):
     acked_cluster.inject("failover-command", "n1", command=["echo"])
 
 def test_no_hosts(acked):
-    acked.start(machines="ssh")
+    acked.start(backend="ssh")
 """
 
 ADAPTERS = """

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def done(tmp_path_factory):
-    plan = Plan(modes=comparison.MODES, machines=("sim",))
+    plan = Plan(modes=comparison.MODES, backends=("sim",))
     cells = [
         cell
         for cell in verification.Verification(plan).runs
@@ -81,4 +81,4 @@ def test_a_failed_mode_is_recommended_for_nothing(done):
 
 def test_only_a_plan_of_whole_modes_gets_more_cells():
     assert not [*comparison.cells(Plan(modes=(Mode.SYNC,))), *comparison.cells(Plan(faults=("kill",)))]
-    assert {cell.scenario.machines for cell in comparison.cells(Plan())} == {"local"}
+    assert {cell.scenario.backend for cell in comparison.cells(Plan())} == {"local"}

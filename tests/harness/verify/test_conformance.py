@@ -33,7 +33,7 @@ ADAPTERS = Path(__file__).parents[2] / "support/fakes/wrong_adapters.py"
 def test_only_the_step_with_the_mistake_is_wrong(
     adapter: str, step: str | None, words: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    options = ["--set", "machines=sim", "--json", "--results", str(tmp_path)]
+    options = ["--set", "backend=sim", "--json", "--results", str(tmp_path)]
     code = command_line.main(["system", "check", f"{ADAPTERS}:{adapter}", *options])
     wrong = [each for each in json.loads(capsys.readouterr().out)["steps"] if each["state"] == "wrong"]
     assert (code, [each["step"] for each in wrong]) == ((1, [step]) if step else (0, []))

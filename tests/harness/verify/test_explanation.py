@@ -27,7 +27,7 @@ CONFIG = Configuration(
         ServerSetting("synchronous_standby_names", "", "the server's default"),
     ),
 )
-FAILURES = ("primary-restarts", "all-lose-power", "primary-isolated")
+FAULT_SCENARIOS = ("primary-restarts", "all-lose-power", "primary-isolated")
 PASSED = {"acknowledged": 9, "looked_for": 9, "lost": 0, "failovers": 1}
 LOST = {**PASSED, "verdict": Verdict.FAILED, "lost": 7}
 
@@ -40,11 +40,13 @@ def verify(
     system="postgresql",
     mode=Mode.ASYNC,
     config=CONFIG,
-    failures=FAILURES,
+    fault_scenarios=FAULT_SCENARIOS,
     nodes=3,
 ):
     """Answer each run with its failure's outcome, and each run of the remedy with `trial`, unless that is None."""
-    plan = Plan(system=system, modes=(mode,), failures=failures, nodes=nodes, expect_no_loss=True)
+    plan = Plan(
+        system=system, modes=(mode,), fault_scenarios=fault_scenarios, nodes=nodes, expect_no_loss=True
+    )
     suite, entries, trials = Verification(plan, [overrides.of_value("--config", "config", config)]), [], []
     while run := suite.next(math.inf, ()):
         if fields := outcomes.get(run.fault, PASSED) if run.purpose is Purpose.TEST else trial:
@@ -69,7 +71,7 @@ def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
         ("synchronous_standby_names = '' (the server's default)", ""),
     ]
     assert [(run.fault, run.scenario.mode) for run in trials] == [
-        (name, "semi_sync") for name in FAILURES[1:]
+        (name, "semi_sync") for name in FAULT_SCENARIOS[1:]
     ]
     assert result.configuration.snippet.text.endswith(
         "\nfsync = 'on'\nsynchronous_standby_names = 'ANY 1 (*)'\n"
@@ -112,7 +114,7 @@ def test_the_snippet_begins_with_what_it_does_not_achieve(tmp_path, trial, first
 
 
 def test_terminal_page_and_snippet_have_the_steps_and_the_bare_snippet_erases_nothing(tmp_path):
-    result, _ = verify(tmp_path, dict.fromkeys(FAILURES, LOST), system="redis", config=file_with())
+    result, _ = verify(tmp_path, dict.fromkeys(FAULT_SCENARIOS, LOST), system="redis", config=file_with())
     snippet = result.configuration.snippet.text
     for text in (
         str(list(batch_text.answer(result, tmp_path))),
@@ -131,15 +133,17 @@ def test_an_untried_remedy_has_its_steps_too(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("failure", "name", "value"),
+    ("fault_scenario", "name", "value"),
     [
         ("late-replicas-restart", "relay_log_recovery", 0),
         ("replicas-down", "rpl_semi_sync_source_wait_no_replica", 1),
     ],
 )
-def test_a_remedy_also_mends_the_causes_that_the_first_one_hides(tmp_path, failure, name, value):
+def test_a_remedy_also_mends_the_causes_that_the_first_one_hides(tmp_path, fault_scenario, name, value):
     config = file_with(**{name: str(1 - value)})
-    result, (trial,) = verify(tmp_path, {failure: LOST}, system="mysql", config=config, failures=(failure,))
+    result, (trial,) = verify(
+        tmp_path, {fault_scenario: LOST}, system="mysql", config=config, fault_scenarios=(fault_scenario,)
+    )
     assert trial.scenario.settings["parameters"][name] == value
     assert name in [cause.setting for cause in result.configuration.explanations[0].causes]
     assert "\nrpl_semi_sync" not in result.configuration.snippet.text
@@ -167,7 +171,7 @@ def test_patroni_needs_check_timeline_only_without_its_synchronous_mode(tmp_path
     lost, config = {"stale-node-returns": LOST}, file_with(**{f"patroni.{given}": "true"})
     mode = Mode.SEMI_SYNC if given == "synchronous_mode" else Mode.ASYNC
     result, (trial,) = verify(
-        tmp_path, lost, system="patroni", mode=mode, config=config, failures=tuple(lost)
+        tmp_path, lost, system="patroni", mode=mode, config=config, fault_scenarios=tuple(lost)
     )
     (explanation,) = result.configuration.explanations
     assert [cause.setting.removeprefix("patroni.") for cause in explanation.causes] == blamed
@@ -194,7 +198,7 @@ def test_a_remedy_that_removes_a_time_out_is_tried_beyond_that_time_out(tmp_path
 
 def test_losses_come_first_and_another_violation_is_not_blamed_on_a_setting(tmp_path):
     result, trials = verify(tmp_path, {"all-lose-power": {**LOST, "lost": 0}, "primary-isolated": LOST})
-    explained = [(each.failure, len(each.causes)) for each in result.configuration.explanations]
+    explained = [(each.fault_scenario, len(each.causes)) for each in result.configuration.explanations]
     assert explained == [("primary-isolated", 1), ("all-lose-power", 0)]
     assert [run.fault for run in trials] == ["primary-isolated"]
     assert [run.announce() for run in trials] == ["trying the remedy in primary-isolated"]
@@ -257,7 +261,7 @@ def test_a_refusal_names_the_line_of_the_option_that_the_server_names():
 
 def test_the_headline_counts_a_failure_once_for_the_worst_that_it_did(tmp_path):
     outcomes = ({**LOST, "lost": 0}, LOST, {**LOST, "verdict": Verdict.INCONCLUSIVE})
-    result, _ = verify(tmp_path, dict(zip(FAILURES, outcomes, strict=True)))
+    result, _ = verify(tmp_path, dict(zip(FAULT_SCENARIOS, outcomes, strict=True)))
     assert result.headline.endswith("writes in 2 of 3 failures; it breaks another promise in 1")
 
 
@@ -273,7 +277,7 @@ def probed(state, behaves_as):
 
 def test_the_probe_blames_only_a_setting_that_skips_the_missing_copy(tmp_path):
     broken = {**probed("broken", None), "verdict": Verdict.FAILED}
-    result, _ = verify(tmp_path, {"probe": broken}, probed("kept", Mode.ASYNC), failures=("probe",))
+    result, _ = verify(tmp_path, {"probe": broken}, probed("kept", Mode.ASYNC), fault_scenarios=("probe",))
     (explained,) = result.configuration.explanations
     assert [cause.setting for cause in explained.causes] == ["fsync = off (<b>.conf:3)"]
     assert explained.trial.startswith("the server behaves as async")
@@ -284,19 +288,19 @@ def test_the_probe_blames_only_a_setting_that_skips_the_missing_copy(tmp_path):
 
 
 def test_the_probe_alone_can_pass_and_says_that_no_failure_was_tried(tmp_path):
-    result, _ = verify(tmp_path, {"probe": probed("kept", Mode.ASYNC)}, failures=("probe",))
+    result, _ = verify(tmp_path, {"probe": probed("kept", Mode.ASYNC)}, fault_scenarios=("probe",))
     assert result.verdict is Verdict.PASSED and result.headline.endswith("no failure was tried")
 
 
 def test_the_probe_alone_does_not_pass_if_it_could_measure_nothing(tmp_path):
-    result, _ = verify(tmp_path, {"probe": probed("impossible", None)}, failures=("probe",))
+    result, _ = verify(tmp_path, {"probe": probed("impossible", None)}, fault_scenarios=("probe",))
     assert result.verdict is Verdict.INCONCLUSIVE and "stall no copy" in result.headline
 
 
 def test_the_probe_says_when_the_primary_gave_up_and_runs_again_with_any_remedy(tmp_path):
     alone = {**LOST, "premises": (Fact(that="tried", met=True, text="", waited_s=11, gave_up_s=10),)}
     outcomes = {"probe": probed("kept", Mode.ASYNC), "replicas-down": alone}
-    result, trials = verify(tmp_path, outcomes, failures=tuple(outcomes))
+    result, trials = verify(tmp_path, outcomes, fault_scenarios=tuple(outcomes))
     assert [run.fault for run in trials] == list(outcomes) and result.probes[0].gave_up_s == 10
     lines = next(batch_text.answer(result, tmp_path)).lines
     assert "With all replicas down, the primary gave up waiting after 10.0 s." in lines

@@ -38,8 +38,8 @@ def test_every_failure_of_every_system_has_a_control_that_the_nights_run() -> No
         name for system in plugins.installed("acked.systems") for name in fault_scenarios.of_system(system)
     }
     controls = [each for system in known_bad.SYSTEMS for each in BY_SYSTEM[system]]
-    assert {each.failure for each in controls} == offered - {fault_scenarios.NONE}
-    assert {each.failure for each in STORE} == fault_scenarios.of_system("reference").keys() - {
+    assert {each.fault_scenario for each in controls} == offered - {fault_scenarios.NONE}
+    assert {each.fault_scenario for each in STORE} == fault_scenarios.of_system("reference").keys() - {
         fault_scenarios.NONE
     }
     assert f"[{', '.join(known_bad.SYSTEMS)}]" in (ROOT / ".github/workflows/nightly.yml").read_text()
@@ -50,9 +50,9 @@ def test_each_system_accepts_its_controls_and_their_failures_apply(system: str) 
     assert {run.skipped for run in ControlRuns(Plan(system=system)).runs} == {None}
 
 
-@pytest.mark.parametrize("control", STORE, ids=lambda control: control.failure)
+@pytest.mark.parametrize("control", STORE, ids=lambda control: control.fault_scenario)
 def test_each_control_of_the_store_is_caught_in_simulation(tmp_path: Path, control: KnownBad) -> None:
-    suite = ControlRuns(Plan(machines=("sim",), failures=(control.failure,)), repeat=size(1, 3))
+    suite = ControlRuns(Plan(backends=("sim",), fault_scenarios=(control.fault_scenario,)), repeat=size(1, 3))
     runs = [run for run in suite.runs if int(run.name[:2]) == STORE.index(control) + 1]
     assert runs
     for run in runs:
@@ -61,15 +61,15 @@ def test_each_control_of_the_store_is_caught_in_simulation(tmp_path: Path, contr
         assert result.verdict is FAILED and (result.lost or not control.loses), result.headline
 
 
-def conclude(failure: str, *ends: tuple[Verdict, int | None], repeat: int = 2) -> ControlsResult:
-    suite = ControlRuns(Plan(failures=(failure,)), repeat=repeat)
+def conclude(fault_scenario: str, *ends: tuple[Verdict, int | None], repeat: int = 2) -> ControlsResult:
+    suite = ControlRuns(Plan(fault_scenarios=(fault_scenario,)), repeat=repeat)
     assert len({run.scenario.seed for run in suite.runs}) == repeat
     runs = (entry(suite.runs[0].cell, verdict, lost=lost) for verdict, lost in ends)
     return suite.conclude(batch(*(replace(run, provoked=True) for run in runs)))
 
 
 @pytest.mark.parametrize(
-    ("failure", "second", "verdict", "counts"),
+    ("fault_scenario", "second", "verdict", "counts"),
     [
         ("primary-destroyed", [(FAILED, 1)], PASSED, (2, 0, 0)),
         ("primary-destroyed", [(PASSED, 0)], FAILED, (1, 0, 1)),
@@ -82,14 +82,14 @@ def conclude(failure: str, *ends: tuple[Verdict, int | None], repeat: int = 2) -
     ],
 )
 def test_a_control_must_be_caught_in_every_run(
-    failure: str, second: list[Any], verdict: Verdict, counts: tuple[int, ...]
+    fault_scenario: str, second: list[Any], verdict: Verdict, counts: tuple[int, ...]
 ) -> None:
-    result = conclude(failure, (FAILED, 3), *second)
+    result = conclude(fault_scenario, (FAILED, 3), *second)
     (cell,) = result.cells
     assert (result.verdict, (cell.caught, cell.inconclusive, cell.ticked)) == (verdict, counts)
 
 
-@pytest.mark.parametrize("plan", [Plan(system="sqlite"), Plan(failures=("none",))])
+@pytest.mark.parametrize("plan", [Plan(system="sqlite"), Plan(fault_scenarios=("none",))])
 def test_a_choice_without_a_control_is_refused(plan: Plan) -> None:
     with pytest.raises(UsageError, match="has no control"):
         ControlRuns(plan)
@@ -109,35 +109,41 @@ def test_the_page_shows_a_tick_and_nothing_of_an_unfinished_batch(tmp_path: Path
     )
 
 
-def verify(failure: str, verdict: Verdict, **control: Any) -> VerifyResult:
+def verify(fault_scenario: str, verdict: Verdict, **control: Any) -> VerifyResult:
     """Conclude a matrix in which `async` ends as given on local machines. `quorum` is failed there."""
     modes = (Mode.ASYNC, Mode.SYNC, Mode.QUORUM)
-    suite = Verification(Plan(modes=modes, failures=(failure, "primary-restarts"), machines=("local", "sim")))
+    suite = Verification(
+        Plan(modes=modes, fault_scenarios=(fault_scenario, "primary-restarts"), backends=("local", "sim"))
+    )
     special = (
-        entry(f"async-{failure}-local", verdict, **control),
-        entry(f"async-{failure}-sim", lost=5),
-        entry(f"quorum-{failure}-local", FAILED),
+        entry(f"async-{fault_scenario}-local", verdict, **control),
+        entry(f"async-{fault_scenario}-sim", lost=5),
+        entry(f"quorum-{fault_scenario}-local", FAILED),
     )
     runs = {run.cell: run for run in (*(entry(run.name) for run in suite.runs), *special)}
     return suite.conclude(batch(*(replace(runs[run.cell], guards=run.known_bad_for) for run in suite.runs)))
 
 
-@pytest.mark.parametrize("failure", ["primary-destroyed", "primary-isolated"])
+@pytest.mark.parametrize("fault_scenario", ["primary-destroyed", "primary-isolated"])
 @pytest.mark.parametrize(("verdict", "lost"), [(PASSED, 0), (INCONCLUSIVE, None)])
 def test_no_mode_passes_a_failure_on_machines_where_async_lost_nothing(
-    failure: str, verdict: Verdict, lost: int | None
+    fault_scenario: str, verdict: Verdict, lost: int | None
 ) -> None:
-    cells = {cell.name: cell for cell in verify(failure, verdict, lost=lost).cells if cell.state != "passing"}
-    assert {name: cell.state for name, cell in cells.items()} == {
-        f"async-{failure}-local": "inconclusive",
-        f"sync-{failure}-local": "inconclusive",
-        f"quorum-{failure}-local": "failing",
+    cells = {
+        cell.name: cell
+        for cell in verify(fault_scenario, verdict, lost=lost).cells
+        if cell.state != "passing"
     }
-    assert f"async must lose writes in {failure}" in cells[f"sync-{failure}-local"].why
+    assert {name: cell.state for name, cell in cells.items()} == {
+        f"async-{fault_scenario}-local": "inconclusive",
+        f"sync-{fault_scenario}-local": "inconclusive",
+        f"quorum-{fault_scenario}-local": "failing",
+    }
+    assert f"async must lose writes in {fault_scenario}" in cells[f"sync-{fault_scenario}-local"].why
 
 
 def test_the_reports_of_a_missed_control_agree_with_its_cell(tmp_path: Path) -> None:
-    calm = Scenario(name="a", mode=Mode.ASYNC, machines="sim", time_limit_s=0.5)
+    calm = Scenario(name="a", mode=Mode.ASYNC, backend="sim", time_limit_s=0.5)
     planned = VerifyRun(name="a", cell="a", scenario=calm, known_bad_for="primary-destroyed")
     maker = attempts.Attempts(Interrupts())
     with asyncio.Runner() as runner:
@@ -159,7 +165,7 @@ def test_a_night_tries_a_missed_control_again_and_heeds_it(
     tmp_path: Path, losses: tuple[int, ...], state: str
 ) -> None:
     cells = (
-        "{failures: primary-destroyed, modes: [async, sync], machines: local, seeds: {fixed: [0, 1], new: 0}}"
+        "{scenarios: primary-destroyed, modes: [async, sync], backend: local, seeds: {fixed: [0, 1], new: 0}}"
     )
     (tmp_path / "plan.yaml").write_text(f"budget: 1m\nmatrix: [{cells}]")
     plan = load_plan(tmp_path / "plan.yaml")
@@ -179,7 +185,7 @@ def test_a_night_tries_a_missed_control_again_and_heeds_it(
 
 
 def test_a_second_try_may_show_that_a_failure_does_not_apply(tmp_path: Path) -> None:
-    missed = entry("full", INCONCLUSIVE, machines="local")
+    missed = entry("full", INCONCLUSIVE, backend="local")
     roomy = entry("full", INCONCLUSIVE, skipped="it needed no new space", applies=False)
     first = retries.first_try(missed, tmp_path)
     assert first and not retries.combine(missed, first, roomy).summary.applies

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from harness.scenario.builtin.fault_scenarios import FAILURES, usual
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS, usual
 from tests.support.effort import LONG, size
 
 pytestmark = pytest.mark.needs("machines")
@@ -17,7 +17,7 @@ MODES = size(
     {"async", "semi_sync", "sync"}, {"async", "semi_sync", "semi_sync_memory", "sync", "quorum", "hybrid"}
 )
 COLUMNS = size(
-    {"primary-destroyed"}, {*usual(FAILURES), "partition", "kill", "pause", "power-cut", "disk-loss"}
+    {"primary-destroyed"}, {*usual(FAULT_SCENARIOS), "partition", "kill", "pause", "power-cut", "disk-loss"}
 )
 LOSING = {
     "01-async-failover",
@@ -31,11 +31,11 @@ LOSING = {
     "11-async-short-batches",
 }
 """The textbook cases that are there to show a loss."""
-CASES = size({"07-memory-power-cut", "08-hybrid-third-site"}, LOSING)
+EXAMPLES = size({"07-memory-power-cut", "08-hybrid-third-site"}, LOSING)
 
 SAMPLE = [
     f"--{what}={name}"
-    for what, names in (("mode", MODES), ("failure", COLUMNS), ("case", CASES))
+    for what, names in (("mode", MODES), ("scenario", COLUMNS), ("scenario", EXAMPLES))
     for name in sorted(names)
 ]
 
@@ -66,7 +66,7 @@ def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path)
     losing = {cell["mode"] for cell in matrix if cell["fault"] == "primary-destroyed" and cell["lost"]}
     assert losing == {"async"}
     textbook = {cell["name"]: cell for cell in cells if cell["name"][0].isdigit()}
-    assert textbook.keys() >= CASES
+    assert textbook.keys() >= EXAMPLES
     for name, cell in textbook.items():
         assert cell["forbidden"] == 0
         assert (cell["permitted"] > 0) is (name in LOSING), f"{name}: {cell['permitted']} lost"

@@ -18,7 +18,7 @@ from harness.verdict import Verdict
 from harness.verify.verification import Verification
 from tests.support.fakes.batch import batch, entry
 
-PLAN = Plan(modes=(Mode.ASYNC,), failures=("none", "primary-restarts", "primary-destroyed"))
+PLAN = Plan(modes=(Mode.ASYNC,), fault_scenarios=("none", "primary-restarts", "primary-destroyed"))
 NOTHING_LOST = {"acknowledged": 9, "looked_for": 9, "lost": 0, "permitted": 0, "forbidden": 0}
 UNKNOWN = "loses no acknowledged write in 1 failure; Acked could not judge primary-destroyed"
 
@@ -80,7 +80,7 @@ def test_a_failure_counts_as_harmless_only_if_its_cell_passed_and_losses_were_lo
 
 
 def test_the_control_cell_does_not_count_as_a_passed_failure() -> None:
-    plan = replace(PLAN, failures=("none",))
+    plan = replace(PLAN, fault_scenarios=("none",))
     assert conclude({}, plan).answer.sentences == ("async loses no acknowledged write without a failure.",)
     assert conclude(None, plan).answer.sentences == ("async passed no failure; Acked could not judge none.",)
 
@@ -109,7 +109,7 @@ def test_the_control_cell_does_not_count_as_a_passed_failure() -> None:
             {},
             "in 2 of 2 failures, async kept its promise; 1 of 1 other run kept its promise",
         ),
-        (replace(PLAN, failures=("none",)), {}, "no failure was tried"),
+        (replace(PLAN, fault_scenarios=("none",)), {}, "no failure was tried"),
     ],
 )
 def test_the_headline_counts_failures_but_neither_controls_nor_measurements(
@@ -119,7 +119,7 @@ def test_the_headline_counts_failures_but_neither_controls_nor_measurements(
 
 
 def test_each_kind_of_machines_has_its_own_sentence() -> None:
-    plan = replace(PLAN, failures=("primary-destroyed",), machines=("sim", "local"))
+    plan = replace(PLAN, fault_scenarios=("primary-destroyed",), backends=("sim", "local"))
     assert conclude(None, plan).answer.sentences == (
         "async on sim machines loses no acknowledged write in 1 failure.",
         "async on local machines passed no failure; Acked could not judge primary-destroyed.",
@@ -184,7 +184,7 @@ SWITCHOVER = Episode(id=0, fault="switchover", targets=("n2",), effects=(Effect.
 
 
 def test_the_rows_are_grouped_and_a_loss_in_planned_work_is_named_apart() -> None:
-    plan = replace(PLAN, failures=("disk-fills", "primary-destroyed", "switchover"))
+    plan = replace(PLAN, fault_scenarios=("disk-fills", "primary-destroyed", "switchover"))
     result = conclude({"lost": 3, "permitted": 3, "episodes": (SWITCHOVER,)}, plan)
     page = batch_report.render(result, None, set())
     assert re.findall('scope="rowgroup"[^>]*>([^<]+)', page) == ["Crashes", "Disks", "Planned work"]

@@ -37,8 +37,8 @@ NO_PROMOTION = "the system needs an operator to fail over, but has no `promote` 
     ("system", "column", "why"),
     [
         (FailoverSystem(Failover.MANUAL), "primary-restarts primary-destroyed", NO_PROMOTION),
-        (Promotable(Failover.MANUAL), "none", "no fault caused one: add --failure primary-destroyed"),
-        (FailoverSystem(Failover.AUTOMATIC), "none", "no fault caused one: add --failure primary-destroyed"),
+        (Promotable(Failover.MANUAL), "none", "no fault caused one: add --scenario primary-destroyed"),
+        (FailoverSystem(Failover.AUTOMATIC), "none", "no fault caused one: add --scenario primary-destroyed"),
         (Promotable(Failover.MANUAL), "replica-lags", "no node took over: see async-replica-lags"),
     ],
 )
@@ -48,7 +48,7 @@ def test_expect_no_loss_does_not_pass_without_a_failover(
     monkeypatch.setattr(assembly, "system", lambda scenario: system)
 
     def conclude(verdict: Verdict = Verdict.PASSED, failovers: int = 0, **plan: bool) -> VerifyResult:
-        suite = Verification(Plan(modes=(Mode.ASYNC,), failures=tuple(column.split()), **plan))
+        suite = Verification(Plan(modes=(Mode.ASYNC,), fault_scenarios=tuple(column.split()), **plan))
         return suite.conclude(batch(*(entry(run.name, verdict, failovers=failovers) for run in suite.runs)))
 
     plain, strict = conclude(), conclude(expect_no_loss=True)
@@ -60,9 +60,11 @@ def test_expect_no_loss_does_not_pass_without_a_failover(
     assert (failed_over.verdict, failed_over.failovers, failed_over.without_failover) == ("passed", 2, {})
 
 
-@pytest.mark.parametrize("failure", ["primary-restarts", "switchover", "rolling-restart", "replica-rebuilt"])
-def test_a_named_failure_that_needs_no_failover_passes_without_one(failure: str) -> None:
-    suite = Verification(Plan(modes=(Mode.ASYNC,), failures=(failure,), expect_no_loss=True))
+@pytest.mark.parametrize(
+    "fault_scenario", ["primary-restarts", "switchover", "rolling-restart", "replica-rebuilt"]
+)
+def test_a_named_failure_that_needs_no_failover_passes_without_one(fault_scenario: str) -> None:
+    suite = Verification(Plan(modes=(Mode.ASYNC,), fault_scenarios=(fault_scenario,), expect_no_loss=True))
     result = suite.conclude(batch(*(entry(run.name, failovers=0) for run in suite.runs)))
     assert (result.verdict, result.gaps) == (Verdict.PASSED, ())
 
@@ -77,7 +79,7 @@ def test_a_plan_adds_a_promotion_only_for_a_system_with_manual_failover(
 ) -> None:
     def steps(system: FailoverSystem) -> list[list[str]]:
         monkeypatch.setattr(assembly, "system", lambda scenario: system)
-        runs = Verification(Plan(modes=(Mode.ASYNC,), failures=("none", "primary-destroyed"))).runs
+        runs = Verification(Plan(modes=(Mode.ASYNC,), fault_scenarios=("none", "primary-destroyed"))).runs
         return [[step.fault for step in run.scenario.faults] for run in runs[1:]]
 
     assert steps(FailoverSystem(Failover.MANUAL)) == []
@@ -102,7 +104,7 @@ def test_the_textbook_is_in_the_package() -> None:
 def test_a_failure_that_does_not_apply_is_named_and_not_counted(
     other: str, verdict: Verdict, headline: str
 ) -> None:
-    suite = Verification(Plan(modes=(Mode.SYNC,), failures=("primary-paused", other)))
+    suite = Verification(Plan(modes=(Mode.SYNC,), fault_scenarios=("primary-paused", other)))
     why = suite.runs[0].scenario.does_not_apply
     void = entry("sync-primary-paused", Verdict.INCONCLUSIVE, skipped=why, applies=False)
     result = suite.conclude(batch(void, entry(f"sync-{other}")))

@@ -172,7 +172,7 @@ def test_redis_keeps_repeated_directives_and_knows_the_old_names():
 def test_the_file_and_the_servers_defaults_choose_the_mode_and_the_risks(system, text, mode, blamed):
     made = scenario(system, text)
     assert made.mode == mode
-    assert [risk.setting for risk in assembly.system(made).risks() if risk.failures] == blamed
+    assert [risk.setting for risk in assembly.system(made).risks() if risk.fault_scenarios] == blamed
 
 
 def test_the_servers_answer_outranks_the_spelling_until_a_setting_changes():
@@ -199,7 +199,7 @@ def test_a_plan_has_one_row_for_a_file_beside_it():
     Path("plans").mkdir()
     Path("plans/my.conf").write_text(f"{NAMES} = 'a'")
     Path("plans/p.yaml").write_text(
-        "budget: 1m\nmatrix: [{failures: [none], systems: [{system: postgresql, config: my.conf}]}]"
+        "budget: 1m\nmatrix: [{scenarios: [none], systems: [{system: postgresql, config: my.conf}]}]"
     )
     assert [cell.scenario.mode for cell in plan.load_plan(Path("plans/p.yaml")).cells] == [Mode.SEMI_SYNC]
 

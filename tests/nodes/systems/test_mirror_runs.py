@@ -24,9 +24,9 @@ def acked(folder: Path, *arguments: str) -> dict[str, Any]:
     return result
 
 
-def cell(folder: Path, mode: str, failure: str, **settings: object) -> dict[str, Any]:
+def cell(folder: Path, mode: str, fault_scenario: str, **settings: object) -> dict[str, Any]:
     changes = (f"--set=settings.{name}={value}" for name, value in settings.items())
-    options = f"--mode={mode}", f"--failure={failure}", "--no-shrink"
+    options = f"--mode={mode}", f"--scenario={fault_scenario}", "--no-shrink"
     (found,) = acked(folder, "verify", "--system=mirror", *options, *changes)["cells"]
     return dict(found["example"])
 

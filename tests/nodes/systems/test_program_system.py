@@ -62,7 +62,7 @@ def test_a_search_has_the_modes_of_the_file(file: Path) -> None:
 
 def test_a_night_names_its_cells_after_the_file(file: Path) -> None:
     plan = file.with_name("nightly.yaml")
-    plan.write_text("{budget: 1m, matrix: [{systems: [mine.yaml], modes: [quorum], failures: [none]}]}")
+    plan.write_text("{budget: 1m, matrix: [{systems: [mine.yaml], modes: [quorum], scenarios: [none]}]}")
     assert [each.name for each in load_plan(plan).cells] == ["none.mine.quorum.local"]
 
 
@@ -86,7 +86,7 @@ def test_simulated_machines_neither_replace_trust_nor_start_the_client(
         "ports": {},
         "timeouts": {},
     }
-    scenario = {**SCENARIO, "system": "program", "machines": "sim"}
+    scenario = {**SCENARIO, "system": "program", "backend": "sim"}
     scenario["settings"] = settings | {"contract": {"failover": "manual"}}
     Path(SCENARIO_FILE).write_text(json.dumps(scenario))
     command_line.main(["run", str(tmp_path)])

@@ -28,7 +28,7 @@ def test_a_first_node_that_answers_late_has_founded_the_cluster(
 
     monkeypatch.setattr(SimulatedKernel, "sync_ns", slow)
     scenario = Scenario(
-        name="x", mode=Mode.QUORUM, machines="sim", clients=2, rate=40, time_limit_s=1, seed=1, ready_s=60
+        name="x", mode=Mode.QUORUM, backend="sim", clients=2, rate=40, time_limit_s=1, seed=1, ready_s=60
     )
     result = lifecycle.perform(Recording(tmp_path, scenario))
     assert flushes, "the disk was slow while the node was founding the cluster"

@@ -197,12 +197,12 @@ def test_a_known_issue_whose_release_is_missing_says_how_to_install_it(root, tmp
 
 
 def test_every_release_of_a_case_has_a_source_and_the_short_form_needs_none():
-    for case in track_record.cases():
-        if case.scenario and (version := case.scenario.settings.get("version")):
-            source = SOURCES[case.scenario.system]
+    for known_issue in track_record.known_issues():
+        if known_issue.scenario and (version := known_issue.scenario.settings.get("version")):
+            source = SOURCES[known_issue.scenario.system]
             only_conda = source.conda and not source.wheel  # then no release needs a pinned hash
-            assert only_conda or version in (*source.pins, source.suggested), case.name
-            assert not case.known.ci, case.name
+            assert only_conda or version in (*source.pins, source.suggested), known_issue.name
+            assert not known_issue.known.ci, known_issue.name
 
 
 @pytest.mark.parametrize("part", ["../..", "..", ".", "bin", "bin/nats-server"])

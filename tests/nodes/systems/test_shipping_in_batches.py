@@ -15,11 +15,11 @@ from harness.verdict import Verdict
 from nodes.systems.reference import ReferenceSystem
 
 
-def simulate(folder: Path, case: str, *changes: str) -> RunResult:
-    given = [overrides.of_set(each) for each in ("machines=sim", "workload.rate=50", *changes)]
+def simulate(folder: Path, example: str, *changes: str) -> RunResult:
+    given = [overrides.of_set(each) for each in ("backend=sim", "workload.rate=50", *changes)]
     folder.mkdir()
     return lifecycle.perform(
-        Recording(folder, scenario_file.load(ReferenceSystem.cases / f"{case}.yaml", given))
+        Recording(folder, scenario_file.load(ReferenceSystem.examples / f"{example}.yaml", given))
     )
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from types import ModuleType
 
 from harness.api.machine import ClusterConfig, Death
-from nodes.backends.local.backend import LocalCluster, LocalMachines
+from nodes.backends.local.backend import LocalBackend, LocalCluster
 
 OnCluster = Callable[..., Awaitable[None]]
 """Takes the cluster and, if it has a second parameter, a list to which every `Death` is added."""
@@ -114,7 +114,7 @@ async def _run(function: OnCluster, folder: Path, machines: int, ip: int, *, fau
 def main(source: str, function: str, folder: str, *numbers: str) -> None:
     """Enter new namespaces and run `function` of the module `source` there."""
     machines, ip, faulty = map(int, numbers)
-    LocalMachines.enter()
+    LocalBackend.enter()
     asyncio.run(_run(getattr(_load(Path(source)), function), Path(folder), machines, ip, faulty=bool(faulty)))
 
 

@@ -1,6 +1,6 @@
 """Hosts with a real sshd each, for tests: namespaces on a bridge of the test's own, from which nothing leads out.
 
-The hosts are machines of kind local, which end with the test. Each has users, sudo rules, host keys, /var/lib and
+The hosts are local machines, which end with the test. Each has users, sudo rules, host keys, /var/lib and
 a monotonic clock of its own; the sshds are started by the test, with a configuration of its own. Like real
 hosts they have several cards and addresses: see `_CARDS`.
 """

@@ -38,7 +38,7 @@ _WORDS = {CellState.PASSING: "caught", CellState.FAILING: "got a tick"}
 class ControlOutcome(CellResult, frozen=True, kw_only=True):
     """How the runs of a control came out. Those that were skipped or ended in an error are in no count."""
 
-    failure: str
+    fault_scenario: str
     control: str
     caught: int
     inconclusive: int
@@ -58,13 +58,13 @@ class ControlRuns(ListedRuns[ProvokedRun]):
         declared = BY_SYSTEM.get(plan.system)
         if not declared:
             raise UsageError(f"--system {plan.system}: it has no controls")
-        if missing := set(plan.failures) - {each.failure for each in declared}:
-            raise UsageError(f"--failure {min(missing)}: {plan.system} has no control for that")
+        if missing := set(plan.fault_scenarios) - {each.fault_scenario for each in declared}:
+            raise UsageError(f"--scenario {min(missing)}: {plan.system} has no control for that")
         self._repeat = repeat
         self._controls = {
-            f"{number:02}-{each.mode}-{each.failure}": each
+            f"{number:02}-{each.mode}-{each.fault_scenario}": each
             for number, each in enumerate(declared, 1)
-            if each.failure in plan.failures or not plan.failures
+            if each.fault_scenario in plan.fault_scenarios or not plan.fault_scenarios
         }
         super().__init__(
             _plan_run(name, control, replace(plan, seed=seed), changes)
@@ -104,7 +104,7 @@ class ControlRuns(ListedRuns[ProvokedRun]):
             alike=counts[state],
             seconds=round(sum(run.seconds for run in runs), 1),
             example=example,
-            failure=control.failure,
+            fault_scenario=control.fault_scenario,
             control=str(control),
             caught=counts[CellState.PASSING],
             inconclusive=counts[CellState.INCONCLUSIVE],
@@ -113,23 +113,27 @@ class ControlRuns(ListedRuns[ProvokedRun]):
 
 
 @click.command("python -m tests.support.campaigns.known_bad", help=__doc__)
-@click.option("--failure", "failures", multiple=True, metavar="NAME", help="Only this scenario (repeatable).")
+@click.option(
+    "--scenario", "fault_scenarios", multiple=True, metavar="NAME", help="Only this scenario (repeatable)."
+)
 @click.option("--seed", type=options.SEED, default=1, help="The first seed.")
 @options.repeat
 @batch_options.add()
-def command(*, batch: BatchOptions, failures: tuple[str, ...], seed: int, repeat: int) -> int:
+def command(*, batch: BatchOptions, fault_scenarios: tuple[str, ...], seed: int, repeat: int) -> int:
     matrix.refuse_changes(batch.changes)
     system = batch.system or scenario.DEFAULT_SYSTEM
     usual = scenario.SIMULATOR if assembly.can_simulate(system) else scenario.DEFAULT_BACKEND
-    kind = batch.one_kind or (scenario.HOSTS_BACKEND if batch.hosts else usual)
-    plan = matrix.Plan(system=system, machines=(kind,), failures=failures, seed=seed)
+    backend = batch.backend or (scenario.HOSTS_BACKEND if batch.hosts else usual)
+    plan = matrix.Plan(system=system, backends=(backend,), fault_scenarios=fault_scenarios, seed=seed)
     suite, jobs = ControlRuns(plan, batch.changes, repeat=repeat), matrix.usual_jobs(plan, options.cpus())
     return batches.execute(suite, batch, SuiteDefaults("controls", seed, suite.runs, len(suite.runs), jobs))
 
 
 def _plan_run(name: str, control: KnownBad, plan: Plan, changes: Sequence[Override]) -> ProvokedRun:
-    plan = replace(plan, modes=(control.mode,), failures=(control.failure,), expect_no_loss=control.loses)
-    plan, _ = matrix.fit_to_machines(plan, configured=False)
+    plan = replace(
+        plan, modes=(control.mode,), fault_scenarios=(control.fault_scenario,), expect_no_loss=control.loses
+    )
+    plan, _ = matrix.fit_to_backends(plan, configured=False)
     weakness = overrides.of_value(f"the control {name}", "settings", control.settings)
     (cell,) = Verification(plan, (weakness, *changes)).runs
     return ProvokedRun(

@@ -12,9 +12,9 @@ from harness.api import Mode
 
 
 class KnownBad(Struct, frozen=True):
-    """A mode and settings with which a system must fail the fault scenario `failure`."""
+    """A mode and settings with which a system must fail the fault scenario `fault_scenario`."""
 
-    failure: str
+    fault_scenario: str
     mode: Mode
     settings: Mapping[str, Any] = {}
     loses: bool = True
@@ -27,8 +27,8 @@ class KnownBad(Struct, frozen=True):
         )
 
 
-def _bug(failure: str, mode: Mode, bug: str, *, loses: bool = False, **settings: object) -> KnownBad:
-    return KnownBad(failure, mode, {"bug": bug, **settings}, loses=loses)
+def _bug(fault_scenario: str, mode: Mode, bug: str, *, loses: bool = False, **settings: object) -> KnownBad:
+    return KnownBad(fault_scenario, mode, {"bug": bug, **settings}, loses=loses)
 
 
 STORE = (

@@ -92,7 +92,7 @@ class SelfTest(BatchResult, frozen=True, kw_only=True):
     The other cells are the canary and the correct store. `accused` of their runs were failed.
     """
 
-    machines: str
+    backend: str
     blind: tuple[str, ...]
     needed: int
     found: int
@@ -227,7 +227,7 @@ class SelfTesting:
         )
         return SelfTest(
             **asdict(result),
-            machines=plan.fuzz_target.machines,
+            backend=plan.fuzz_target.backend,
             blind=plan.blind,
             needed=needed,
             found=found,
@@ -271,7 +271,7 @@ class SelfTesting:
             (run for run in runs if run.summary.verdict is Verdict.FAILED), key=lambda run: run.summary.seed
         )
         if assembly.is_simulator(
-            self._plan.fuzz_target.machines
+            self._plan.fuzz_target.backend
         ):  # later seeds ran only because workers were free
             hunt = replace(hunt, seeds=first.summary.seed - self._plan.first + 1)
         saved = [each for each in batch.shortest if each.cell == bug.name]
@@ -302,15 +302,15 @@ def command(*, batch: BatchOptions, names: tuple[str, ...], **given: Any) -> int
         raise UsageError(f"--system {system}: it has no planted bugs")
     for checker in given["blind"]:
         target.one_of(checker, plugins.installed("acked.checkers"), "--blind")
-    fuzz_target = target.fuzz_target(system=system, machines=batch.one_kind, changes=batch.changes)
+    fuzz_target = target.fuzz_target(system=system, backend=batch.backend, changes=batch.changes)
     # Many bugs prevent recovery, so these runs do not get the long waits that `acked fuzz` gives real servers.
     kept = {
         name: value
         for name, value in fuzz_target.kept.items()
         if (name, value) not in target.REAL_PATIENCE.items()
     }
-    batches.check_kind(fuzz_target.machines, batch)
-    simulated = assembly.is_simulator(fuzz_target.machines)
+    batches.check_backend(fuzz_target.backend, batch)
+    simulated = assembly.is_simulator(fuzz_target.backend)
     plan = SelfTestPlan(
         fuzz_target=availability.fit(replace(fuzz_target, kept=kept)),
         bugs=bugs,
@@ -327,14 +327,14 @@ def missing_fault(bug: Bug, fuzz_target: FuzzTarget) -> str | None:
     fault = SPECIAL_FAULTS.get(bug.name)
     return (
         None
-        if assembly.is_simulator(fuzz_target.machines) or fault in fault_steps.possible(fuzz_target.lacking)
+        if assembly.is_simulator(fuzz_target.backend) or fault in fault_steps.possible(fuzz_target.lacking)
         else fault
     )
 
 
 def new_search(fuzz_target: FuzzTarget, *, first: int, limit: int | None) -> Search | Rehearsal:
     """Return the search of one test case. Real machines get short runs, and rehearsals of the bugs."""
-    if assembly.is_simulator(fuzz_target.machines):
+    if assembly.is_simulator(fuzz_target.backend):
         return Search(fuzz_target, first=first, limit=limit)
     faults = tuple(name for name in fuzz_target.faults if name in fault_steps.possible(fuzz_target.lacking))
     fuzz_target = replace(fuzz_target, faults=faults, span_s=SPAN_S, last_s=LAST_S, rate=RATE)

@@ -54,7 +54,7 @@ class Rehearsal:
 
     def __init__(self, fuzz_target: FuzzTarget, *, first: int, limit: int | None = None) -> None:
         self._fuzz_target = fuzz_target
-        self._search = Search(replace(fuzz_target, machines=scenario.SIMULATOR, rate=RATE), first=first)
+        self._search = Search(replace(fuzz_target, backend=scenario.SIMULATOR, rate=RATE), first=first)
         self._left = limit
         self._generated = 0
         self._again: deque[PlannedRun] = deque()
@@ -129,9 +129,7 @@ class Rehearsal:
         runs = []
         for each in simulated:
             rate = each.scenario.rate * self._fuzz_target.rate / RATE
-            real = replace(
-                each.scenario, machines=self._fuzz_target.machines, rate=rate, recovery_s=RECOVERY_S
-            )
+            real = replace(each.scenario, backend=self._fuzz_target.backend, rate=rate, recovery_s=RECOVERY_S)
             runs.append(replace(each, name=f"real-seed-{real.seed}", scenario=real, purpose=Purpose.FUZZING))
         self._waiting.append((failed, runs))
         self._waiting.sort(key=lambda waiting: -waiting[0])

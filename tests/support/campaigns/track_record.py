@@ -30,7 +30,7 @@ from harness.errors import UsageError
 from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
 from harness.history.record.summary import RunSummary
 from harness.scenario import overrides
-from harness.scenario.builtin.known_issues import KnownBehaviour, catalogue, load
+from harness.scenario.builtin.known_issues import KnownIssue, catalogue, load
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import hint
@@ -54,15 +54,15 @@ COLUMNS = (
 _PROMISES = {None: "contract", Promise.NO_LOSS: "no loss", Promise.READS_LAST: "reads last"}
 
 
-class CalibrationCase(Struct, frozen=True, kw_only=True):
+class KnownIssueScenario(Struct, frozen=True, kw_only=True):
     """A row of the track record. Only an open case may lack a scenario."""
 
     name: str
-    known: KnownBehaviour
+    known: KnownIssue
     scenario: Scenario | None = None
 
 
-class CaseOutcome(CellResult, frozen=True, kw_only=True):
+class KnownIssueOutcome(CellResult, frozen=True, kw_only=True):
     """How a case came out. It passes if it was as documented. `row` has the `COLUMNS`."""
 
     row: Mapping[str, str]
@@ -71,7 +71,7 @@ class CaseOutcome(CellResult, frozen=True, kw_only=True):
 class TrackRecord(BatchResult, frozen=True, kw_only=True):
     """The result of a calibration."""
 
-    cells: tuple[CaseOutcome, ...]
+    cells: tuple[KnownIssueOutcome, ...]
     repeat: int
 
 
@@ -81,16 +81,16 @@ class Calibration:
     A repetition tries one seed after the other, until a run is as expected or the case's `tries` are used up.
     """
 
-    def __init__(self, cases: Iterable[CalibrationCase], *, repeat: int) -> None:
-        self._cases, self._repeat = tuple(cases), repeat
-        self.scenarios = [case.scenario for case in self._cases if case.scenario]
+    def __init__(self, known_issues: Iterable[KnownIssueScenario], *, repeat: int) -> None:
+        self._known_issues, self._repeat = tuple(known_issues), repeat
+        self.scenarios = [known_issue.scenario for known_issue in self._known_issues if known_issue.scenario]
         self._started: set[str] = set()
         self._runs: dict[str, JournalEntry] = {}
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
         """Return the next try of the first repetition that waits for one."""
         for planned in self._due():
-            if planned.name not in self._started and planned.scenario.machines not in busy:
+            if planned.name not in self._started and planned.scenario.backend not in busy:
                 self._started.add(planned.name)
                 return planned
         return None
@@ -104,8 +104,12 @@ class Calibration:
         """Judge Acked: it fails if a case came out otherwise than documented. Open cases do not count."""
         # A resumed batch that ends early has not asked for all runs of its journal.
         self._runs |= {run.summary.name: run for run in batch.runs if not run.summary.interrupted}
-        cells = [self._outcome(case) for case in self._cases]
-        counted = [cell for cell, case in zip(cells, self._cases, strict=True) if not case.known.open]
+        cells = [self._outcome(known_issue) for known_issue in self._known_issues]
+        counted = [
+            cell
+            for cell, known_issue in zip(cells, self._known_issues, strict=True)
+            if not known_issue.known.open
+        ]
         agreed = sum(cell.state is CellState.PASSING for cell in counted)
         result = conclusion.conclude_batch(batch, cells)
         headline = f"{agreed} of {plural(len(counted), 'case')} came out as documented"
@@ -121,45 +125,47 @@ class Calibration:
 
     def _due(self) -> Iterator[PlannedRun]:
         for number in range(self._repeat):
-            for case in self._cases:
-                if case.scenario and (seed := self._repetition(case, number)[1]) is not None:
-                    provoked = case.known.verdict is Verdict.FAILED
+            for known_issue in self._known_issues:
+                if known_issue.scenario and (seed := self._repetition(known_issue, number)[1]) is not None:
+                    provoked = known_issue.known.verdict is Verdict.FAILED
                     yield (ProvokedRun if provoked else PlannedRun)(
-                        name=f"{case.name}-s{seed}",
-                        cell=case.name,
-                        scenario=replace(case.scenario, seed=seed),
+                        name=f"{known_issue.name}-s{seed}",
+                        cell=known_issue.name,
+                        scenario=replace(known_issue.scenario, seed=seed),
                         subject=None if provoked else "",
                     )
 
-    def _repetition(self, case: CalibrationCase, number: int) -> tuple[list[JournalEntry], int | None]:
+    def _repetition(
+        self, known_issue: KnownIssueScenario, number: int
+    ) -> tuple[list[JournalEntry], int | None]:
         """Return the tries so far, and the next seed unless the repetition is finished."""
-        first = (case.scenario.seed if case.scenario else 0) + number * case.known.tries
+        first = (known_issue.scenario.seed if known_issue.scenario else 0) + number * known_issue.known.tries
         tries: list[JournalEntry] = []
-        for seed in range(first, first + case.known.tries):
-            if (run := self._runs.get(f"{case.name}-s{seed}")) is None:
+        for seed in range(first, first + known_issue.known.tries):
+            if (run := self._runs.get(f"{known_issue.name}-s{seed}")) is None:
                 return tries, seed
             tries.append(run)
-            if shown_by(case.known, run.summary) or contradicted_by(case.known, run.summary):
+            if shown_by(known_issue.known, run.summary) or contradicted_by(known_issue.known, run.summary):
                 break
         return tries, None
 
-    def _outcome(self, case: CalibrationCase) -> CaseOutcome:
-        repetitions = [self._repetition(case, number) for number in range(self._repeat)]
+    def _outcome(self, known_issue: KnownIssueScenario) -> KnownIssueOutcome:
+        repetitions = [self._repetition(known_issue, number) for number in range(self._repeat)]
         states = [
-            (_agreement(case, tries) if seed is None else CellState.NOT_RUN, tries)
+            (_agreement(known_issue, tries) if seed is None else CellState.NOT_RUN, tries)
             for tries, seed in repetitions
         ]
         state, worst = min(states, key=lambda each: each[0].rank())
-        row = dict(zip(COLUMNS, _row(case, [tries for tries, _ in repetitions if tries]), strict=True))
+        row = dict(zip(COLUMNS, _row(known_issue, [tries for tries, _ in repetitions if tries]), strict=True))
         example = worst[-1].summary if worst else None
         found = f"found {example.verdict}: {example.headline}" if example else "not run"
         runs = [run for tries, _ in repetitions for run in tries]
-        return CaseOutcome(
-            name=case.name,
-            group=case.scenario.system if case.scenario else "",
-            state=CellState.WAITING if case.known.open and state is not CellState.PASSING else state,
+        return KnownIssueOutcome(
+            name=known_issue.name,
+            group=known_issue.scenario.system if known_issue.scenario else "",
+            state=CellState.WAITING if known_issue.known.open and state is not CellState.PASSING else state,
             headline=f"expected {row['expected']}; {found}",
-            why=case.known.open or "",
+            why=known_issue.known.open or "",
             runs=len(runs),
             alike=sum(len(tries) for each, tries in states if each is state),
             seconds=round(sum(run.seconds for run in runs), 1),
@@ -190,14 +196,18 @@ def command(
 ) -> int:
     if third_party and not install:
         raise UsageError("--third-party needs --install")
-    chosen = cases(wanted, short=short, soak_s=soak, changes=batch._replace(system=None).all_changes())
+    chosen = known_issues(wanted, short=short, soak_s=soak, changes=batch._replace(system=None).all_changes())
     if batch.system:
-        chosen = tuple(case for case in chosen if case.scenario and case.scenario.system == batch.system)
+        chosen = tuple(
+            known_issue
+            for known_issue in chosen
+            if known_issue.scenario and known_issue.scenario.system == batch.system
+        )
         if not chosen:
             raise UsageError(f"--system {batch.system}: none of these cases has that system")
     suite = Calibration(chosen, repeat=repeat)
     if install:
-        require_host((each.machines for each in suite.scenarios), batch.results)
+        require_host((each.backend for each in suite.scenarios), batch.results)
         pins = {
             (each.system, version) for each in suite.scenarios if (version := each.settings.get("version"))
         }
@@ -206,22 +216,24 @@ def command(
     return batches.execute(suite, batch, SuiteDefaults("track-record", 0, chosen))
 
 
-def cases(
+def known_issues(
     wanted: Sequence[str] = (),
     *,
     short: bool = False,
     soak_s: float | None = None,
     changes: Sequence[Override] = (),
-) -> tuple[CalibrationCase, ...]:
+) -> tuple[KnownIssueScenario, ...]:
     """Return the installed cases that are named by number, system, name or pattern; raises UsageError."""
     index = dict(sorted(catalogue(), key=lambda entry: entry[0].name))
     for word in wanted:
         if not any(_matches(path, word) for path in index):
             systems = sorted({path.parent.name for path in index})
-            raise UsageError(f"no case matches {word!r} (`acked list cases` lists all){hint(word, systems)}")
+            raise UsageError(
+                f"no case matches {word!r} (`acked list scenarios` lists all){hint(word, systems)}"
+            )
     soak = [overrides.of_set(f"time_limit_s={soak_s:g}")] if soak_s else []
     return tuple(
-        CalibrationCase(
+        KnownIssueScenario(
             name=path.stem, known=known, scenario=load(path, known, [*(soak if known.soak else ()), *changes])
         )
         for path, known in index.items()
@@ -229,7 +241,7 @@ def cases(
     )
 
 
-def shown_by(known: KnownBehaviour, result: RunSummary) -> bool:
+def shown_by(known: KnownIssue, result: RunSummary) -> bool:
     """Return whether a run has the expected verdict, from the expected checker, with the expected loss."""
     failed = {check.checker for check in result.checks if check.verdict is Verdict.FAILED}
     return (
@@ -239,7 +251,7 @@ def shown_by(known: KnownBehaviour, result: RunSummary) -> bool:
     )
 
 
-def contradicted_by(known: KnownBehaviour, result: RunSummary) -> bool:
+def contradicted_by(known: KnownIssue, result: RunSummary) -> bool:
     """Return whether a run shows harm that the case rules out. No further try can make up for that."""
     accused = result.verdict is Verdict.FAILED and known.verdict is not Verdict.FAILED
     return accused or (known.loses is False and bool(result.lost))
@@ -251,28 +263,28 @@ def _matches(path: Path, word: str) -> bool:
     return word == path.parent.name or any(fnmatch.fnmatch(path.stem.lstrip("0"), each) for each in patterns)
 
 
-def _agreement(case: CalibrationCase, tries: Sequence[JournalEntry]) -> CellState:
+def _agreement(known_issue: KnownIssueScenario, tries: Sequence[JournalEntry]) -> CellState:
     """Return the state of a finished repetition."""
     if (last := tries[-1].summary).skipped:
         return CellState.SKIPPED
-    if shown_by(case.known, last):
+    if shown_by(known_issue.known, last):
         return CellState.PASSING
     undecided = {run.summary.verdict for run in tries} & {Verdict.INCONCLUSIVE, Verdict.ERROR}
-    if undecided and not contradicted_by(case.known, last):
+    if undecided and not contradicted_by(known_issue.known, last):
         return CellState.of(merge(undecided))
     return CellState.FAILING
 
 
-def _row(case: CalibrationCase, repetitions: Sequence[Sequence[JournalEntry]]) -> tuple[str, ...]:
-    known, ends = case.known, [tries[-1].summary for tries in repetitions]
+def _row(known_issue: KnownIssueScenario, repetitions: Sequence[Sequence[JournalEntry]]) -> tuple[str, ...]:
+    known, ends = known_issue.known, [tries[-1].summary for tries in repetitions]
     seconds = [
         sum(run.seconds for run in tries) for tries in repetitions if shown_by(known, tries[-1].summary)
     ]
     losses = sorted((run.lost, run.acknowledged) for run in ends if run.lost is not None)
     return (
-        case.name,
+        known_issue.name,
         ", ".join(sorted({run.version for run in ends} - {""})) or "-",
-        _PROMISES[case.scenario.promise if case.scenario else None],
+        _PROMISES[known_issue.scenario.promise if known_issue.scenario else None],
         known.verdict + {True: ", a loss", False: ", no loss", None: ""}[known.loses],
         _verdicts(ends),
         "{} of {}".format(*losses[len(losses) // 2]) if losses else "-",

@@ -17,28 +17,28 @@ import msgspec
 from harness import interpreter
 from harness.history.record.batch_result import BATCH_FILE, BatchResult
 from tests.support.campaigns import track_record
-from tests.support.campaigns.track_record import CalibrationCase
+from tests.support.campaigns.track_record import KnownIssueScenario
 
 LOSING = ("05a", "06a", "08c", "10a", "12a", "13b", "14b", "16a", "17a", "24a")
 """These were named before the first measurement."""
 SAFE = ("05b", "12b", "15b", "18a")
 
 
-def row(case: CalibrationCase, folder: Path) -> str:
+def row(known_issue: KnownIssueScenario, folder: Path) -> str:
     """Return what `verify` found, and what `fuzz` found if `verify` missed a loss."""
-    verified = _ask(case, folder, "verify", "--expect-no-loss")
+    verified = _ask(known_issue, folder, "verify", "--expect-no-loss")
     runs = [cell.example for cell in verified.cells if cell.example]
     found = ", ".join(f"{run.fault or run.name} ({run.lost})" for run in runs if run.lost)
-    if case.known.loses and not found:
-        fuzzed = _ask(case, folder, "fuzz", "--budget=3m", "--set=expect.loss=none")
+    if known_issue.known.loses and not found:
+        fuzzed = _ask(known_issue, folder, "fuzz", "--budget=3m", "--set=expect.loss=none")
         lost = sum(finding.lost for finding in fuzzed.findings)
         found = f"only `fuzz` ({lost})" if lost else f"**missed**, also by {fuzzed.runs} runs of `fuzz`"
-    return f"| {case.name} | {verified.verdict} | {found or 'none'} |"
+    return f"| {known_issue.name} | {verified.verdict} | {found or 'none'} |"
 
 
-def _ask(case: CalibrationCase, folder: Path, command: str, *options: str) -> BatchResult:
-    assert case.scenario is not None, "none of these cases is open"
-    scenario, batch = case.scenario, folder / f"{case.name}-{command}"
+def _ask(known_issue: KnownIssueScenario, folder: Path, command: str, *options: str) -> BatchResult:
+    assert known_issue.scenario is not None, "none of these cases is open"
+    scenario, batch = known_issue.scenario, folder / f"{known_issue.name}-{command}"
     settings = (f"--set=settings.{name}={json.dumps(value)}" for name, value in scenario.settings.items())
     cluster = (
         f"--system={scenario.system}",
@@ -54,8 +54,8 @@ def _ask(case: CalibrationCase, folder: Path, command: str, *options: str) -> Ba
 def main(folder: Path, wanted: Sequence[str]) -> None:
     """Print the table."""
     print("| case | `verify` | failures that lost writes, and how many |\n| --- | --- | --- |")
-    for case in track_record.cases(wanted or (*LOSING, *SAFE)):
-        print(row(case, folder), flush=True)
+    for known_issue in track_record.known_issues(wanted or (*LOSING, *SAFE)):
+        print(row(known_issue, folder), flush=True)
 
 
 if __name__ == "__main__":

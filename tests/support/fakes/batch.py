@@ -51,8 +51,8 @@ def record(**fields: Any) -> BatchRecord:
     return BatchRecord(command="run", harness="0.1", started=NOW, updated=NOW, **{"budget_s": None, **fields})
 
 
-def planned(name: str, machines: str = "local", **fields: Any) -> PlannedRun:
-    scenario = Scenario(name=name, mode=Mode.ASYNC, seed=1, machines=machines)
+def planned(name: str, backend: str = "local", **fields: Any) -> PlannedRun:
+    scenario = Scenario(name=name, mode=Mode.ASYNC, seed=1, backend=backend)
     return PlannedRun(name=name, cell=name, scenario=scenario, **fields)
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from harness import files, plugins
-from harness.api.backend import MachineKind
+from harness.api.backend import Backend
 from harness.batch.attempts import Attempts
 from harness.cli import batches
 from harness.errors import UsageError
@@ -27,15 +27,15 @@ TEXTBOOK = "name: textbook-tail\nmode: async\n"
 SCENARIO = "name: tail\nmode: async\nseed: 3\ntime_limit_s: 2\nfaults:\n  - {kill: {}, target: n1, at_s: 1}\n"
 
 
-class Kind(MachineKind):
-    """A kind of machines that needs no preparation."""
+class StubBackend(Backend):
+    """A backend that needs no preparation."""
 
     entered = 0
 
     def cluster(self, config: Any) -> Any: ...
 
     def enter(self) -> None:
-        Kind.entered += 1
+        StubBackend.entered += 1
 
 
 def install(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -47,7 +47,7 @@ def install(monkeypatch: pytest.MonkeyPatch) -> None:
             return real(group, name)
         if (group, name) in (("acked.backends", "sim"), ("acked.systems", "mysql")):
             raise UsageError(f"no {plugins.GROUPS[group]} is called '{name}' (installed: local)")
-        return {"acked.backends": Kind, "acked.systems": StubSystem}[group]
+        return {"acked.backends": StubBackend, "acked.systems": StubSystem}[group]
 
     monkeypatch.setattr(plugins, "lookup", load)
     monkeypatch.setattr(matrix, "textbook_texts", lambda system: iter([("t.yaml", TEXTBOOK)]))

@@ -72,7 +72,7 @@ class FakeMachine:
 class FakeCluster:
     """A network that counts the packets of `traffic` on cut links."""
 
-    kind = "fake"
+    backend = "fake"
 
     def __init__(self, count: int) -> None:
         self.machines = {f"n{index}": FakeMachine(f"n{index}") for index in range(1, count + 1)}

@@ -66,7 +66,7 @@ class RuledRuns(Attempts):
         if len(self.made) == self._stop_after:
             self.interrupts.stop.set()
         fields = self._rule(planned)
-        if "keys" in fields and (keep or planned.scenario.machines != "sim"):
+        if "keys" in fields and (keep or planned.scenario.backend != "sim"):
             folder.mkdir(parents=True, exist_ok=True)
         return outcome(planned, folder, **fields)
 

@@ -33,7 +33,7 @@ SPECIAL = {
     "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Copy Remedy Procedure",
     "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",
     "`origin` and `inspect`": "ServerOrigin Inspection",
-    "`failures` and `controls`": "OwnFailure InjectionSpec Control",
+    "`fault_scenarios` and `controls`": "OwnFaultScenario InjectionSpec Control",
     "`draw_setup` and `planted_bugs`": "Setup Wanted Draws derive Bug Edit Where",
     "tasks, and values that runs share": "cancel_and_wait sharing",
 }

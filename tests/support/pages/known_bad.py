@@ -36,7 +36,7 @@ def measure(folder: Path, chosen: Sequence[str]) -> None:
         for system in [each for each in SYSTEMS if each in chosen] or SYSTEMS:
             if not _finished(batch := folder / f"{system}-{host}"):
                 repeat = SYSTEMS[system][list(HOSTS).index(host)]
-                command = [sys.executable, "-m", "tests.support.campaigns.known_bad", "--machines=local"]
+                command = [sys.executable, "-m", "tests.support.campaigns.known_bad", "--backend=local"]
                 with contextlib.ExitStack() as loops:
                     for _ in range(HOSTS[host]):
                         loops.callback(loops.enter_context(subprocess.Popen(_BUSY_LOOP)).kill)
@@ -58,9 +58,11 @@ def _rows(folder: Path) -> Iterator[tuple[int, str]]:
     for system in SYSTEMS:
         measured = [_finished(folder / f"{system}-{host}") for host in HOSTS]
         for control in BY_SYSTEM[system]:
-            figures = " | ".join(_figure(cells.get((control.failure, str(control)))) for cells in measured)
-            place = list(fault_scenarios.of_system(system)).index(control.failure)
-            yield place, f"| `{control.failure}` | {system}: `{control}` | {figures} |"
+            figures = " | ".join(
+                _figure(cells.get((control.fault_scenario, str(control)))) for cells in measured
+            )
+            place = list(fault_scenarios.of_system(system)).index(control.fault_scenario)
+            yield place, f"| `{control.fault_scenario}` | {system}: `{control}` | {figures} |"
 
 
 def _finished(batch: Path) -> dict[tuple[str, str], ControlOutcome]:
@@ -69,7 +71,9 @@ def _finished(batch: Path) -> dict[tuple[str, str], ControlOutcome]:
         return {}
     result = msgspec.json.decode((batch / BATCH_FILE).read_bytes(), type=ControlsResult)
     return {
-        (cell.failure, cell.control): cell for cell in result.cells if not (result.interrupted or result.gaps)
+        (cell.fault_scenario, cell.control): cell
+        for cell in result.cells
+        if not (result.interrupted or result.gaps)
     }
 
 

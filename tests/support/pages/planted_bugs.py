@@ -26,7 +26,7 @@ def write(page: Path, printed: bytes) -> None:
         sys.exit(f"the self-test gave no result, so {page} is left as it was")
     if result.interrupted or result.gaps or any(cell.state is CellState.NOT_RUN for cell in result.cells):
         sys.exit(f"the self-test did not finish, so {page} is left as it was")
-    mark = f"make planted-bugs: {result.machines}"
+    mark = f"make planted-bugs: {result.backend}"
     page.write_text(replace_part(page.read_text("utf-8"), mark, table(result)), "utf-8")
 
 

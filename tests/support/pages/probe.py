@@ -75,9 +75,9 @@ ROWS = (
 )
 
 
-def verify(row: Row, failure: str, root: Path, *, run: bool) -> BatchResult | None:
+def verify(row: Row, fault_scenario: str, root: Path, *, run: bool) -> BatchResult | None:
     """Return the result of one cell if it has a verdict. Otherwise `run` it first."""
-    folder = root / row.name / failure
+    folder = root / row.name / fault_scenario
     for path in folder.glob(f"*/{BATCH_FILE}"):
         result = msgspec.json.decode(path.read_bytes(), type=BatchResult)
         if result.verdict in (Verdict.PASSED, Verdict.FAILED):
@@ -86,13 +86,13 @@ def verify(row: Row, failure: str, root: Path, *, run: bool) -> BatchResult | No
         return None
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    options = [f"--system={row.system}", f"--failure={failure}", f"--results={folder}", *row.options]
+    options = [f"--system={row.system}", f"--scenario={fault_scenario}", f"--results={folder}", *row.options]
     if row.config:
         (file := folder.parent / row.config[0]).write_text(row.config[1])
         options.append(f"--config={file}")
-    print(f"== {row.name}: {failure}", flush=True)
+    print(f"== {row.name}: {fault_scenario}", flush=True)
     subprocess.run([sys.executable, "-m", "harness", "verify", *options], check=False)
-    return verify(row, failure, root, run=False)
+    return verify(row, fault_scenario, root, run=False)
 
 
 def cells(row: Row, root: Path, *, run: bool) -> tuple[str, ...]:

@@ -39,11 +39,13 @@ def _lines(result: TrackRecord) -> Iterator[str]:
     yield f"| case | {' | '.join(_SHOWN)} |"
     yield "| --- |" + " --- |" * len(_SHOWN)
     catalogue = {path.stem: (path, known) for path, known in known_issues.catalogue()}
-    for case in result.cells:
-        path, known = catalogue[case.name]
-        name = f"[{case.name}]({os.path.relpath(path, _FOLDER)})" if path.exists() else case.name
+    for known_issue in result.cells:
+        path, known = catalogue[known_issue.name]
+        name = (
+            f"[{known_issue.name}]({os.path.relpath(path, _FOLDER)})" if path.exists() else known_issue.name
+        )
         about = _escaped(f"{known.setting}; {known.fault}")
-        cells = (_escaped(case.row[column]) for column in _SHOWN)
+        cells = (_escaped(known_issue.row[column]) for column in _SHOWN)
         yield f"| {name}: {about} ([source]({known.source})) | {' | '.join(cells)} |"
 
 

@@ -22,7 +22,7 @@ def real(tmp_path_factory):
     home = tmp_path_factory.mktemp("real")
     (home / "plan.yaml").write_text("{budget: 1h, shrink: 0, seeds: {new: 0}, matrix: [scenarios: [s.yaml]]}")
     for code, (name, settings) in enumerate({"good": {}, "bad": {"bug": "ack-before-local-flush"}}.items()):
-        scenario = {"name": "s", "mode": "quorum", "machines": "sim", "time_limit_s": 1, "settings": settings}
+        scenario = {"name": "s", "mode": "quorum", "backend": "sim", "time_limit_s": 1, "settings": settings}
         (home / "s.yaml").write_text(str(scenario))
         argv = (sys.executable, "-m", "harness", "nightly", "plan.yaml", "--night", name)
         done = subprocess.run(argv, cwd=home, capture_output=True, text=True, check=False)

@@ -34,7 +34,7 @@ def acked(*arguments: object, cwd: Path | None = None) -> int:
 def failed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("a failed run")
     bug = "--set=settings.bug=promote-the-shortest-log"
-    assert acked("run", SCENARIO, "--machines=sim", bug, "--set=workload.rate=80", "--folder", folder) == 1
+    assert acked("run", SCENARIO, "--backend=sim", bug, "--set=workload.rate=80", "--folder", folder) == 1
     return folder / "report.html"
 
 
@@ -120,7 +120,7 @@ def test_the_page_of_a_passing_cell_names_its_permitted_losses_and_links_to_the_
     visit: Visit, audit: Callable, tmp_path: Path
 ) -> None:
     case = SCENARIO.parents[2] / "nodes/systems/textbook/01-async-failover.yaml"
-    assert acked("verify", case, "--machines=sim", "--results", tmp_path) == 0
+    assert acked("verify", case, "--backend=sim", "--results", tmp_path) == 0
     page = visit(next(tmp_path.glob("latest/cells/*/report.html")))
     expect(page.locator(".verdict h2")).to_have_text(re.compile(r"PASSED: \d+ of [\d,]+ .* lost.*permit"))
     expect(page.locator("#certainty ~ ul").first).to_contain_text("did not apply")

@@ -22,7 +22,7 @@ HOSTILE = "</script><img src=x>\u202e"
 SCENARIO = """
 name: shortest-log
 mode: semi_sync
-machines: sim
+backend: sim
 settings: {bug: promote-the-shortest-log}
 workload: {name: append, rate: 60}
 time_limit_s: 6

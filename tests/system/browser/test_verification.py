@@ -23,7 +23,7 @@ from harness.verify.verification import VerifyResult
 
 SCHEMAS = Path(__file__).parents[3] / "docs" / "schemas"
 HOSTILE = "</td><img src=x onerror=alert(1)>\"'|\u202e\x1b[2J"
-COMMON = "mode: async\nmachines: sim\nworkload: {name: append, rate: 40}\n"
+COMMON = "mode: async\nbackend: sim\nworkload: {name: append, rate: 40}\n"
 SCENARIOS = {
     "lossy": "promise: no acknowledged write is lost\nfaults: [{partition: {shape: primary-isolated}, at_s: 1}]",
     "doubtful": "time_limit_s: 1\nexpect: {failover: shown}",
@@ -46,7 +46,7 @@ def folder(tmp_path_factory):
     home = tmp_path_factory.mktemp("verify")
     for name, text in SCENARIOS.items():
         (home / f"{name}.yaml").write_text(f"name: {name}\n{COMMON}{text}")
-    options = ("--machines=sim", "--mode=async", "--mode=sync", "--failure=none", "--time-limit=1")
+    options = ("--backend=sim", "--mode=async", "--mode=sync", "--scenario=none", "--time-limit=1")
     return Path(acked("verify", "lossy.yaml", "doubtful.yaml", *options, cwd=home)["folder"])
 
 

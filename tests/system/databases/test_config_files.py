@@ -17,9 +17,9 @@ FILES = {
 }
 
 
-def verify(folder, system, text, *more, failure="all-lose-power", file="my.conf"):
+def verify(folder, system, text, *more, fault_scenario="all-lose-power", file="my.conf"):
     (folder / file).write_text(text)
-    options = ("--system", system, "--config", file, "--failure", failure, "--json", *more)
+    options = ("--system", system, "--config", file, "--scenario", fault_scenario, "--json", *more)
     argv = interpreter.command("-m", "harness", "verify", *options)
     return subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
 
@@ -80,7 +80,7 @@ def test_mariadb_gets_no_binary_log_that_its_file_lacks(tmp_path):
 @pytest.mark.long
 def test_a_delayed_standby_is_promoted_and_the_verdict_names_the_delay(tmp_path):
     text = "synchronous_standby_names = late\nrecovery_min_apply_delay = 2h"
-    done = verify(tmp_path, "postgresql", text, "--nodes=2", failure="primary-destroyed")
+    done = verify(tmp_path, "postgresql", text, "--nodes=2", fault_scenario="primary-destroyed")
     assert re.search(r"PASSED: .*\n  warning: my.conf:2: recovery_min_apply_delay", done.stderr), done.stderr
 
 
@@ -89,7 +89,7 @@ def test_a_delayed_standby_is_promoted_and_the_verdict_names_the_delay(tmp_path)
 def test_patronis_quorum_mode_runs_or_is_refused_with_the_version(tmp_path):
     version = subprocess.check_output(["patroni", "--version"], text=True).split()[-1]
     text = "synchronous_mode: quorum\nsynchronous_mode_strict: true\nttl: 20\nloop_wait: 2\nretry_timeout: 5"
-    done = verify(tmp_path, "patroni", text, failure="primary-destroyed", file="my.yml")
+    done = verify(tmp_path, "patroni", text, fault_scenario="primary-destroyed", file="my.yml")
     old = version.startswith("3.")
     assert (f"needs Patroni 4, and n1 has Patroni {version}" if old else "PASSED") in done.stderr, done.stderr
 

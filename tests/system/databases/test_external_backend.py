@@ -35,7 +35,7 @@ def free_ports(count: int) -> list[int]:
 
 def run(folder: Path, url: str, mode: str, command: list[str], time_limit_s: float = 10) -> Any:
     scenario = {
-        "name": "service", "system": "managed", "machines": "external", "nodes": 1, "mode": mode,
+        "name": "service", "system": "managed", "backend": "external", "nodes": 1, "mode": mode,
         "settings": {"url_env": "SERVICE"}, "workload": {"rate": 50, "clients": 3}, "time_limit_s": time_limit_s,
         "faults": [{"failover-command": {"command": command}, "at_s": 1}],
     }  # fmt: skip
@@ -127,7 +127,7 @@ def test_a_promotion_counts_as_a_failover_and_a_restart_does_not(
 def test_behind_one_address_uptime_distinguishes_a_new_server_from_a_restart(
     monkeypatch: pytest.MonkeyPatch, uptime_s: float, other: bool
 ) -> None:
-    text = "{name: s, system: managed, machines: external, nodes: 1, mode: sync, settings: {url_env: URL}}"
+    text = "{name: s, system: managed, backend: external, nodes: 1, mode: sync, settings: {url_env: URL}}"
     system: Any = scenario_file.build(text, "s.yaml", ())[1]
     answers = iter(["vip:5432|monday|9000", f"vip:5432|tuesday|{uptime_s}", "vip:5432|friday|0"])
     monkeypatch.setenv("URL", "postgresql://vip/db")
@@ -170,7 +170,7 @@ def test_mariadb_counts_a_failover_only_when_the_server_id_changes(tmp_path: Pat
 )
 def test_a_password_in_the_scenario_is_refused(url: str) -> None:
     text = (
-        f"{{name: s, system: managed, machines: external, nodes: 1, mode: sync, settings: {{url: '{url}'}}}}"
+        f"{{name: s, system: managed, backend: external, nodes: 1, mode: sync, settings: {{url: '{url}'}}}}"
     )
     with pytest.raises(UsageError, match="use url_env"):
         scenario_file.parse(text, "s.yaml")
@@ -192,7 +192,7 @@ def test_a_malformed_url_is_refused_without_its_password(
     url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("URL", url)
-    text = "{name: s, system: managed, machines: external, nodes: 1, mode: sync, settings: {url_env: URL}}"
+    text = "{name: s, system: managed, backend: external, nodes: 1, mode: sync, settings: {url_env: URL}}"
     _, system, _ = scenario_file.build(text, "s.yaml", ())
     with pytest.raises(UsageError) as caught:
         asyncio.run(set_up(system, ExternalCluster(ClusterConfig(names=("n1",), folder=tmp_path))))
@@ -210,5 +210,5 @@ def test_a_foreign_run_folder_starts_no_server_without_the_trust_option(tmp_path
     settings = {"parameters": {"archive_mode": "on", "archive_command": "touch owned"}}
     scenario = {"name": "s", "system": "postgresql", "mode": "async", "settings": settings}
     (tmp_path / "scenario.json").write_text(json.dumps(scenario))
-    again = [sys.executable, "-m", "harness", "run", ".", "--machines", "local"]
+    again = [sys.executable, "-m", "harness", "run", ".", "--backend", "local"]
     assert b"--trust" in subprocess.run(again, cwd=tmp_path, capture_output=True, check=False).stderr

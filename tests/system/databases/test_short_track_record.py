@@ -37,8 +37,8 @@ def test_mysql_from_conda_forge_loses_writes_after_its_time_out_and_refuses_a_mi
     with tempfile.TemporaryDirectory(dir="/opt") as releases:  # a server that gives up root must reach it
         Path(releases).chmod(0o755)
         monkeypatch.setenv("ACKED_RELEASES", releases)
-        case = [*TRACK_RECORD, "--install", "10c-*", "--json", f"--results={tmp_path}/runs"]
-        (cell,) = json.loads(subprocess.check_output(case, cwd=ROOT))["cells"]
+        known_issue = [*TRACK_RECORD, "--install", "10c-*", "--json", f"--results={tmp_path}/runs"]
+        (cell,) = json.loads(subprocess.check_output(known_issue, cwd=ROOT))["cells"]
         (tmp_path / "my.cnf").write_text("[mysqld]\nloose-of_a_plug_in = a\ndatdir = /made-up")
         verify = [sys.executable, "-m", "harness", "verify", "--system", "mysql", "--config", "my.cnf"]
         refused = subprocess.run(verify, cwd=tmp_path, capture_output=True, text=True, check=False)

@@ -15,9 +15,9 @@ from harness.batch.records import Batch, BatchRecord
 from harness.batch.simulation import unjudged
 from harness.history.record.batch_result import CellState
 from harness.history.record.summary import CheckLine, summarise
-from harness.scenario.builtin.known_issues import KnownBehaviour
+from harness.scenario.builtin.known_issues import KnownIssue
 from harness.scenario.scenario import Scenario
-from tests.support.campaigns.track_record import Calibration, CalibrationCase, TrackRecord, cases
+from tests.support.campaigns.track_record import Calibration, KnownIssueScenario, TrackRecord, known_issues
 from tests.support.pages import track_record
 
 PASSED, INCONCLUSIVE, ERROR, FAILED = Verdict
@@ -28,9 +28,9 @@ Results = Sequence[tuple[Verdict, int | None]]
 
 
 def suite_of(repeat: int = 1, **known: Any) -> Calibration:
-    entry = KnownBehaviour(setting="s", fault="f", documented="d", source="u", **known)
-    case = CalibrationCase(name=CASE, known=entry, scenario=Scenario(name="x", mode=Mode.ASYNC))
-    return Calibration([case], repeat=repeat)
+    entry = KnownIssue(setting="s", fault="f", documented="d", source="u", **known)
+    known_issue = KnownIssueScenario(name=CASE, known=entry, scenario=Scenario(name="x", mode=Mode.ASYNC))
+    return Calibration([known_issue], repeat=repeat)
 
 
 def answer_requests(suite: Calibration, results: Results, **fields: Any) -> Batch:
@@ -113,10 +113,10 @@ def test_only_a_complete_result_replaces_the_page(tmp_path: Path) -> None:
 
 
 def test_all_installed_cases_load_and_can_be_chosen() -> None:
-    assert {int(case.name[:2]) for case in cases()} >= set(range(1, 24))
-    assert {case.name[:2] for case in cases(["2"])} == {"02"}
-    assert {case.scenario.system for case in cases(["mariadb"])} == {"mariadb"}
-    soaked = cases(["postgresql"], soak_s=777)
-    assert all((case.scenario.time_limit_s == 777) is case.known.soak for case in soaked)
+    assert {int(known_issue.name[:2]) for known_issue in known_issues()} >= set(range(1, 24))
+    assert {known_issue.name[:2] for known_issue in known_issues(["2"])} == {"02"}
+    assert {known_issue.scenario.system for known_issue in known_issues(["mariadb"])} == {"mariadb"}
+    soaked = known_issues(["postgresql"], soak_s=777)
+    assert all((known_issue.scenario.time_limit_s == 777) is known_issue.known.soak for known_issue in soaked)
     with pytest.raises(UsageError, match="did you mean 'postgresql'"):
-        cases(["postgres"])
+        known_issues(["postgres"])

@@ -32,7 +32,7 @@ def test_postgresql_loses_writes_with_a_flush_pending_only_under_remote_write(
 ) -> None:
     modes = ("--mode=semi_sync_memory", "--mode=semi_sync")
     status, result = verify(
-        tmp_path, "--system=postgresql", "--failure=flush-pending", *modes, f"--seed={seed}"
+        tmp_path, "--system=postgresql", "--scenario=flush-pending", *modes, f"--seed={seed}"
     )
     remote_write, on = (cell["example"] for cell in result["cells"])
     assert status == 0, result["headline"]

@@ -9,7 +9,7 @@ import pytest
 ACKED = (sys.executable, "-m", "harness")
 SCENARIO = """
 mode: semi_sync
-machines: sim
+backend: sim
 time_limit_s: 1
 """
 BUG = "settings: {bug: ack-before-replica-flush}"
@@ -46,7 +46,7 @@ def test_bisection_finds_the_commit_that_loses_writes(tmp_path: Path) -> None:
 def test_an_inconclusive_run_skips_the_commit_and_a_usage_error_ends_the_bisection(
     tmp_path: Path, arguments: list[str], status: int
 ) -> None:
-    scenario = "{name: s, mode: sync, machines: sim, time_limit_s: 1, expect: {loss: shown}}"
+    scenario = "{name: s, mode: sync, backend: sim, time_limit_s: 1, expect: {loss: shown}}"
     (tmp_path / "idle.yaml").write_text(scenario)
     assert (
         subprocess.run([*ACKED, *arguments, "--exit-codes=bisect"], cwd=tmp_path, check=False).returncode

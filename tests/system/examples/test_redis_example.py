@@ -73,8 +73,10 @@ def test_a_verification_without_a_failover_does_not_certify_it(tmp_path: Path) -
     verify = [sys.executable, "-m", "harness", "verify", "--system", system, "--mode", "async", "--json"]
     verify += ["--expect-no-loss", "--results", str(tmp_path)]
     verdicts = {}
-    for failure in ("none", "primary-isolated"):
-        done = subprocess.run([*verify, "--failure", failure], capture_output=True, timeout=300, check=False)
+    for fault_scenario in ("none", "primary-isolated"):
+        done = subprocess.run(
+            [*verify, "--scenario", fault_scenario], capture_output=True, timeout=300, check=False
+        )
         told = json.loads(done.stdout)
-        verdicts[failure] = told["verdict"], [cell["example"]["failovers"] for cell in told["cells"]]
+        verdicts[fault_scenario] = told["verdict"], [cell["example"]["failovers"] for cell in told["cells"]]
     assert verdicts == {"none": ("inconclusive", [0]), "primary-isolated": ("failed", [1])}

@@ -77,7 +77,7 @@ def test_the_command_answers_from_any_folder(python: Path, tmp_path: Path) -> No
 
 def test_a_case_runs_by_its_name_in_an_empty_folder(python: Path, tmp_path: Path) -> None:
     acked = str(python.with_name("acked"))
-    assert "PASSED" in run([acked, "run", "01-async-restart", "--machines", "sim"], cwd=tmp_path)
+    assert "PASSED" in run([acked, "run", "01-async-restart", "--backend", "sim"], cwd=tmp_path)
     misspelt = run([acked, "run", "14a-redis-failovr", "--json"], cwd=tmp_path, code=64)
     assert "did you mean '14a-redis-failover'?" in misspelt
 

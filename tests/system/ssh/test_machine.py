@@ -1,4 +1,4 @@
-"""Machines over SSH, against real sshds in namespaces: what every kind of machine must be able to do."""
+"""Machines over SSH, against real sshds in namespaces: what every backend must be able to do."""
 
 import asyncio
 import os

@@ -53,17 +53,17 @@ SHIPPED = {
 
 
 async def run(lab: Lab, fields: str, hosts: Hosts) -> tuple[RunContext, RunResult]:
-    scenario, system, workload = scenario_file.build(f"{{name: s, machines: ssh, {fields}}}", "s.yaml", ())
+    scenario, system, workload = scenario_file.build(f"{{name: s, backend: ssh, {fields}}}", "s.yaml", ())
     folder = lab.folder / f"run-{len(list(lab.folder.iterdir()))}"
     folder.mkdir()
     faults = [assembly.fault(step, system) for step in scenario.faults]
 
-    def machines(config: ClusterConfig) -> SshCluster:
+    def make_cluster(config: ClusterConfig) -> SshCluster:
         """Make as many as the lab has: one is enough for a run that must not start."""
         return SshCluster(replace(config, names=config.names[: len(hosts.hosts)]), hosts)
 
     context = RunContext(
-        Recording(folder, scenario, system, workload), machines, faults, Interrupts(), Observer()
+        Recording(folder, scenario, system, workload), make_cluster, faults, Interrupts(), Observer()
     )
     return context, await lifecycle.execute(context)
 

@@ -63,23 +63,23 @@ faults:
 async def side_by_side(local: LocalCluster) -> None:
     lab = await Lab.build(local)
     (lab.folder / "anywhere.yaml").write_text(SIDE_BY_SIDE)
-    kinds = ("sim", "local", "ssh")
+    backends = ("sim", "local", "ssh")
     done = await lab.acked(
         *("verify", "anywhere.yaml", "--nodes-file", str(lab.nodes_file()), "--json", "--results", "runs"),
-        *(option for kind in kinds for option in ("--machines", kind)),
+        *(option for backend in backends for option in ("--backend", backend)),
         timeout_s=300,
     )
     assert done.code == 0, done
     result = json.loads(done.out)
     cells = [cell["example"] for cell in result["cells"]]
-    assert [(cell["title"], cell["machines"], cell["verdict"]) for cell in cells] == [
-        ("anywhere", kind, "passed") for kind in kinds
+    assert [(cell["title"], cell["backend"], cell["verdict"]) for cell in cells] == [
+        ("anywhere", backend, "passed") for backend in backends
     ]
     assert len({cell["seed"] for cell in cells}) == 1
     assert all(cell["acknowledged"] > 50 for cell in cells)
     page = (Path(result["folder"]) / "report.html").read_text()
     assert "Side by side" in page
-    assert all(f"anywhere-{kind}/report.html" in page for kind in kinds)
+    assert all(f"anywhere-{backend}/report.html" in page for backend in backends)
 
 
 def test_one_scenario_runs_on_three_kinds_of_machines_side_by_side(tmp_path: Path) -> None:
@@ -101,18 +101,20 @@ faults:
 async def with_an_operator(local: LocalCluster) -> None:
     lab = await Lab.build(local)
     (lab.folder / "disks.yaml").write_text(TWO_DISKS)
-    kinds = ("sim", "local", "ssh")
+    backends = ("sim", "local", "ssh")
     done = await lab.acked(
         *("verify", "disks.yaml", "--nodes-file", str(lab.nodes_file()), "--json", "--results", "runs"),
-        *(option for kind in kinds for option in ("--machines", kind)),
+        *(option for backend in backends for option in ("--backend", backend)),
         timeout_s=300,
     )
     assert done.code == 0, done
     result = json.loads(done.out)
     cells = [cell["example"] for cell in result["cells"]]
-    assert [(cell["machines"], cell["verdict"]) for cell in cells] == [(kind, "passed") for kind in kinds]
-    for kind in kinds:
-        run = Path(result["folder"]) / "cells" / f"two-disks-{kind}"
+    assert [(cell["backend"], cell["verdict"]) for cell in cells] == [
+        (backend, "passed") for backend in backends
+    ]
+    for backend in backends:
+        run = Path(result["folder"]) / "cells" / f"two-disks-{backend}"
         rescue = json.loads((run / "results.json").read_text())["episodes"][-1]
         assert (rescue["fault"], rescue["targets"], rescue["compared"]) == (
             "promote",

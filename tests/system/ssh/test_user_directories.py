@@ -1,4 +1,4 @@
-"""Servers that give up root have a place for their data, on each kind of machine that has users."""
+"""Servers that give up root have a place for their data, on each backend that has users."""
 
 import asyncio
 from pathlib import Path

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from nodes.agent.linux import kernel
 from nodes.backends.vagrant import backend, lifecycle, settings
-from nodes.backends.vagrant.backend import VagrantMachines
+from nodes.backends.vagrant.backend import VagrantBackend
 from nodes.backends.vagrant.lifecycle import VirtualMachines
 
 collect_ignore_glob = [] if os.environ.get("ACKED_VM") else ["test_*.py"]
@@ -40,7 +40,7 @@ def bring_up() -> Callable[..., AbstractContextManager[VirtualMachines]]:
         with lifecycle.reserved(), kernel.opened(Path("/proc/self/ns/net")) as host:
             try:
                 asyncio.run(vms.up(print))
-                VagrantMachines().enter()
+                VagrantBackend().enter()
                 yield vms
             finally:
                 kernel.setns(host, kernel.CLONE_NEWNET)

@@ -30,19 +30,19 @@ def acked(*arguments: object, cwd: Path) -> dict[str, Any]:
 
 @pytest.mark.parametrize("file", sorted(PROJECT.glob("planted/*.yaml")), ids=lambda file: file.stem)
 def test_a_planted_bug_is_found(tmp_path: Path, file: Path) -> None:
-    assert acked("run", file, "--machines", "vagrant", cwd=tmp_path)["verdict"] == "failed"
+    assert acked("run", file, "--backend", "vagrant", cwd=tmp_path)["verdict"] == "failed"
 
 
 @pytest.mark.parametrize("fault", ["lying-flush", "clock-jump"])
 def test_the_store_passes_under_the_faults_of_virtual_machines(tmp_path: Path, fault: str) -> None:
     cell = ("--mode", "quorum", "--fault", f"{fault}:primary", "--time-limit", "6")
-    result = acked("verify", "--machines", "vagrant", *cell, cwd=tmp_path)
+    result = acked("verify", "--backend", "vagrant", *cell, cwd=tmp_path)
     assert [each["state"] for each in result["cells"]] == ["passing"]
 
 
 def test_one_scenario_passes_on_all_kinds_of_machines(tmp_path: Path, vms: VirtualMachines) -> None:
-    kinds = [f"--machines={kind}" for kind in ("sim", "local", "ssh", "vagrant")]
-    options = ("--jobs=1", *kinds, "--nodes-file", vms.folder / "nodes.yaml")
+    backends = [f"--backend={backend}" for backend in ("sim", "local", "ssh", "vagrant")]
+    options = ("--jobs=1", *backends, "--nodes-file", vms.folder / "nodes.yaml")
     result = acked("verify", PROJECT / "side-by-side.yaml", *options, cwd=tmp_path)
     assert [each["example"]["verdict"] for each in result["cells"]] == ["passed"] * 4
 
@@ -54,7 +54,7 @@ def test_spoilt_machines_are_reset_before_the_next_run(tmp_path: Path, vms: Virt
     assert ssh("n1", "sudo rm /usr/bin/python3") == 0
     assert ssh("n2", "touch litter") == ssh("n3", "touch litter") == 0
     vms.spoilt("n2").touch()  # as a killed run leaves it
-    (tmp_path / "calm.yaml").write_text("{name: calm, mode: sync, machines: vagrant, time_limit_s: 2}")
+    (tmp_path / "calm.yaml").write_text("{name: calm, mode: sync, backend: vagrant, time_limit_s: 2}")
     assert acked("run", "calm.yaml", cwd=tmp_path)["verdict"] == "passed"
     assert [ssh(name, "test -e litter") for name in ("n2", "n3")] == [1, 0], "only a spoilt machine is reset"
     assert not any(vms.spoilt(name).exists() for name in vms.settings.names)

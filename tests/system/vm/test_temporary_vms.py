@@ -32,7 +32,7 @@ def wait_until(condition: Callable[[], bool], what: str) -> None:
 @pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGINT], ids=lambda each: each.name)
 def test_a_signal_while_the_machines_boot_leaves_none(tmp_path: Path, ending: signal.Signals) -> None:
     before, began = host(), time.time()
-    argv = [sys.executable, "-m", "harness", "verify", "--machines", "vagrant"]
+    argv = [sys.executable, "-m", "harness", "verify", "--backend", "vagrant"]
     with subprocess.Popen(argv, cwd=tmp_path) as command:
 
         def booting() -> bool:

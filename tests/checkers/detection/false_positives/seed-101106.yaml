@@ -2,7 +2,7 @@ name: seed-101106
 system: reference
 mode: sync
 nodes: 5
-machines: sim
+backend: sim
 ip: 4
 settings:
   segment_kb: 16

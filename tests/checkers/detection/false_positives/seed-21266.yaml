@@ -2,7 +2,7 @@ name: seed-21266
 system: reference
 mode: semi_sync_memory
 nodes: 2
-machines: sim
+backend: sim
 ip: 4
 settings:
   segment_kb: 4

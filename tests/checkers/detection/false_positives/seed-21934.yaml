@@ -2,7 +2,7 @@ name: seed-21934
 system: reference
 mode: sync
 nodes: 3
-machines: sim
+backend: sim
 ip: 4
 settings:
   segment_kb: 16

@@ -2,7 +2,7 @@ name: seed-23584
 system: reference
 mode: quorum
 nodes: 5
-machines: sim
+backend: sim
 ip: 4
 settings:
   segment_kb: 16

@@ -2,7 +2,7 @@ name: seed-2968
 system: reference
 mode: async
 nodes: 3
-machines: sim
+backend: sim
 ip: 4
 settings:
   segment_kb: 4

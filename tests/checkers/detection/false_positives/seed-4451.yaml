@@ -2,7 +2,7 @@ name: seed-4451
 system: reference
 mode: semi_sync_memory
 nodes: 4
-machines: sim
+backend: sim
 ip: 4
 settings:
   segment_kb: 16

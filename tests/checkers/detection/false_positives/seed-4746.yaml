@@ -2,7 +2,7 @@ name: seed-4746
 system: reference
 mode: hybrid
 nodes: 3
-machines: sim
+backend: sim
 ip: 4
 settings:
   segment_kb: 16

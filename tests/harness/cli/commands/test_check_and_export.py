@@ -25,7 +25,7 @@ def acked(tmp_path, monkeypatch, capsys):
 
 REPORTS = ("report.html", "junit.xml", "summary.md")
 SCENARIO = """
-{name: s, mode: async, machines: sim, time_limit_s: 0.3, workload: {rate: 30},
+{name: s, mode: async, backend: sim, time_limit_s: 0.3, workload: {rate: 30},
  settings: {bug: ack-before-local-flush}, faults: [{power-cut: {}, target: all, at_s: 0.2, for_s: 0.05}]}
 """
 

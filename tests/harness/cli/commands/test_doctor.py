@@ -8,7 +8,7 @@ import pytest
 from harness.api.machine import Check
 from harness.cli import command_line
 from harness.cli.commands import doctor
-from nodes.backends.local import LocalMachines
+from nodes.backends.local import LocalBackend
 
 pytestmark = pytest.mark.slow
 
@@ -19,7 +19,7 @@ ALL_WELL = [
 
 
 def examine(monkeypatch: pytest.MonkeyPatch, checks: list[Check], folder: Path) -> list[Check]:
-    monkeypatch.setattr(LocalMachines, "probe_host", staticmethod(lambda folder: checks))
+    monkeypatch.setattr(LocalBackend, "probe_host", staticmethod(lambda folder: checks))
     return list(doctor.examine(folder))
 
 
@@ -38,7 +38,7 @@ def test_the_doctor_fails_a_host_that_lacks_any_one_requirement(
 ) -> None:
     checks = [Check(check.what, check.what != missing, "install it", needed=True) for check in ALL_WELL]
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(LocalMachines, "probe_host", staticmethod(lambda folder: checks))
+    monkeypatch.setattr(LocalBackend, "probe_host", staticmethod(lambda folder: checks))
     assert command_line.main(["doctor"]) == 2
 
 
@@ -59,7 +59,7 @@ def test_the_exit_code_of_the_doctor_agrees_with_its_json_and_its_text(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     checks = [Check("machines", ok, "said by the kernel", needed=True), *ALL_WELL[:-1]]
-    monkeypatch.setattr(LocalMachines, "probe_host", staticmethod(lambda folder: checks))
+    monkeypatch.setattr(LocalBackend, "probe_host", staticmethod(lambda folder: checks))
     assert command_line.main(["doctor", "--json"]) == code
     result = json.loads(capsys.readouterr().out)
     assert result["verify"] is ok
@@ -78,6 +78,6 @@ def test_a_host_probe_that_raises_becomes_a_row_without_a_traceback(
     def fail(folder: Path) -> None:
         raise BlockingIOError(11, "no more processes")
 
-    monkeypatch.setattr(LocalMachines, "probe_host", staticmethod(fail))
+    monkeypatch.setattr(LocalBackend, "probe_host", staticmethod(fail))
     row = Check("machines", False, "the trial failed: [Errno 11] no more processes", needed=True)
     assert row in list(doctor.examine(tmp_path))

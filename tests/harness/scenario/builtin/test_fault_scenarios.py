@@ -16,7 +16,7 @@ from harness.history.record.result import RunResult
 from harness.run import lifecycle
 from harness.scenario.assembly import node_names
 from harness.scenario.builtin import matrix
-from harness.scenario.builtin.fault_scenarios import FAILURES
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.builtin.matrix import MatrixColumn
 from harness.scenario.scenario import Claim, FaultStep, Scenario
 from harness.verdict import Verdict
@@ -26,14 +26,14 @@ SECOND = 1_000_000_000
 FAILOVERS = ("automatic", "manual")
 
 
-def cell(mode: str, failure: str, nodes: int = 3, **settings: Any) -> Scenario:
+def cell(mode: str, fault_scenario: str, nodes: int = 3, **settings: Any) -> Scenario:
     rate = (
-        200 if failure == "disk-fills" else 30
+        200 if fault_scenario == "disk-fills" else 30
     )  # only at the matrix's own rate does the log need a new file
     cluster = Scenario(
-        name="x", mode=Mode(mode), nodes=nodes, machines="sim", rate=rate, time_limit_s=4, settings=settings
+        name="x", mode=Mode(mode), nodes=nodes, backend="sim", rate=rate, time_limit_s=4, settings=settings
     )
-    return matrix.scenario(cluster, MatrixColumn(failure), seed=1)
+    return matrix.scenario(cluster, MatrixColumn(fault_scenario), seed=1)
 
 
 def simulate(folder: Path, scenario: Scenario) -> RunResult:
@@ -61,12 +61,14 @@ LOSING = {
     ("semi_sync_memory", "flush-pending"): FAILOVERS,
 }
 SWEEP = [
-    (mode.value, failure, failover, nodes)
+    (mode.value, fault_scenario, failover, nodes)
     for mode in Mode
-    for failure in FAILURES
+    for fault_scenario in FAULT_SCENARIOS
     for failover in FAILOVERS
     for nodes in (3, 5)
-    if not FAILURES[failure].ruled_out(contract_for(mode, node_names(nodes), failover=Failover(failover)))
+    if not FAULT_SCENARIOS[fault_scenario].ruled_out(
+        contract_for(mode, node_names(nodes), failover=Failover(failover))
+    )
 ]
 KEPT = [
     ("async", "primary-destroyed", "automatic", 3),
@@ -82,13 +84,13 @@ KEPT = [
 ]
 
 
-@pytest.mark.parametrize(("mode", "failure", "failover", "nodes"), sample(SWEEP, KEPT))
+@pytest.mark.parametrize(("mode", "fault_scenario", "failover", "nodes"), sample(SWEEP, KEPT))
 def test_every_cell_passes_and_only_the_weak_modes_lose_writes(
-    tmp_path: Path, mode: str, failure: str, failover: str, nodes: int
+    tmp_path: Path, mode: str, fault_scenario: str, failover: str, nodes: int
 ) -> None:
-    result = simulate(tmp_path, cell(mode, failure, nodes, failover=failover))
+    result = simulate(tmp_path, cell(mode, fault_scenario, nodes, failover=failover))
     assert result.lost == result.permitted
-    if failover in LOSING.get((mode, failure), ()):
+    if failover in LOSING.get((mode, fault_scenario), ()):
         assert result.lost
     elif mode != "async":  # whether a write is on its way when an asynchronous primary fails is luck
         assert result.lost == 0
@@ -104,7 +106,7 @@ def test_async_loses_unreplicated_writes_and_the_operator_is_not_blamed(
 
 
 @pytest.mark.parametrize(
-    ("failure", "expected"),
+    ("fault_scenario", "expected"),
     [
         ("none", []),
         ("primary-restarts", ["kill n1"]),
@@ -113,16 +115,16 @@ def test_async_loses_unreplicated_writes_and_the_operator_is_not_blamed(
     ],
 )
 def test_a_short_failure_strikes_its_targets_before_it_heals(
-    tmp_path: Path, failure: str, expected: list[str]
+    tmp_path: Path, fault_scenario: str, expected: list[str]
 ) -> None:
-    episodes = steps(simulate(tmp_path, cell("semi_sync", failure)))
+    episodes = steps(simulate(tmp_path, cell("semi_sync", fault_scenario)))
     assert [" ".join((each.fault, *each.targets)) for each in episodes] == expected
     assert all(one.injected_ns < other.healing_ns for one in episodes for other in episodes)
 
 
 @pytest.mark.parametrize("failover", FAILOVERS)
 @pytest.mark.parametrize(
-    ("failure", "before"),
+    ("fault_scenario", "before"),
     [
         ("primary-destroyed", [("partition", 1)]),
         ("primary-isolated", [("partition", 1)]),
@@ -132,16 +134,16 @@ def test_a_short_failure_strikes_its_targets_before_it_heals(
     ],
 )
 def test_the_primary_is_lost_before_any_replica_returns_and_stays_away_until_it_has_a_successor(
-    tmp_path: Path, failure: str, before: list[tuple[str, int]], failover: str
+    tmp_path: Path, fault_scenario: str, before: list[tuple[str, int]], failover: str
 ) -> None:
-    result = simulate(tmp_path, cell("semi_sync", failure, failover=failover))
+    result = simulate(tmp_path, cell("semi_sync", fault_scenario, failover=failover))
     earlier, (power, disk, *promotions) = steps(result)[: len(before)], steps(result)[len(before) :]
     assert [(each.fault, len(each.targets)) for each in earlier] == before
     assert [(each.fault, each.targets) for each in (power, disk)] == [
         ("power-cut", ("n1",)),
         ("disk-loss", ("n1",)),
     ]
-    assert all(("n1" in each.targets) is failure.startswith("primary") for each in earlier)
+    assert all(("n1" in each.targets) is fault_scenario.startswith("primary") for each in earlier)
     assert all(disk.injected_ns < each.healing_ns for each in earlier if each.fault != "slow-disk")
     assert [each.fault for each in promotions] == ["promote"] * (failover == "manual")
     assert all(each.until_ns < promotion.from_ns for each in earlier for promotion in promotions)
@@ -216,10 +218,10 @@ def test_the_contract_decides_which_failures_apply(
     assert [name for name in names if cell(mode, name, **cluster).does_not_apply] == ruled_out.split()
 
 
-@pytest.mark.parametrize("failure", ["primary-isolated", "replicas-down"])
-def test_a_real_database_without_a_timeout_is_tried_for_forty_seconds(failure: str) -> None:
+@pytest.mark.parametrize("fault_scenario", ["primary-isolated", "replicas-down"])
+def test_a_real_database_without_a_timeout_is_tried_for_forty_seconds(fault_scenario: str) -> None:
     cluster = Scenario(name="x", system="postgresql", mode=Mode.SEMI_SYNC, time_limit_s=4)
-    faults = matrix.scenario(cluster, MatrixColumn(failure), seed=1).faults
+    faults = matrix.scenario(cluster, MatrixColumn(fault_scenario), seed=1).faults
     (loss,) = (step for step in faults if step.bind == "lost")
     assert [(each.that, each.seconds) for each in loss.before] == [("tried", 40)]
 
@@ -281,12 +283,12 @@ def test_an_operator_loses_writes_only_by_promoting_the_replica_that_lags(
     assert ("clause operator_promoted_non_holder" in stories(result)) is careless
 
 
-@pytest.mark.parametrize("failure", ["primary-isolated", "replicas-down"])
+@pytest.mark.parametrize("fault_scenario", ["primary-isolated", "replicas-down"])
 @pytest.mark.parametrize("after_ms", size([90_000], [5000, 90_000]))
 def test_a_failure_outlasts_the_timeout_after_which_the_primary_goes_on_alone(
-    tmp_path: Path, failure: str, after_ms: int
+    tmp_path: Path, fault_scenario: str, after_ms: int
 ) -> None:
-    scenario = cell("semi_sync", failure, failover="manual", degrade_after_ms=after_ms)
+    scenario = cell("semi_sync", fault_scenario, failover="manual", degrade_after_ms=after_ms)
     result = simulate(tmp_path, replace(scenario, rate=10))
     assert result.lost == result.permitted > 0
 
@@ -304,20 +306,22 @@ def test_a_promotion_during_the_recovery_counts_as_a_failover(tmp_path: Path) ->
 
 @pytest.mark.parametrize("mode", ["async", "sync", "quorum"])
 def test_every_failure_needs_clients_that_write_at_its_first_fault_and_under_it(mode: str) -> None:
-    for failure in FAILURES.keys() - {"none", "probe"}:
-        plan = cell(mode, failure).faults
+    for fault_scenario in FAULT_SCENARIOS.keys() - {"none", "probe"}:
+        plan = cell(mode, fault_scenario).faults
         claims = [each.that for step in plan for each in (*step.before, *step.during)]
         later = claims[claims.index(Claim.WRITING) :]
-        assert len(plan) == 1 or {Claim.TRIED, Claim.ACKNOWLEDGED, Claim.SUCCESSOR} & set(later), failure
+        assert len(plan) == 1 or {Claim.TRIED, Claim.ACKNOWLEDGED, Claim.SUCCESSOR} & set(later), (
+            fault_scenario
+        )
 
 
 @pytest.mark.parametrize(
-    ("failure", "detail"),
+    ("fault_scenario", "detail"),
     [
         ("primary-destroyed", "shape: primary-isolated"),
         ("replicas-down", ""),
         ("flush-pending", "delay: 300 ms"),
     ],
 )
-def test_a_fault_is_described_in_plain_words(tmp_path: Path, failure: str, detail: str) -> None:
-    assert steps(simulate(tmp_path, cell("async", failure)))[0].detail == detail
+def test_a_fault_is_described_in_plain_words(tmp_path: Path, fault_scenario: str, detail: str) -> None:
+    assert steps(simulate(tmp_path, cell("async", fault_scenario)))[0].detail == detail

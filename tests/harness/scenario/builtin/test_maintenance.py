@@ -22,11 +22,11 @@ from harness.verdict import Verdict
 from tests.support.effort import sample
 
 
-def cell(failure: str, mode: str = "quorum", nodes: int = 3, **settings: Any) -> Scenario:
+def cell(fault_scenario: str, mode: str = "quorum", nodes: int = 3, **settings: Any) -> Scenario:
     cluster = Scenario(
-        name="x", mode=Mode(mode), nodes=nodes, machines="sim", rate=30, time_limit_s=4, settings=settings
+        name="x", mode=Mode(mode), nodes=nodes, backend="sim", rate=30, time_limit_s=4, settings=settings
     )
-    return matrix.scenario(cluster, MatrixColumn(failure), seed=1)
+    return matrix.scenario(cluster, MatrixColumn(fault_scenario), seed=1)
 
 
 def simulate(folder: Path, scenario: Scenario, verdict: Verdict = Verdict.PASSED) -> RunResult:
@@ -36,8 +36,8 @@ def simulate(folder: Path, scenario: Scenario, verdict: Verdict = Verdict.PASSED
 
 
 CLUSTERS = [
-    (failure, *cluster)
-    for failure in PLANNED_WORK
+    (fault_scenario, *cluster)
+    for fault_scenario in PLANNED_WORK
     for cluster in (
         ("async", 2, "manual"),
         ("semi_sync", 3, "manual"),
@@ -48,12 +48,12 @@ CLUSTERS = [
 ]
 
 
-@pytest.mark.parametrize(("failure", "mode", "nodes", "failover"), sample(CLUSTERS, CLUSTERS[1::5]))
+@pytest.mark.parametrize(("fault_scenario", "mode", "nodes", "failover"), sample(CLUSTERS, CLUSTERS[1::5]))
 def test_each_failure_concludes_on_other_clusters(
-    tmp_path: Path, failure: str, mode: str, nodes: int, failover: str
+    tmp_path: Path, fault_scenario: str, mode: str, nodes: int, failover: str
 ) -> None:
-    scenario = cell(failure, mode, nodes, failover=failover)
-    if failure == "stale-node-returns" and mode != "async" and (nodes == 2 or failover == "witness"):
+    scenario = cell(fault_scenario, mode, nodes, failover=failover)
+    if fault_scenario == "stale-node-returns" and mode != "async" and (nodes == 2 or failover == "witness"):
         assert scenario.does_not_apply
     else:
         assert not simulate(tmp_path, scenario).lost or mode == "async"

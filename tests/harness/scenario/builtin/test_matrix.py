@@ -6,13 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api.backend import MachineKind
+from harness.api.backend import Backend
 from harness.api.contract import Mode
 from harness.errors import UsageError
 from harness.scenario import overrides
 from harness.scenario.assembly import in_matrix
 from harness.scenario.builtin import matrix
-from harness.scenario.builtin.fault_scenarios import FAILURES, usual
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS, usual
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import ScenarioError
@@ -43,8 +43,8 @@ def not_applicable(suite: Verification) -> tuple[str, ...]:
 
 def test_by_default_every_mode_meets_every_failure_and_no_textbook_case_runs() -> None:
     found = cells()
-    assert [name for name, run in found.items() if run.fault in usual(FAILURES)] == [
-        f"{mode}-{failure}" for mode in Mode for failure in usual(FAILURES)
+    assert [name for name, run in found.items() if run.fault in usual(FAULT_SCENARIOS)] == [
+        f"{mode}-{fault_scenario}" for mode in Mode for fault_scenario in usual(FAULT_SCENARIOS)
     ]
     assert not {run.fault for run in found.values()} & in_matrix().keys()
     assert "async-tail" not in found
@@ -57,7 +57,7 @@ def test_the_same_seed_gives_the_same_cells_and_another_gives_others() -> None:
 
 
 def test_the_cells_of_a_column_share_their_seed() -> None:
-    found = cells(failures=("primary-destroyed", "none"), faults=("kill:all",)).values()
+    found = cells(fault_scenarios=("primary-destroyed", "none"), faults=("kill:all",)).values()
     assert (
         len({(run.fault, run.scenario.seed) for run in found})
         == len({run.scenario.seed for run in found})
@@ -67,7 +67,7 @@ def test_the_cells_of_a_column_share_their_seed() -> None:
 
 def test_a_cell_is_the_same_however_it_was_chosen() -> None:
     every = cells(modes=SYNC, full=True)
-    chosen = cells(modes=(*ASYNC, *SYNC), failures=("replica-lags",), faults=("kill:all",))
+    chosen = cells(modes=(*ASYNC, *SYNC), fault_scenarios=("replica-lags",), faults=("kill:all",))
     assert all(chosen[name] == every[name] for name in ("sync-replica-lags", "sync-kill-all"))
     assert (every["sync-kill-all"].fault, every["sync-kill-all"].variant) == ("kill", "all")
 
@@ -82,7 +82,7 @@ def test_full_adds_every_variant_of_the_usual_faults_and_the_cases_of_its_modes(
     found = cells(modes=ASYNC, full=True)
     singles = ("partition", "kill", "pause", "power-cut", "disk-loss")
     assert [(run.fault, run.variant) for run in found.values()] == [
-        *((failure, "") for failure in usual(FAILURES)),
+        *((fault_scenario, "") for fault_scenario in usual(FAULT_SCENARIOS)),
         *((fault, variant.label) for fault in singles for variant in in_matrix()[fault].variants),
         (None, ""),
     ]
@@ -92,17 +92,20 @@ def test_full_adds_every_variant_of_the_usual_faults_and_the_cases_of_its_modes(
 @pytest.mark.parametrize(
     ("plan", "expected"),
     [
-        ({"modes": ASYNC, "failures": ("primary-destroyed", "none")}, "async-primary-destroyed async-none"),
-        ({"modes": ASYNC, "failures": ("none",), "full": True}, "async-none"),
+        (
+            {"modes": ASYNC, "fault_scenarios": ("primary-destroyed", "none")},
+            "async-primary-destroyed async-none",
+        ),
+        ({"modes": ASYNC, "fault_scenarios": ("none",), "full": True}, "async-none"),
         (
             {"modes": SYNC, "faults": ("pause:holder", "pause")},
             "sync-pause-holder sync-pause-primary sync-pause-replica",
         ),
         ({"modes": ASYNC, "faults": ("lying-flush:primary",)}, "async-lying-flush-primary"),
-        ({"cases": ("async-tail",)}, "async-tail"),
-        ({"cases": ("async-tail",), "modes": SYNC, "faults": ("kill:all",)}, "sync-kill-all async-tail"),
-        ({"scenarios": (OWN,), "modes": SYNC, "failures": ("none",)}, "mine sync-none"),
-        ({"scenarios": (OWN,), "cases": ("async-tail",)}, "mine async-tail"),
+        ({"examples": ("async-tail",)}, "async-tail"),
+        ({"examples": ("async-tail",), "modes": SYNC, "faults": ("kill:all",)}, "sync-kill-all async-tail"),
+        ({"scenarios": (OWN,), "modes": SYNC, "fault_scenarios": ("none",)}, "mine sync-none"),
+        ({"scenarios": (OWN,), "examples": ("async-tail",)}, "mine async-tail"),
     ],
 )
 def test_named_failures_and_faults_replace_the_default_cells(plan: dict[str, Any], expected: str) -> None:
@@ -118,11 +121,20 @@ def test_named_failures_and_faults_replace_the_default_cells(plan: dict[str, Any
         ),
         (Plan(faults=("pause:",)), "--fault pause:: unknown variant of pause; allowed: primary"),
         (Plan(faults=("kil:all",)), "--fault kil:all: unknown fault; did you mean 'kill'"),
-        (Plan(faults=("none",)), "--fault none: that is a failure, not a single fault"),
-        (Plan(failures=("kill",)), "--failure kill: unknown failure; allowed: probe, none, primary-restarts"),
-        (Plan(cases=("async-tale",)), "--case async-tale: unknown case; did you mean 'async-tail'"),
+        (Plan(faults=("none",)), "--fault none: that is a fault scenario, not a single fault"),
+        (
+            Plan(fault_scenarios=("kill",)),
+            "--scenario kill: unknown scenario; allowed: probe, none, primary-restarts",
+        ),
+        (
+            Plan(examples=("async-tale",)),
+            "--scenario async-tale: unknown scenario; did you mean 'async-tail'",
+        ),
         (Plan(scenarios=(OWN, OWN)), "two scenarios are called mine"),
-        (Plan(failures=("replica-lags",), nodes=2), ".*replica-lags can't run: it takes 3 nodes with data"),
+        (
+            Plan(fault_scenarios=("replica-lags",), nodes=2),
+            ".*replica-lags can't run: it takes 3 nodes with data",
+        ),
     ],
 )
 def test_a_plan_that_cannot_run_is_refused(plan: Plan, message: str) -> None:
@@ -145,9 +157,10 @@ def test_every_fault_begins_after_a_calm_start_and_is_over_before_the_clients_st
 
 
 def test_the_fields_of_a_plan_reach_its_scenarios() -> None:
-    plan = {"nodes": 5, "machines": ("ssh",), "system": "postgresql", "time_limit_s": 3.0}
-    (run,) = cells(modes=SYNC, faults=("kill:all",), **plan).values()
-    assert {name: getattr(run.scenario, name) for name in plan} == {**plan, "machines": "ssh"}
+    plan = {"nodes": 5, "system": "postgresql", "time_limit_s": 3.0}
+    (run,) = cells(modes=SYNC, faults=("kill:all",), backends=("ssh",), **plan).values()
+    assert {name: getattr(run.scenario, name) for name in plan} == plan
+    assert run.scenario.backend == "ssh"
 
 
 def test_a_user_scenario_runs_alone_and_unchanged() -> None:
@@ -156,7 +169,9 @@ def test_a_user_scenario_runs_alone_and_unchanged() -> None:
 
 
 def test_each_cell_is_the_same_on_each_kind_of_machines() -> None:
-    found = cells(scenarios=(OWN,), failures=("primary-destroyed",), modes=SYNC, machines=("sim", "local"))
+    found = cells(
+        scenarios=(OWN,), fault_scenarios=("primary-destroyed",), modes=SYNC, backends=("sim", "local")
+    )
     assert list(found) == [
         "mine-sim",
         "mine-local",
@@ -166,8 +181,8 @@ def test_each_cell_is_the_same_on_each_kind_of_machines() -> None:
     for title in ("mine", "sync-primary-destroyed"):
         one, other = found[f"{title}-sim"], found[f"{title}-local"]
         assert one.title == other.title
-        assert (one.scenario.machines, other.scenario.machines) == ("sim", "local")
-        assert replace(one.scenario, name=other.name, machines="local") == other.scenario
+        assert (one.scenario.backend, other.scenario.backend) == ("sim", "local")
+        assert replace(one.scenario, name=other.name, backend="local") == other.scenario
 
 
 @pytest.mark.parametrize(
@@ -192,24 +207,28 @@ def test_a_failure_that_needs_more_nodes_with_data_is_not_applicable_and_is_no_s
         Plan(modes=(mode,), nodes=nodes), [overrides.of_option("x", "settings.failover", failover)]
     )
     assert [line.partition(": it takes ")[0] for line in not_applicable(suite)] == lacking.split()
-    assert {run.fault for run in suite.runs if not run.skipped} == set(usual(FAILURES)).difference(
+    assert {run.fault for run in suite.runs if not run.skipped} == set(usual(FAULT_SCENARIOS)).difference(
         lacking.split()
     )
     assert not any(run.skipped for run in suite.runs)
 
 
 def test_only_a_full_disk_gets_long_keys_and_only_if_the_system_takes_them() -> None:
-    def options(system: str, failure: str, **own: int) -> Any:
+    def options(system: str, fault_scenario: str, **own: int) -> Any:
         cluster = Scenario(name="x", system=system, mode=Mode.QUORUM, workload_options=own)
-        return matrix.scenario(cluster, matrix.MatrixColumn(name=failure), 0).workload_options
+        return matrix.scenario(cluster, matrix.MatrixColumn(name=fault_scenario), 0).workload_options
 
     assert options("etcd", "disk-fills", length=9) == {"key_bytes": 1500, "length": 9}
     assert options("etcd", "flush-fails") == options("reference", "disk-fills") == {}
 
 
 def test_on_hosts_the_default_leaves_out_the_failures_that_need_a_faulty_disk() -> None:
-    default = plugins.make(MachineKind, "ssh").default_matrix()
-    assert set(usual(FAILURES)) ^ set(default.failures) == {"flush-pending", "flush-fails", "disk-fills"}
+    default = plugins.make(Backend, "ssh").default_matrix()
+    assert set(usual(FAULT_SCENARIOS)) ^ set(default.fault_scenarios) == {
+        "flush-pending",
+        "flush-fails",
+        "disk-fills",
+    }
 
 
 def test_a_system_is_offered_only_its_own_modes_and_cases() -> None:
@@ -220,7 +239,9 @@ def test_a_system_is_offered_only_its_own_modes_and_cases() -> None:
 
 
 def test_a_named_mode_that_the_system_lacks_is_skipped_with_the_reason() -> None:
-    lacking, offered = cells(system="etcd", modes=(Mode.SYNC, Mode.QUORUM), failures=("none",)).values()
+    lacking, offered = cells(
+        system="etcd", modes=(Mode.SYNC, Mode.QUORUM), fault_scenarios=("none",)
+    ).values()
     assert "quorum" in lacking.skipped and offered.skipped is None
     with pytest.raises(ScenarioError, match="quorum"):
         cells(system="etcd", modes=SYNC)
@@ -229,9 +250,9 @@ def test_a_named_mode_that_the_system_lacks_is_skipped_with_the_reason() -> None
 def test_a_system_adds_its_own_failures_around_the_loss_of_the_primary() -> None:
     runs = Verification(Plan(system="mariadb", modes=(Mode.SEMI_SYNC,))).runs
     faults = {run.fault: run.scenario.faults for run in runs if run.fault}
-    assert list(faults) == [*usual(FAILURES), "late-replicas-restart", "late-replicas-lose-power"]
+    assert list(faults) == [*usual(FAULT_SCENARIOS), "late-replicas-restart", "late-replicas-lose-power"]
     late, *loss, restart, promotion = faults["late-replicas-restart"]
     assert [each.fault for each in (late, *loss, restart)] == ["operate", "power-cut", "disk-loss", "kill"]
     assert restart.at_s + (restart.for_s or 0) < promotion.at_s
-    with pytest.raises(UsageError, match="unknown failure"):
-        Verification(Plan(failures=("late-replicas-restart",)))
+    with pytest.raises(UsageError, match="unknown scenario"):
+        Verification(Plan(fault_scenarios=("late-replicas-restart",)))

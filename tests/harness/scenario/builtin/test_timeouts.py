@@ -55,7 +55,9 @@ def test_the_primary_is_cut_off_for_longer_than_the_longest_timeout_that_counts(
 
 
 def test_a_timeout_is_shortened_only_in_the_failures_and_the_report_says_so() -> None:
-    plan = Plan(modes=(Mode.SEMI_SYNC, Mode.SYNC), failures=("primary-destroyed",), faults=("kill:all",))
+    plan = Plan(
+        modes=(Mode.SEMI_SYNC, Mode.SYNC), fault_scenarios=("primary-destroyed",), faults=("kill:all",)
+    )
     suite = Verification(plan, [overrides.of_option("x", "settings.degrade_after_ms", 90_000)])
     assert [run.scenario.settings["degrade_after_ms"] for run in suite.runs] == [20_000, 90_000] * 2
     assert {each.title: each.lines for each in suite.conclude(batch()).sections}["What Acked chose"] == (
@@ -64,5 +66,5 @@ def test_a_timeout_is_shortened_only_in_the_failures_and_the_report_says_so() ->
 
 
 def test_a_mode_that_refuses_a_setting_is_skipped_and_not_left_out() -> None:
-    suite = Verification(Plan(failures=("none",)), [overrides.of_option("x", "settings.k", 3)])
+    suite = Verification(Plan(fault_scenarios=("none",)), [overrides.of_option("x", "settings.k", 3)])
     assert [run.scenario.mode for run in suite.runs if run.skipped] == [Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY]

@@ -145,9 +145,9 @@ def test_all_simulated_runs_and_some_real_ones_end_with_a_power_cut():
         return {each.final_power_cut for each in draw(20, **fuzz_target)}
 
     assert cuts() == cuts(faults=("pause",)) == {True}
-    assert cuts(machines="local") == {False, True}
-    assert cuts(machines="local", faults=("pause",)) == cuts(lacking=("PowerControl",)) == {False}
-    assert cuts(machines="local", system="mirror", modes=(Mode.SYNC,)) == {False}
+    assert cuts(backend="local") == {False, True}
+    assert cuts(backend="local", faults=("pause",)) == cuts(lacking=("PowerControl",)) == {False}
+    assert cuts(backend="local", system="mirror", modes=(Mode.SYNC,)) == {False}
     assert cuts(kept={"final_power_cut": False}) == {False}
 
 

@@ -7,7 +7,7 @@ import pytest
 from harness.api.machine import Check
 from harness.errors import MissingError
 from nodes.agent.linux import programs
-from nodes.backends.local import LocalMachines
+from nodes.backends.local import LocalBackend
 
 PACKAGES = {
     "ip": "iproute2",
@@ -36,14 +36,14 @@ def test_a_missing_program_is_reported_with_its_package(
 
 def test_the_doctor_reports_missing_programs(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(programs, "search_path", lambda: str(tmp_path))
-    *missing, machines = (check for check in LocalMachines.probe_host(tmp_path) if not check.ok)
+    *missing, machines = (check for check in LocalBackend.probe_host(tmp_path) if not check.ok)
     assert [check.what for check in missing] == list(PACKAGES)
     assert machines == Check("machines", False, "not tried: mend what is missing first")
 
 
 @pytest.mark.needs("machines")
 def test_the_doctor_tries_namespaces_machines_and_partitions(tmp_path: Path) -> None:
-    found = {check.what: check for check in LocalMachines.probe_host(tmp_path)}
+    found = {check.what: check for check in LocalBackend.probe_host(tmp_path)}
     assert found["namespaces"].ok, found
     assert found["machines"].ok, found
     assert found["partitions"].ok, found
@@ -53,8 +53,8 @@ def test_the_doctor_tries_namespaces_machines_and_partitions(tmp_path: Path) -> 
 @pytest.mark.needs("machines", "user namespaces")
 def test_the_doctor_reports_missing_namespaces(tmp_path: Path) -> None:
     script = (
-        "from nodes.backends.local import LocalCluster, LocalMachines\n"
-        f"for check in LocalMachines.probe_host({str(tmp_path)!r})[-1:]: print(check.what, check.ok)"
+        "from nodes.backends.local import LocalCluster, LocalBackend\n"
+        f"for check in LocalBackend.probe_host({str(tmp_path)!r})[-1:]: print(check.what, check.ok)"
     )
     limit = ["unshare", "-Ur", "sh", "-c", 'echo 0 > /proc/sys/user/max_net_namespaces; exec "$@"', "sh"]
     done = subprocess.run(
@@ -68,8 +68,8 @@ import sys
 from pathlib import Path
 from harness.api.machine import ClusterConfig
 from nodes.agent.linux import programs
-from nodes.backends.local import LocalCluster, LocalMachines
-LocalMachines.enter()
+from nodes.backends.local import LocalCluster, LocalBackend
+LocalBackend.enter()
 programs.search_path = lambda: "/nowhere"
 cluster = LocalCluster(ClusterConfig(names=("n1",), folder=Path(sys.argv[1])))
 print(type(cluster.machines["n1"].service.disk).__name__, cluster.missing["PowerControl"])

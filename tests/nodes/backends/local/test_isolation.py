@@ -52,8 +52,8 @@ import asyncio, os, socket, sys
 from pathlib import Path
 from harness.errors import AckedError
 from harness.api.machine import ClusterConfig
-from nodes.backends.local import LocalCluster, LocalMachines
-LocalMachines.enter()
+from nodes.backends.local import LocalCluster, LocalBackend
+LocalBackend.enter()
 
 def left(folder):
     return [name for _, name in socket.if_nameindex() if name != "lo"], os.path.exists(folder / "machines")
@@ -95,9 +95,9 @@ import sys
 from pathlib import Path
 from harness.errors import AckedError
 from harness.api.machine import CLIENTS, ClusterConfig
-from nodes.backends.local import LocalCluster, LocalMachines
+from nodes.backends.local import LocalCluster, LocalBackend
 if sys.argv[1] == "entered":
-    LocalMachines.enter()
+    LocalBackend.enter()
 names = {"names": (CLIENTS,), "many": tuple(f"n{i}" for i in range(254))}.get(sys.argv[2], ("n1",))
 try:
     LocalCluster(ClusterConfig(names=names, folder=Path(sys.argv[3])))
@@ -109,7 +109,7 @@ except AckedError as error:
 @pytest.mark.parametrize(
     ("entered", "names", "folder", "error"),
     [
-        ("not entered", "one", "/tmp/x", "HarnessError LocalMachines.enter() must be called"),
+        ("not entered", "one", "/tmp/x", "HarnessError LocalBackend.enter() must be called"),
         ("entered", "names", "/tmp/x", "UsageError a cluster has up to 253 machines, none called 'clients'"),
         ("entered", "many", "/tmp/x", "UsageError a cluster has up to 253 machines"),
         ("entered", "one", "/run/x", "UsageError /run/x can't be seen on the machines"),

@@ -43,8 +43,8 @@ import asyncio, sys
 from pathlib import Path
 from harness.api.machine import ClusterConfig
 from harness.api.capabilities import PacketFaults
-from nodes.backends.local import LocalCluster, LocalMachines
-LocalMachines.enter()
+from nodes.backends.local import LocalCluster, LocalBackend
+LocalBackend.enter()
 async def main():
     cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), folder=Path(sys.argv[2])))
     await cluster.up()
@@ -61,8 +61,8 @@ FAULTY = f"""
 import asyncio, sys
 from pathlib import Path
 from harness.api import ClusterConfig, DiskFault
-from nodes.backends.local import LocalCluster, LocalMachines
-LocalMachines.enter()
+from nodes.backends.local import LocalCluster, LocalBackend
+LocalBackend.enter()
 FAULTS = {{"flush error": 0, "full": 0, "slow": 600 * 10**9, "lying flush": 0}}
 WRITE = "cd; while :; do date >>dirty; yes | dd of=log bs=4096 count=9 conv=fsync; done 2>/dev/null"
 async def main():
@@ -290,7 +290,7 @@ def test_the_error_on_a_host_without_namespaces_names_the_setting_to_change() ->
     limit = ["unshare", "-Ur", "sh", "-c", 'echo 0 > /proc/sys/user/max_net_namespaces; exec "$@"', "sh"]
     done = finish([*limit, *python(REFUSED)])
     assert done.stdout.startswith("True this host refuses namespaces ([Errno 28] unshare"), done
-    assert "user.max_*_namespaces" in done.stdout and "--machines sim" in done.stdout
+    assert "user.max_*_namespaces" in done.stdout and "--backend sim" in done.stdout
     assert "as root" not in done.stdout
     done = finish([*limit, "unshare", "--map-user=1000", "--map-group=1000", *python(REFUSED)])
     assert "run as root" in done.stdout and "apparmor_restrict_unprivileged_userns=0" in done.stdout

@@ -80,14 +80,14 @@ def test_verify_prints_its_plan_before_it_starts_machines(
     settings.save(VagrantSettings(nodes=1, provider=Provider.LIBVIRT, box="a/box", emulate=True), folder)
 
     def plan(*options: str) -> str:
-        argv = ["verify", "--machines", "vagrant", "--results", str(tmp_path / "runs"), *options]
+        argv = ["verify", "--backend", "vagrant", "--results", str(tmp_path / "runs"), *options]
         assert command_line.main(argv) == ExitCode.USAGE, "one machine is too few"
         return capsys.readouterr().out
 
     assert all(part in plan() for part in ("18 runs", "Without KVM", "all-lose-power", "flush-fails"))
     assert "6 runs" in plan("--mode", "quorum")
     assert "3 runs" in plan("--fault", "pause:primary")
-    assert "Without KVM" not in plan("--mode", "quorum", "--failure", "none")
+    assert "Without KVM" not in plan("--mode", "quorum", "--scenario", "none")
 
 
 def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_clients_wait_longer(
@@ -99,8 +99,8 @@ def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_client
     monkeypatch.setattr(batches, "ask_server", lambda *_: ())
     monkeypatch.setattr(batches, "execute", lambda *arguments: calls.append(arguments))
 
-    def plan(machines: str, *options: str) -> dict[str | None, Scenario]:
-        command_line.main(["verify", *(f"--machines={each}" for each in machines.split()), *options])
+    def plan(backend: str, *options: str) -> dict[str | None, Scenario]:
+        command_line.main(["verify", *(f"--backend={each}" for each in backend.split()), *options])
         return {run.fault: run.scenario for run in calls[-1][0].runs}
 
     assert {each.operation_timeout_s for each in plan("vagrant").values()} == {1, 10}, (

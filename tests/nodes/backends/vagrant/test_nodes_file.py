@@ -24,5 +24,5 @@ def test_the_nodes_file_describes_the_same_hosts_as_the_vagrant_cluster(tmp_path
 
 def test_the_side_by_side_scenario_passes_in_simulation(tmp_path: Path) -> None:
     file = Path(__file__).parents[4] / "vagrant" / "side-by-side.yaml"
-    result = perform(Recording(tmp_path, replace(scenario_file.load(file), machines="sim")))
+    result = perform(Recording(tmp_path, replace(scenario_file.load(file), backend="sim")))
     assert result.verdict is Verdict.PASSED

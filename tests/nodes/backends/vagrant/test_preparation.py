@@ -8,7 +8,7 @@ import pytest
 
 from harness.errors import MissingError, NodeError, UsageError
 from nodes.backends.vagrant import backend, lifecycle, settings
-from nodes.backends.vagrant.backend import VagrantMachines
+from nodes.backends.vagrant.backend import VagrantBackend
 from nodes.backends.vagrant.lifecycle import VirtualMachines
 from nodes.backends.vagrant.settings import Provider, VagrantSettings
 
@@ -37,7 +37,7 @@ def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.fixture
 def calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """What the kind of machines has had the hypervisor do."""
+    """What the backend has had the hypervisor do."""
     made: list[str] = []
 
     async def up(vms: VirtualMachines, _: object) -> None:
@@ -100,8 +100,8 @@ def test_only_root_with_a_built_box_gets_a_private_hypervisor(
 
 
 def test_machines_that_a_command_brought_up_are_removed_after_an_error_too(calls: list[str]) -> None:
-    with pytest.raises(KeyboardInterrupt), VagrantMachines().provision(3, print):
-        with VagrantMachines().provision(3, print):  # a run of that command
+    with pytest.raises(KeyboardInterrupt), VagrantBackend().provision(3, print):
+        with VagrantBackend().provision(3, print):  # a run of that command
             pass
         assert calls == ["up"]
         raise KeyboardInterrupt
@@ -111,14 +111,14 @@ def test_machines_that_a_command_brought_up_are_removed_after_an_error_too(calls
 
 def test_machines_that_the_user_brought_up_stay(calls: list[str]) -> None:
     settings.save(PLAIN, settings.cluster_folder())
-    with pytest.raises(UsageError, match="has not finished"), VagrantMachines().provision(3, print):
+    with pytest.raises(UsageError, match="has not finished"), VagrantBackend().provision(3, print):
         pass
     (settings.cluster_folder() / "nodes.yaml").touch()
-    with VagrantMachines().provision(3, print):
+    with VagrantBackend().provision(3, print):
         pass
     with (
         pytest.raises(UsageError, match="5 nodes need as many machines"),
-        VagrantMachines().provision(5, print),
+        VagrantBackend().provision(5, print),
     ):
         pass
     assert calls == []
@@ -127,7 +127,7 @@ def test_machines_that_the_user_brought_up_stay(calls: list[str]) -> None:
 def test_the_machines_of_a_killed_command_are_replaced(calls: list[str]) -> None:
     left = VagrantSettings(nodes=1, provider=Provider.LIBVIRT, box="a/box", temporary=True)
     settings.save(left, settings.cluster_folder())
-    with VagrantMachines().provision(3, print):
+    with VagrantBackend().provision(3, print):
         assert calls == ["down", "up"]
 
 
@@ -139,7 +139,7 @@ def test_a_failed_removal_is_reported_and_raises_no_error(
 
     monkeypatch.setattr(lifecycle.Vagrant, "destroy", refuse)
     said: list[str] = []
-    with VagrantMachines().provision(3, said.append):
+    with VagrantBackend().provision(3, said.append):
         pass
     assert "were not removed: libvirtd is gone" in said[-1]
 
@@ -147,7 +147,7 @@ def test_a_failed_removal_is_reported_and_raises_no_error(
 def test_one_command_at_a_time_has_the_machines(monkeypatch: pytest.MonkeyPatch) -> None:
     with lifecycle.reserved(), monkeypatch.context() as stranger:
         stranger.delenv("ACKED_VAGRANT_RESERVED")
-        with pytest.raises(UsageError, match="another command uses"), VagrantMachines().provision(3, print):
+        with pytest.raises(UsageError, match="another command uses"), VagrantBackend().provision(3, print):
             pass
 
 
@@ -160,8 +160,8 @@ def test_machines_do_not_outlive_their_private_hypervisor() -> None:
 
 
 def test_without_kvm_three_modes_and_five_failures_run_by_default(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert VagrantMachines().default_matrix().modes == ("async", "semi_sync", "sync")
-    first, *failures = VagrantMachines().default_matrix().failures
-    assert (first, len(failures)) == ("probe", 5)
+    assert VagrantBackend().default_matrix().modes == ("async", "semi_sync", "sync")
+    first, *fault_scenarios = VagrantBackend().default_matrix().fault_scenarios
+    assert (first, len(fault_scenarios)) == ("probe", 5)
     monkeypatch.setattr(backend, "probe", lambda: backend.Kvm(True, "usable"))
-    assert VagrantMachines().default_matrix().modes == VagrantMachines().default_matrix().failures == ()
+    assert VagrantBackend().default_matrix().modes == VagrantBackend().default_matrix().fault_scenarios == ()

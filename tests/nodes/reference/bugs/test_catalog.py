@@ -57,7 +57,7 @@ def test_a_bug_is_skipped_only_for_a_fault_that_it_needs(name: str, fault: str) 
 def test_the_scenario_generated_for_a_bug_can_be_saved_and_loaded(bug: Bug, tmp_path: Path) -> None:
     for seed in range(size(1, 3)):
         file = tmp_path / f"{seed}.yaml"
-        file.write_text(scenario_file.dump(scenario(seed, replace(planted(bug), machines="local"))))
+        file.write_text(scenario_file.dump(scenario(seed, replace(planted(bug), backend="local"))))
         assert scenario_file.load(file).nodes >= 2
 
 

@@ -56,7 +56,7 @@ def run(
         name="calm",
         mode=where.modes[0] if where and where.modes else Mode.QUORUM,
         nodes=where.nodes if where and where.nodes else 3,
-        machines="sim",
+        backend="sim",
         settings={**(where.settings if where else {}), **planted},
         workload=where.workload if where and where.workload else "append",
         clients=5,

@@ -117,7 +117,7 @@ def test_the_refusal_of_an_option_that_is_named_like_a_secret_keeps_its_line_and
 
 
 @pytest.mark.parametrize(
-    ("kind", "text", "mode", "failure", "blamed"),
+    ("kind", "text", "mode", "fault_scenario", "blamed"),
     [
         (MySQLSystem, "", "async", "primary-isolated", ["rpl_semi_sync_source_enabled"]),
         (MySQLSystem, SEMI_SYNC, "semi_sync_memory", "primary-isolated", ["rpl_semi_sync_source_timeout"]),
@@ -135,10 +135,10 @@ def test_the_refusal_of_an_option_that_is_named_like_a_secret_keeps_its_line_and
         (MariaDBSystem, OLD_WORDS, "semi_sync_memory", "late-replicas-restart", [""]),
     ],
 )
-def test_the_settings_choose_the_mode_and_the_blame(kind, text, mode, failure, blamed):
+def test_the_settings_choose_the_mode_and_the_blame(kind, text, mode, fault_scenario, blamed):
     made = system(text, kind)
     assert made.contract().mode == mode
-    assert [risk.setting for risk in made.risks() if failure in risk.failures] == blamed
+    assert [risk.setting for risk in made.risks() if fault_scenario in risk.fault_scenarios] == blamed
 
 
 @pytest.mark.parametrize(("ms", "blamed"), [(50, ["rpl_semi_sync_source_timeout"]), (10_000, [])])

@@ -74,7 +74,7 @@ def acked(capsys: pytest.CaptureFixture[str]) -> Acked:
         (["run", "s.yaml", "--system", "mysql"], "acked: --system mysql: system: no system is called 'mysql'"),
         (["verify", "--mode", "semisync"], "acked: --mode semisync: unknown mode; did you mean 'semi_sync'?"),
         (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: bit-rot, clock-drift"),
-        (["verify", "--scenario", "primary-lots"], "unknown scenario; did you mean 'primary-destroyed'?"),
+        (["verify", "--scenario", "primary-destroyd"], "unknown scenario; did you mean 'primary-destroyed'?"),
         (["verify", "--scenario", "nothing"], "acked: --scenario nothing: unknown scenario"),
         (["verify", "--scenario", "textbook-tale"], "unknown scenario; did you mean 'textbook-tail'?"),
         (["verify", "--scenario", "14a-redis-failover"], "run it with `acked run 14a-redis-failover`"),

@@ -14,7 +14,7 @@ from harness.scenario.scenario import FaultStep
 class NoAbilities:
     """Machines and a system that can do nothing."""
 
-    kind = "paper"
+    backend = "paper"
     name = "idea"
     simulated_program = ""
 

@@ -30,7 +30,7 @@ from tests.support.campaigns import suite_command
 from tests.support.campaigns.known_bad_configurations import BY_SYSTEM, KnownBad
 from tests.support.campaigns.provoked_run import ProvokedRun
 
-COLUMNS = ("failure", "control", "caught", "inconclusive", "ticked")
+COLUMNS = ("fault_scenario", "control", "caught", "inconclusive", "ticked")
 
 _WORDS = {CellState.PASSING: "caught", CellState.FAILING: "got a tick"}
 

@@ -16,7 +16,10 @@ NAMED = {
     "harness/scenario/builtin/maintenance.py": "more failures",
     "harness/verify/comparison.py": "the cells of the comparison are scenarios, as the textbook cases are",
     "nodes/systems/mysql/system.py": "a system's own failures are stories of several faults, too",
-    "nodes/planted/": "a planted bug says which faults bring it to light",
+    "harness/scenario/assembly.py": "it lists the order of the built-in faults in fuzzing",
+    "harness/scenario/builtin/matrix.py": "it lists the order of the built-in faults in the matrix",
+    "nodes/reference/bugs/": "a planted bug says which faults bring it to light",
+    "nodes/mirror/bugs.py": "the planted bugs of the mirror do the same",
 }
 """Where faults are named, and why."""
 

@@ -9,6 +9,9 @@ from harness.scenario import scenario
 
 ROOT = Path(__file__).parents[1]
 NAMES = {*plugins.installed("acked.systems"), *plugins.installed("acked.backends")}
+DEFAULTS = ("DEFAULT_SYSTEM", "DEFAULT_BACKEND", "SIMULATOR", "HOSTS_BACKEND")
+"""The constants of `harness.scenario.scenario` that name a system or a backend."""
+
 NODES = [
     (str(path.relative_to(ROOT)), node)
     for path in sorted((ROOT / "harness").rglob("*.py"))
@@ -20,15 +23,13 @@ def test_only_the_defaults_name_a_system_or_a_kind_of_machines() -> None:
     found = {
         (path, node.value) for path, node in NODES if isinstance(node, ast.Constant) and node.value in NAMES
     }
-    chosen = {
-        ("harness/scenario/scenario.py", value) for name, value in vars(scenario).items() if name.isupper()
-    }
+    chosen = {("harness/scenario/scenario.py", getattr(scenario, name)) for name in DEFAULTS}
     assert found == {*chosen, ("harness/plugins.py", "program")}, "that is the system of a YAML file"
 
 
 def test_the_harness_never_compares_a_name_with_a_default() -> None:
     comparisons = [f"{path}: {ast.unparse(node)}" for path, node in NODES if isinstance(node, ast.Compare)]
-    assert [each for each in comparisons if re.search(r"\bdefaults\.[A-Z]", each)] == []
+    assert [each for each in comparisons if re.search(rf"\b({'|'.join(DEFAULTS)})\b", each)] == []
 
 
 def test_no_template_names_a_system_or_machines_and_the_harness_ships_no_scenario() -> None:

@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[1]
 OF_THE_ENGINE = {"OfEpisode", "Observer", "OptionField", "OptionSurvey", "ProgramClient", "RoutedClient"}
 """The classes in `harness/api` that no plug-in makes or receives by name."""
 
-INSTALLERS = {"installing.py", "releases.py", "sources.py", "own_code.py"}
+INSTALLERS = {"installing.py", "releases.py", "own_code.py", "planting.py"}
 """The modules of `nodes/systems` that fetch the servers of Acked's catalogue, or copy Acked's own."""
 
 OURS = r"((?:harness|nodes|checkers|faults)\b[\w.]*)"

@@ -17,7 +17,7 @@ from checkers.evidence.copy_lifetimes import Copy, CopyLoss
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.node_events import position_at
+from checkers.evidence.positions import position_at
 from checkers.evidence.text import at, becomes_primary, fault_name, listed, names, seconds, with_story
 from harness.api import Cause, Diagnosis, Elected, Episode, Finding, StoryStep, Verdict, decisive
 from harness.api.injection import Effect, only_planned_work

@@ -2,20 +2,17 @@
 
 A node reports each step before it acts on it, and its reports arrive in order. So a copy that was reported late
 was made late. Once a later report of the same process has arrived, an unreported copy did not exist.
-
-How far a node had got at a time, by its own reports.
 """
 
 from array import array
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import NamedTuple
 
 import numpy as np
 
 from checkers.evidence.arrays import Ints, Mask
-from harness.api import Applied, Degraded, Medium, NodeEvent, RecordedRun, Started, Stored, Truncated
+from harness.api import Degraded, Medium, NodeEvent, Started, Stored, Truncated
 
 NEVER = (1 << 62) - 1
 """The time of an event that was not reported."""
@@ -116,28 +113,3 @@ class ReportIndex:
         broken[[*self._starts.get(node, ()), -1]] = True
         silent: Mask = broken[np.searchsorted(at_ns, times_ns, side="right")]
         return silent
-
-
-class Position(NamedTuple):
-    """A node's last reported offset in memory, on disk, and in its readable state."""
-
-    memory: int
-    disk: int
-    applied: int
-
-
-def position_at(run: RecordedRun, node: str, time_ns: int) -> Position:
-    """Replay a node's reports up to a time. O(events)."""
-    memory = disk = applied = 0
-    for event in (each for each in run.events if each.node == node and each.at_ns <= time_ns):
-        match event:
-            case Started():
-                memory, disk, applied = event.log_offset, event.log_offset, event.applied
-            case Stored():
-                memory = max(memory, event.last)
-                disk = max(disk, event.last) if event.medium is Medium.DISK else disk
-            case Truncated():
-                memory, disk = min(memory, event.first - 1), min(disk, event.first - 1)
-            case Applied():
-                applied = event.offset
-    return Position(memory, disk, applied)

@@ -6,13 +6,16 @@ Words the steps that the short stories of several checkers share.
 import textwrap
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from checkers.evidence.facts import RunFacts
-from checkers.evidence.ledger import LedgerRow
 from harness.api import Cause, Diagnosis, Effect, Elected, Episode, Finding, Outcome, StoryStep, Verdict
 from harness.api.checker import in_order
+
+if TYPE_CHECKING:  # These load numpy, which reading a scenario must not do.
+    from checkers.evidence.facts import RunFacts
+    from checkers.evidence.ledger import LedgerRow
 
 MAX_RANGES = 8
 """More ranges of offsets than this are abbreviated to the first offset, the last, and a count."""
@@ -181,7 +184,7 @@ def becomes_primary(election: Elected) -> str:
     return f"{election.node} becomes primary" + " by an operator's order" * (election.cause is Cause.OPERATOR)
 
 
-def write_steps(facts: RunFacts, write: LedgerRow) -> tuple[StoryStep, StoryStep]:
+def write_steps(facts: "RunFacts", write: "LedgerRow") -> tuple[StoryStep, StoryStep]:
     """Return the call of a write, and what its client learned."""
     (operation, *_) = facts.run.history.with_ids([write.id])
     error = f" ({operation.error})" if operation.error else ""

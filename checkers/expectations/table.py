@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from checkers.expectations import failovers, windows
+from checkers.expectations import node_events, windows
 from checkers.expectations.windows import During, Ratio
 from harness.api import Answer, Expectation, RecordedRun, SettingError, broken, met, not_shown
 from harness.api.checker import Results
@@ -157,11 +157,11 @@ EXPECTATIONS = {
     ),
     "blocked": Expectation(read=_during, answer=partial(windows.writes_during, flow=False)),
     "flowing": Expectation(read=_during, answer=partial(windows.writes_during, flow=True)),
-    "refused": _observed(failovers.refused),
+    "refused": _observed(node_events.refused),
     "failover": Expectation(read=_SHOWN_OR_NONE, answer=_failover),
-    "truncated": _observed(failovers.truncated),
-    "unapplied": _observed(failovers.unapplied),
-    "unflushed": _observed(failovers.unflushed),
+    "truncated": _observed(node_events.truncated),
+    "unapplied": _observed(node_events.unapplied),
+    "unflushed": _observed(node_events.unflushed),
     "dirty_reads": Expectation(
         read=_SHOWN_OR_NONE,
         answer=partial(_counted, what="dirty read", checker="dirty-read", figure="dirty_reads"),

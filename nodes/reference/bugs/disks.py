@@ -119,8 +119,9 @@ BUGS = (
             Edit("storage.py", "rename_durably(self._files, self._temporary, self._path)", "pass"),
             Edit(
                 "storage.py",
-                "self._files.sync(",
-                "rename_durably(self._files, self._temporary, self._path)\n        self._files.sync(",
+                "self._files.sync(self._descriptor)",
+                "rename_durably(self._files, self._temporary, self._path)\n"
+                "        self._files.sync(self._descriptor)",
             ),
         ),
         where=Where(settings={"snapshot_kb": 1, "retain_kb": 0, "segment_kb": 16}),

@@ -24,7 +24,7 @@ import pytest
 from tests.support.fakes import cli as fake_cli
 from harness import __main__
 from harness.cli import command_line as cli
-from harness.report import html as report
+from harness.report import run_page as report
 from harness.scenario import yaml_document
 from harness.run import signals
 from harness.verdict import Verdict
@@ -173,8 +173,8 @@ IMPORTING = """
     sys.meta_path.insert(0, Finder())
 """
 REPORTING = """
-    from harness.report import batch_reports
-    for module, name in ((report, "write_run"), (batch_reports, "write")):
+    from harness.report import batch_report
+    for module, name in ((report, "write_run"), (batch_report, "write")):
         patch.setattr(module, name, first(kill, getattr(module, name)))
 """
 CALLED = "    patch.setattr(cli, 'main', first(kill, cli.main))\n"

@@ -24,7 +24,8 @@ TRACED = """
 import json, sys
 from pathlib import Path
 from harness.__main__ import main
-from harness.history.reading import read
+from harness.history.record import recording
+from harness.run import final_reads
 from harness.scenario import assembly, yaml_document
 
 calls = []
@@ -39,7 +40,8 @@ def trace(owner, name, label):
 trace(yaml_document, "read", lambda *_: "scenario")
 trace(assembly, "system", lambda *_: "system")
 trace(assembly, "workload", lambda *_: "workload")
-trace(read, "read_recorded", lambda *_: "history")
+trace(recording, "read_recorded", lambda *_: "history")
+trace(final_reads, "read_recorded", lambda *_: "history")
 sys.addaudithook(lambda event, args: event == "open" and args[1] == "r" and calls.append(str(args[0])))
 try:
     main()

@@ -34,16 +34,16 @@ FAULTS = "as-kill = theirs:AsKill\nonly-named = theirs:OnlyNamed\nout-of-memory 
 
 SHOW = """\
 import json
-from harness.scenario import planned_faults
-from harness.fuzz import fault_plans, fault_steps
+from harness.scenario import assembly
+from harness.scenario.generated import fault_steps
 from harness.scenario.generated.scenarios import FuzzTarget, scenario
-from harness.verify import matrix
+from harness.scenario.builtin import matrix
 
 columns = matrix.columns(matrix.Plan(faults=("as-kill:all", "out-of-memory")))
 usual = [column.title for column in matrix.columns(matrix.Plan(full=True))]
 print(json.dumps({
-    "in search": list(planned_faults.in_fuzzing()),
-    "in matrix": list(planned_faults.in_matrix()),
+    "in search": list(assembly.in_fuzzing()),
+    "in matrix": list(assembly.in_matrix()),
     "unasked": [fault_steps.usual(), fault_steps.usual(["Clocks"]), usual],
     "generated": [
         (step.fault, step.target, step.for_s)

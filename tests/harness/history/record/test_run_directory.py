@@ -36,7 +36,7 @@ RACE = """
 import sys
 from datetime import UTC, datetime
 from pathlib import Path
-from harness.history.record import run_folder as results
+from harness.history.record import run_directory as results
 root = Path(sys.argv[1])
 for _ in range(20):
     print(results.create(root, "race", 1, datetime(2026, 1, 31, tzinfo=UTC)))

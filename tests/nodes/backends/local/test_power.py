@@ -197,7 +197,7 @@ async def words(cluster: LocalCluster) -> None:
     assert isinstance(n1, Killable)
 
     async def volatile(call: str) -> str:
-        code = f"from nodes.reference import volatile; print(volatile.SharedMemoryMarkers().{call}('word'))"
+        code = f"from nodes.reference import host; print(host.SharedMemoryMarkers().{call}('word'))"
         done = await n1.run([sys.executable, "-c", code], env={"PYTHONPATH": OWN_CODE})
         assert done.returncode == 0, done.stderr
         return done.stdout.decode().strip()

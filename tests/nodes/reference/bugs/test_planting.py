@@ -43,14 +43,14 @@ def test_a_variant_differs_from_the_store_only_by_its_edits() -> None:
 @pytest.mark.parametrize(
     "made",
     [
-        "variant.code_of(name)",
-        "pool.submit(variant.code_of, name).result()",
+        "planting.code_of(name)",
+        "pool.submit(planting.code_of, name).result()",
     ],
 )
 def test_the_folder_of_a_variant_ends_with_its_process(made: str) -> None:
     code = (
         "import sys; from concurrent.futures import ProcessPoolExecutor as Pool\n"
-        "from nodes.reference.bugs import variant\n"
+        "from nodes.systems import planting\n"
         f"name = sys.argv[1]\nwith Pool(1) as pool: print({made})"
     )
     done = subprocess.run([sys.executable, "-c", code, ANY.name], capture_output=True, text=True, check=True)

@@ -1,0 +1,33 @@
+"""Computes the log position of a node at a given time from its node events.
+
+This module does not load numpy, because reading a scenario imports it.
+"""
+
+from typing import NamedTuple
+
+from harness.api import Applied, Medium, RecordedRun, Started, Stored, Truncated
+
+
+class Position(NamedTuple):
+    """A node's last reported offset in memory, on disk, and in its readable state."""
+
+    memory: int
+    disk: int
+    applied: int
+
+
+def position_at(run: RecordedRun, node: str, time_ns: int) -> Position:
+    """Replay a node's reports up to a time. O(events)."""
+    memory = disk = applied = 0
+    for event in (each for each in run.events if each.node == node and each.at_ns <= time_ns):
+        match event:
+            case Started():
+                memory, disk, applied = event.log_offset, event.log_offset, event.applied
+            case Stored():
+                memory = max(memory, event.last)
+                disk = max(disk, event.last) if event.medium is Medium.DISK else disk
+            case Truncated():
+                memory, disk = min(memory, event.first - 1), min(disk, event.first - 1)
+            case Applied():
+                applied = event.offset
+    return Position(memory, disk, applied)

@@ -1,0 +1,65 @@
+"""Expectations about node events: refused elections, truncations, and what a crash interrupted.
+
+Unlike `checkers.expectations.failovers`, this module does not load numpy, so the table imports it directly.
+"""
+
+from collections.abc import Iterator
+
+from checkers.evidence.fault_effects import active_episodes
+from checkers.evidence.positions import Position, position_at
+from checkers.evidence.text import at
+from harness.api import (
+    Answer,
+    Applied,
+    Effect,
+    RecordedRun,
+    Truncated,
+    Waiting,
+    met,
+    not_shown,
+)
+
+
+def refused(run: RecordedRun) -> Answer:
+    """Check that a node declined to become primary during a fault."""
+    for event in (each for each in run.events if isinstance(each, Waiting)):
+        if active_episodes(run.episodes, since_ns=event.at_ns, until_ns=event.at_ns):
+            return met(f"{event.node} did not become primary: {event.reason}", f"at {at(event.at_ns)}")
+    return not_shown("no node reported that it waits before it may become primary")
+
+
+def truncated(run: RecordedRun) -> Answer:
+    """Check that a node truncated a divergent suffix of its log."""
+    for event in run.events:
+        if isinstance(event, Truncated):
+            what = f"offsets {event.first} to {event.last} of epoch {event.epoch}"
+            return met(f"{event.node} cut {what} off its log at {at(event.at_ns)}")
+    return not_shown("no node reported that it cut its log")
+
+
+def unapplied(run: RecordedRun) -> Answer:
+    """Check that a node crashed with log entries that it had not applied yet."""
+    if not any(isinstance(event, Applied) for event in run.events):
+        return not_shown("no node reported what it had applied")
+    for node, time_ns, position in _crashes(run, Effect.KILLED):
+        if position.memory > position.applied:
+            behind = f"its log reached offset {position.memory}, its state {position.applied}"
+            return met(f"{node} crashed at {at(time_ns)}: {behind}")
+    return not_shown("no node crashed with entries that it had not applied")
+
+
+def unflushed(run: RecordedRun) -> Answer:
+    """Check that a node lost power with entries that it had not flushed yet."""
+    for node, time_ns, position in _crashes(run, Effect.MEMORY_LOST):
+        if position.memory > position.disk:
+            behind = f"offset {position.memory} in memory, {position.disk} on disk"
+            return met(f"{node} lost power at {at(time_ns)}: {behind}")
+    return not_shown("no node lost power with entries in memory only")
+
+
+def _crashes(run: RecordedRun, effect: Effect) -> Iterator[tuple[str, int, Position]]:
+    """Yield each node that a fault with this effect struck, with the time and the node's position."""
+    for episode in run.episodes:
+        if episode.has_effect(effect) and episode.injected_ns is not None:
+            for node in episode.targets:
+                yield node, episode.from_ns, position_at(run, node, episode.injected_ns)
